@@ -513,26 +513,11 @@ static void put_rejoin_key(struct apply *a)
 
 static enum err apply_region(struct apply *a)
 {
-    machine_open_region_replication_state(a->machine);
+    if (!a->machine->region)
+        machine_prepare_for_first_region_command(a->machine);
     bool may_join = a->request->region.kind == REGION_DO_GOSSIP &&
                     !regions_current_table(a->machine->regions) &&
                     a->machine->level >= MACHINE_LEVEL_JOINING;
-    region_enable_revocation_features(a->machine->region,
-                                      a->machine->level >= MACHINE_LEVEL_REVOCATIONS);
-    region_enable_cascading_revocation(a->machine->region,
-                                       a->machine->level >= MACHINE_LEVEL_CASCADE);
-    region_enable_vault_conflict_handling(a->machine->region,
-                                          a->machine->level >= MACHINE_LEVEL_VAULT_MERGE);
-    region_enable_disk_rollback_handling(a->machine->region,
-                                         a->machine->level >= MACHINE_LEVEL_REWINDS);
-    region_enable_failover_features(a->machine->region,
-                                    a->machine->level >= MACHINE_LEVEL_FAILOVER);
-    region_enable_key_version_reuse_prevention(a->machine->region,
-                                               a->machine->level >= MACHINE_LEVEL_ERAS);
-    region_enable_secret_erasure_in_conflicts(a->machine->region,
-                                              a->machine->level >= MACHINE_LEVEL_CONFLICTS);
-    region_enable_data_loss_recovery_features(a->machine->region,
-                                              a->machine->level >= MACHINE_LEVEL_RECOVERY);
     bool replaces = replaces_shared_keys(a->machine, &a->request->region);
     struct region_command_result done = region_execute_command(
         a->machine->region, &a->request->region, a->command->now_ms, a->arena);

@@ -64,7 +64,7 @@ enum {
     MACHINE_LEVEL_OLD_SECRET = 13,   /* pages of deliveries mark clients with an old secret */
     MACHINE_LEVEL_OWNERS = 11,       /* sessions and pages of deliveries name their user */
     MACHINE_LEVEL_RECORD_BYTES = 10, /* a write whose region record is too large is refused */
-    MACHINE_LEVEL_RECOVERY = 12,     /* see region_enable_data_loss_recovery_features */
+    MACHINE_LEVEL_RECOVERY = 12,     /* see region_features.data_loss_recovery */
     MACHINE_LEVEL_TOKEN_BOUNDS = 11, /* a Vault token records its creators and unknown names */
     MACHINE_LEVEL_TOKEN_ORIGIN = 10, /* a Vault token records the credential that created it */
 
@@ -74,44 +74,44 @@ enum {
 
     MACHINE_LEVEL_RESERVE = 13,     /* a command may carry a struct request_reserve */
     MACHINE_LEVEL_JOINING = 13,     /* joining other regions revokes the cluster's Vault tokens */
-    MACHINE_LEVEL_REVOCATIONS = 13, /* see region_enable_revocation_features */
+    MACHINE_LEVEL_REVOCATIONS = 13, /* see region_features.revocations */
     MACHINE_LEVEL_AUTH_UPDATE = 13, /* a request may carry a struct auth_goal */
     MACHINE_LEVEL_VITALS = 13,      /* all members report their clocks */
     MACHINE_LEVEL_DIGESTS = 15,     /* the REST version of a replicated key depends on its value */
-    MACHINE_LEVEL_CASCADE = 15,     /* see region_enable_cascading_revocation */
-    MACHINE_LEVEL_VAULT_MERGE = 16, /* see region_enable_vault_conflict_handling */
+    MACHINE_LEVEL_CASCADE = 15,     /* see region_features.cascading_deletes */
+    MACHINE_LEVEL_VAULT_MERGE = 16, /* see region_features.vault_conflicts */
     MACHINE_LEVEL_TOKEN_ROLES = 17, /* a Vault token records the roles that its user has had */
     MACHINE_LEVEL_GUARDED_WAVES = 17, /* a rollout's plan lists its guarded environments */
-    MACHINE_LEVEL_REWINDS = 17,       /* see region_enable_disk_rollback_handling */
+    MACHINE_LEVEL_REWINDS = 17,       /* see region_features.disk_rollback */
     MACHINE_LEVEL_RAW_FENCE = 17,     /* a command may carry a struct request_fence */
-    MACHINE_LEVEL_FAILOVER = 18,      /* see region_enable_failover_features */
+    MACHINE_LEVEL_FAILOVER = 18,      /* see region_features.failover */
     MACHINE_LEVEL_CA_RING = 19,       /* the key that encrypts CA keys can have several versions */
     MACHINE_LEVEL_WAVE_LIMITS = 20,   /* see struct rollout_selection */
     MACHINE_LEVEL_ERAS =
-        20, /* transit key versions jump; see region_enable_key_version_reuse_prevention */
-    MACHINE_LEVEL_CONFLICTS = 21, /* see region_enable_secret_erasure_in_conflicts */
-    MACHINE_LEVEL_CLOCKS = 22,    /* see region_enable_clock_correction */
+        20, /* transit key versions jump; see region_features.unique_key_versions */
+    MACHINE_LEVEL_CONFLICTS = 21, /* see region_features.erases_destroyed_secrets */
+    MACHINE_LEVEL_CLOCKS = 22,    /* see region_features.clock_correction */
     MACHINE_LEVEL_LOGINS = 22,    /* a login may carry an auth_password_fingerprint */
-    MACHINE_LEVEL_DENYLISTS = 22, /* see region_enable_revocation_surviving_log_discard */
-    MACHINE_LEVEL_RESTORES = 23,  /* see region_enable_recovery_from_multiple_restores */
-    MACHINE_LEVEL_RESTAMPS = 24,  /* see region_make_clock_correction_cancelable */
-    MACHINE_LEVEL_ARCHIVES = 24,  /* see region_enable_saving_deleted_transit_keys */
-    MACHINE_LEVEL_REJOINS = 25,   /* see region_enable_rejoin_after_forced_failover */
+    MACHINE_LEVEL_DENYLISTS = 22, /* see region_features.denylists */
+    MACHINE_LEVEL_RESTORES = 23,  /* see region_features.repeated_restores */
+    MACHINE_LEVEL_RESTAMPS = 24,  /* see region_features.cancels_clock_correction */
+    MACHINE_LEVEL_ARCHIVES = 24,  /* see region_features.saves_deleted_transit_keys */
+    MACHINE_LEVEL_REJOINS = 25,   /* see region_features.rejoin_after_failover */
     MACHINE_LEVEL_CALLERS = 26,   /* provisional writes record their credential and service */
     MACHINE_LEVEL_AUTH_IF = 27,   /* a struct auth_goal may have preconditions */
     MACHINE_LEVEL_TOKEN_TTL = 27, /* a login may carry the TTL of its token */
     /* A retried Lock or Campaign call rewrites its key. */
     MACHINE_LEVEL_LOCK_RETRY = 27,
-    MACHINE_LEVEL_HOME_TIES = 28, /* see region_enable_home_region_tiebreak */
-    /* See region_enable_keeping_tombstones_in_anti_entropy. */
+    MACHINE_LEVEL_HOME_TIES = 28, /* see region_features.breaks_home_ties */
+    /* See region_features.skips_past_deletions. */
     MACHINE_LEVEL_PAST_DELETIONS = 28,
-    MACHINE_LEVEL_CANCELS = 28, /* see region_enable_revoke_on_clock_correction_cancel */
+    MACHINE_LEVEL_CANCELS = 28, /* see region_features.revokes_after_cancel */
     MACHINE_LEVEL_PURGES = 29,  /* see MACHINE_REJOIN_KEY */
     MACHINE_LEVEL_DRAINS = 29,  /* a drained region can publish its services */
-    MACHINE_LEVEL_HIDDEN = 29,  /* see region_enable_saving_anti_entropy_losing_writes */
-    /* See region_enable_rejecting_crdt_puts_during_resync. */
+    MACHINE_LEVEL_HIDDEN = 29,  /* see region_features.saves_anti_entropy_losers */
+    /* See region_features.crdt_puts_await_copy. */
     MACHINE_LEVEL_CRDT_COPIES = 29,
-    MACHINE_LEVEL_HOME_UNDO = 29, /* see region_enable_keeping_superseded_home_moves */
+    MACHINE_LEVEL_HOME_UNDO = 29, /* see region_features.keeps_superseded_home_moves */
     MACHINE_LEVEL_REPORTS = 30,   /* a drained region can write its rollout reports */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");

@@ -2,10 +2,45 @@
 #include "core/machine/shared.h"
 #include "core/region/table.h"
 
+static struct region_features features_of(unsigned level)
+{
+    return (struct region_features){
+        .data_loss_recovery = level >= MACHINE_LEVEL_RECOVERY,
+        .revocations = level >= MACHINE_LEVEL_REVOCATIONS,
+        .cascading_deletes = level >= MACHINE_LEVEL_CASCADE,
+        .vault_conflicts = level >= MACHINE_LEVEL_VAULT_MERGE,
+        .disk_rollback = level >= MACHINE_LEVEL_REWINDS,
+        .failover = level >= MACHINE_LEVEL_FAILOVER,
+        .unique_key_versions = level >= MACHINE_LEVEL_ERAS,
+        .erases_destroyed_secrets = level >= MACHINE_LEVEL_CONFLICTS,
+        .clock_correction = level >= MACHINE_LEVEL_CLOCKS,
+        .denylists = level >= MACHINE_LEVEL_DENYLISTS,
+        .repeated_restores = level >= MACHINE_LEVEL_RESTORES,
+        .cancels_clock_correction = level >= MACHINE_LEVEL_RESTAMPS,
+        .saves_deleted_transit_keys = level >= MACHINE_LEVEL_ARCHIVES,
+        .rejoin_after_failover = level >= MACHINE_LEVEL_REJOINS,
+        .breaks_home_ties = level >= MACHINE_LEVEL_HOME_TIES,
+        .skips_past_deletions = level >= MACHINE_LEVEL_PAST_DELETIONS,
+        .revokes_after_cancel = level >= MACHINE_LEVEL_CANCELS,
+        .saves_anti_entropy_losers = level >= MACHINE_LEVEL_HIDDEN,
+        .crdt_puts_await_copy = level >= MACHINE_LEVEL_CRDT_COPIES,
+        .keeps_superseded_home_moves = level >= MACHINE_LEVEL_HOME_UNDO,
+    };
+}
+
 void machine_open_region_replication_state(struct machine *m)
 {
     if (!m->region)
         m->region = region_state_open(m->alloc, m->kv, m->auth, &m->regions);
+}
+
+void machine_prepare_for_first_region_command(struct machine *m)
+{
+    machine_open_region_replication_state(m);
+    /* In every release, a cluster's first region command runs without the rules of cluster
+     * versions 22 and later. Changing that would need a new cluster version. */
+    unsigned level = m->level < MACHINE_LEVEL_CONFLICTS ? m->level : MACHINE_LEVEL_CONFLICTS;
+    region_set_features(m->region, features_of(level));
 }
 
 bool machine_all_regions_have_min_cluster_version(const struct machine *m)
@@ -74,26 +109,7 @@ enum err machine_check_region_access(const struct machine *m, const struct reque
 
 void machine_enable_supported_replication_features(struct machine *m)
 {
-    region_enable_cascading_revocation(m->region, m->level >= MACHINE_LEVEL_CASCADE);
-    region_enable_vault_conflict_handling(m->region, m->level >= MACHINE_LEVEL_VAULT_MERGE);
-    region_enable_disk_rollback_handling(m->region, m->level >= MACHINE_LEVEL_REWINDS);
-    region_enable_failover_features(m->region, m->level >= MACHINE_LEVEL_FAILOVER);
-    region_enable_key_version_reuse_prevention(m->region, m->level >= MACHINE_LEVEL_ERAS);
-    region_enable_secret_erasure_in_conflicts(m->region, m->level >= MACHINE_LEVEL_CONFLICTS);
-    region_enable_clock_correction(m->region, m->level >= MACHINE_LEVEL_CLOCKS);
-    region_enable_revocation_surviving_log_discard(m->region, m->level >= MACHINE_LEVEL_DENYLISTS);
-    region_enable_recovery_from_multiple_restores(m->region, m->level >= MACHINE_LEVEL_RESTORES);
-    region_make_clock_correction_cancelable(m->region, m->level >= MACHINE_LEVEL_RESTAMPS);
-    region_enable_saving_deleted_transit_keys(m->region, m->level >= MACHINE_LEVEL_ARCHIVES);
-    region_enable_rejoin_after_forced_failover(m->region, m->level >= MACHINE_LEVEL_REJOINS);
-    region_enable_home_region_tiebreak(m->region, m->level >= MACHINE_LEVEL_HOME_TIES);
-    region_enable_keeping_tombstones_in_anti_entropy(m->region,
-                                                     m->level >= MACHINE_LEVEL_PAST_DELETIONS);
-    region_enable_revoke_on_clock_correction_cancel(m->region, m->level >= MACHINE_LEVEL_CANCELS);
-    region_enable_saving_anti_entropy_losing_writes(m->region, m->level >= MACHINE_LEVEL_HIDDEN);
-    region_enable_rejecting_crdt_puts_during_resync(m->region,
-                                                    m->level >= MACHINE_LEVEL_CRDT_COPIES);
-    region_enable_keeping_superseded_home_moves(m->region, m->level >= MACHINE_LEVEL_HOME_UNDO);
+    region_set_features(m->region, features_of(m->level));
 }
 
 enum err machine_validate_request_for_replicated_keys(struct machine *m, struct request *r,

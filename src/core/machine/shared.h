@@ -5,6 +5,7 @@
 
 /* creates the replication state if there is none */
 void machine_open_region_replication_state(struct machine *m);
+void machine_prepare_for_first_region_command(struct machine *m);
 /* Turns on the cross-region replication features that the current cluster version supports. It is
  * called before each command, and also after loading a checkpoint. A checkpoint does not store
  * which features are on, and the leader may need them before it applies its next command. */

@@ -181,7 +181,7 @@ static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_
 {
     const struct region_state *s = *y->state;
     return sync_peer_log_checksum_differs_from_local(y, group, origin, tail) ||
-           (s->rewind_rules && origin == s->table->origin && !s->table->renewing &&
+           (s->features.disk_rollback && origin == s->table->origin && !s->table->renewing &&
             tail.number < version_vector_get(&s->groups[group].applied, origin) &&
             record_is_unverified(y, group, origin, tail.number));
 }

@@ -149,7 +149,7 @@ static enum err do_table(struct execution *x)
                        : regions_gossip_apply(s->table, x->c->bytes, x->arena, &around);
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
         region_reconfigure_replication_for_new_table(
-            s, s->recovery_rules ? before : (struct state_before_table_change){ 0 });
+            s, s->features.data_loss_recovery ? before : (struct state_before_table_change){ 0 });
     /* A cluster that was restored from a backup must pause its replicated writes until it has a new
      * writer id, under which it numbers them. Record "restored" as the reason for that pause.
      *
@@ -336,14 +336,14 @@ static enum err do_restamp(struct execution *x)
 static enum err do_cancel_restamp(struct execution *x)
 {
     struct regions *r = x->s->table;
-    if (!x->s->cancels_restamps)
+    if (!x->s->features.cancels_clock_correction)
         return ERR_LEVEL;
     if (x->c->number != r->version || r->renewing != REGION_END_RESTAMPED ||
         !region_new_writer_id_is_acked_by_all_regions(r))
         return ERR_REGION_PENDING;
     r->renewing = REGION_END_NONE;
     enum err err = region_table_withdraw_proposal(r);
-    if (x->s->revokes_after_cancel)
+    if (x->s->features.revokes_after_cancel)
         revocation_enforce_all_and_resend_discarded(x->s, NULL);
     return err;
 }

@@ -227,7 +227,7 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
                         none = { .key = key, .time_ms = y->wall_ms };
     if (!region_key_lacks_replication_metadata(s, &here))
         return true;
-    if (s->failover_rules) {
+    if (s->features.failover) {
         propose_for(y, &here, REGION_DO_LEFTOVER, REGION_KEY, key);
     } else if (conflict_encode_command_to_store_loser(s, rule->group, &here, &none,
                                                       sync_get_scratch_buffer(y))) {
@@ -246,7 +246,7 @@ static enum progress step_save_strays(struct region_sync *y, struct comparison *
     enum { STEP_KEYS = 1024 };
     const struct region_state *s = *y->state;
     const struct region_table *t = state_table(s);
-    bool due = s->failover_rules ||
+    bool due = s->features.failover ||
                (!c->repair && regions_local_region_is_joining_group(s->table, c->group));
     c->strays.budget = STEP_KEYS;
     for (; due && c->strays.rule < t->n_rules; c->strays.rule++) {

@@ -62,18 +62,18 @@ static bool deletion_may_be_undone(const struct region_state *s, uint32_t group,
                                    const struct region_entry *lost)
 {
     const struct group *g = &s->groups[group];
-    if (s->failover_rules && lost->fate == FATE_REVIEW &&
+    if (s->features.failover && lost->fate == FATE_REVIEW &&
         !region_self_is_in_replication_group(s, group))
         return true;
-    return s->rewind_rules && lost->fate && g->comparison &&
+    return s->features.disk_rollback && lost->fate && g->comparison &&
            !version_vector_dominates(&g->theirs, &g->applied);
 }
 
 static bool is_bookkeeping(const struct region_state *s, struct span key)
 {
-    return (s->cascade_rules && span_is(key, KEYS_DISABLED_STORE)) ||
-           (s->vault_rules && mount_key_is_internal(key)) ||
-           (s->conflict_rules && span_starts(key, keys_prefix(KEYS_RESOLVED)));
+    return (s->features.cascading_deletes && span_is(key, KEYS_DISABLED_STORE)) ||
+           (s->features.vault_conflicts && mount_key_is_internal(key)) ||
+           (s->features.erases_destroyed_secrets && span_starts(key, keys_prefix(KEYS_RESOLVED)));
 }
 
 /* True if the write `lost` lost to the concurrent write `won`, but its change survives anyway, so
@@ -89,7 +89,7 @@ static bool takes_effect(const struct region_state *s, const struct region_entry
         return false;
     if (lost->space == REGION_KEY && is_bookkeeping(s, lost->key))
         return true;
-    if (s->denylist_rules && lost->space == REGION_KEY && region_is_denylist_key(lost->key))
+    if (s->features.denylists && lost->space == REGION_KEY && region_is_denylist_key(lost->key))
         return !denylist_value_revokes_more_than_current(lost->value, won->value, 0);
     if (secret_losing_write_made_only_revocations(s, lost, won))
         return true;
@@ -143,7 +143,7 @@ static struct region_entry make_conflict(const struct region_state *s, uint32_t 
     jsonw_put_number(&w, "type", lost->type);
     write_writer(s, &w, "lost", lost, lost->origin);
     write_writer(s, &w, "won", won, winner);
-    if (s->conflict_rules && span_starts(lost->key, keys_prefix(KEYS_SECRET)))
+    if (s->features.erases_destroyed_secrets && span_starts(lost->key, keys_prefix(KEYS_SECRET)))
         jsonw_put_number(&w, "recorded_ms",
                          s->command_ms ? s->command_ms : region_hlc_ms(s->last_hlc));
     jsonw_object_end(&w);
@@ -222,9 +222,9 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
     /* If a write that holds encryption keys loses a conflict, the keys are normally archived, so
      * that data encrypted with them stays readable. Revoked versions of a transit key must no
      * longer be usable, so they are kept only in the conflict record. */
-    bool revoked_key =
-        s->failover_rules && revoked && (archived || store_key_holds_vault_transit_key(lost->key));
-    bool may_exist = s->failover_rules && !won->there && deletion_may_be_undone(s, group, lost);
+    bool revoked_key = s->features.failover && revoked &&
+                       (archived || store_key_holds_vault_transit_key(lost->key));
+    bool may_exist = s->features.failover && !won->there && deletion_may_be_undone(s, group, lost);
     if (!revoked)
         erase_from_earlier_conflicts(s, lost);
     if (nothing_lost(lost, won) ||
@@ -294,7 +294,8 @@ void conflict_save_write_undone_by_revocation(struct region_state *s,
                                               const struct region_entry *loser,
                                               const struct region_entry *winner, uint64_t revoker)
 {
-    add(s, AUTH_GROUP, loser, winner, s->revocation_rules ? revoker : winner->origin, "revoked");
+    add(s, AUTH_GROUP, loser, winner, s->features.revocations ? revoker : winner->origin,
+        "revoked");
 }
 
 /* ---- reading ---- */

@@ -33,7 +33,7 @@ bool denylist_local_entry_is_stricter(const struct region_state *s,
     /* Pass 0 as the current time, so that the revocation of a token or certificate is kept even if
      * it seems to have expired. Only the home region may delete expired revocations, after checking
      * its clock. */
-    return s->denylist_rules && local->fate == FATE_REVIEW && local->space == REGION_KEY &&
+    return s->features.denylists && local->fate == FATE_REVIEW && local->space == REGION_KEY &&
            region_is_denylist_key(local->key) &&
            denylist_value_revokes_more_than_current(local->value, remote->value, 0);
 }
@@ -72,7 +72,7 @@ static void rereplicate_list(struct region_state *s, enum keys_prefix_id list)
 
 void denylist_rereplicate_revoked_credentials(struct region_state *s)
 {
-    if (!s->denylist_rules)
+    if (!s->features.denylists)
         return;
     rereplicate_list(s, KEYS_MESH_REVOKED);
     rereplicate_list(s, KEYS_REVOKED);

@@ -160,7 +160,7 @@ int region_entry_compare_write_order(const struct region_state *s, const struct 
      * For revocation markers, skip element 0, so that the later timestamp wins. A region that was
      * removed from the federation resends its revocations when it is no longer the home. Their
      * element 0 is then too low, so they could lose to older revocations. */
-    for (size_t i = s->rejoin_rules && entry_is_marker(a) ? 1 : 0; i < 4; i++)
+    for (size_t i = s->features.rejoin_after_failover && entry_is_marker(a) ? 1 : 0; i < 4; i++)
         if (x[i] != y[i])
             return x[i] < y[i] ? -1 : 1;
     return 0;
@@ -217,7 +217,7 @@ static bool would_lose_revocation(const struct region_state *s, const struct reg
 {
     if (!entry_is_marker(e) || !revocation_is_waiting_to_be_replicated_again(s, e->key))
         return false;
-    return !e->there || (s->rejoin_rules &&
+    return !e->there || (s->features.rejoin_after_failover &&
                          e->hlc < region_find_replicated_entry_by_key(s, REGION_KEY, e->key).hlc);
 }
 

@@ -157,7 +157,7 @@ void key_version_range_advance_if_writes_may_be_lost(struct region_state *s,
 {
     const struct regions *r = s->table;
     struct region_home_status home = regions_get_home_region_status(r, rule);
-    if (s->rewind_rules && regions_all_confirmed_min_cluster_version(r) && !r->renewing &&
+    if (s->features.disk_rollback && regions_all_confirmed_min_cluster_version(r) && !r->renewing &&
         rule->kind == REGION_HOME && span_equal(home.region, regions_local_name(r)) &&
         !home.handed.len &&
         (may_have_lost_writes(&r->now.table, home.region, rule->group) ||
@@ -209,7 +209,8 @@ struct saved_failover_epoch
 key_version_range_save_before_sharing_change(const struct region_state *s, struct arena *arena)
 {
     struct span prefix = state_table(s)->target.prefix;
-    if (!s->failover_rules || !prefix.len || !regions_get_key_version_range_index(s->table, prefix))
+    if (!s->features.failover || !prefix.len ||
+        !regions_get_key_version_range_index(s->table, prefix))
         return (struct saved_failover_epoch){ 0 };
     return (struct saved_failover_epoch){ arena_copy(arena, prefix),
                                           count_takeovers(s->table, prefix) };
@@ -262,7 +263,7 @@ void key_version_range_advance_to_unused(struct region_state *s,
 {
     const struct regions *r = s->table;
     struct version_search x = { .prefix = rule->prefix };
-    if (s->era_rules && rule->since)
+    if (s->features.unique_key_versions && rule->since)
         kv_scan(s->kv, rule->prefix, 0, note_version, &x);
     int64_t used = x.highest / KV_ERA_VERSIONS;
     if (!used)
@@ -280,7 +281,7 @@ void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, in
 {
     const struct regions *r = s->table;
     const struct region_table *t = state_table(s);
-    for (size_t i = 0; s->era_rules && !r->renewing && i < t->n_rules; i++) {
+    for (size_t i = 0; s->features.unique_key_versions && !r->renewing && i < t->n_rules; i++) {
         const struct region_prefix_rule *rule = &t->rules[i];
         if (rule->kind != REGION_HOME ||
             !region_must_send_existing_keys_of_shared_prefix(r, rule) ||
@@ -345,7 +346,7 @@ static struct region_op build_tie_break(struct region_state *s, struct home_gene
 void region_resolve_concurrent_home_takeovers(struct region_state *s, int64_t now_ms)
 {
     const struct regions *r = s->table;
-    for (size_t i = 0; s->breaks_home_ties && i < r->turns.n; i++) {
+    for (size_t i = 0; s->features.breaks_home_ties && i < r->turns.n; i++) {
         struct home_generation rival = r->turns.items[i];
         const struct prefix_home *h = &r->homes.items[rival.home];
         if (!rival.turn || rival.turn != h->turn || rival.origin == r->origin ||

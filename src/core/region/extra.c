@@ -206,7 +206,7 @@ void region_count_tombstone_if_kept_for_rejoin(struct region_state *s, struct no
 static void note_forgotten(struct region_state *s, uint32_t group, const struct region_entry *e)
 {
     struct writer_state *row = region_find_writer_replication_state(s, group, e->origin);
-    if (s->rewind_rules && row && e->number > row->forgotten)
+    if (s->features.disk_rollback && row && e->number > row->forgotten)
         row->forgotten = e->number;
 }
 
@@ -252,7 +252,8 @@ void region_purge_fully_replicated_tombstones(struct region_state *s, uint32_t g
                                               int64_t now_ms)
 {
     struct collection c = { group,
-                            s->rewind_rules && region_table_has_expelled_region(state_table(s)),
+                            s->features.disk_rollback &&
+                                region_table_has_expelled_region(state_table(s)),
                             now_ms, COLLECT_MAX };
     collect_tombstones(s, &s->groups[group], &c);
     if (group == AUTH_GROUP)

@@ -54,7 +54,7 @@ void anti_entropy_back_up_received_conflict_loser(struct region_state *s, uint32
 {
     const struct group *g = &s->groups[group];
     struct region_entry kept, copied = *loser;
-    if (!s->hides_copied_entries || !entry_is_valid(loser) ||
+    if (!s->features.saves_anti_entropy_losers || !entry_is_valid(loser) ||
         entry_is_in_vector(winner, &g->applied) || entry_is_in_vector(winner, &g->theirs) ||
         entry_is_in_vector(loser, &g->applied) || !entry_is_in_vector(loser, &g->theirs))
         return;
@@ -79,7 +79,7 @@ void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_
                                                  const struct region_entry *remote)
 {
     const struct version_vector *applied = &s->groups[group].applied;
-    if (!s->recovery_rules || !remote->there || entry_is_in_vector(remote, applied))
+    if (!s->features.data_loss_recovery || !remote->there || entry_is_in_vector(remote, applied))
         return;
     bool certain = entry_is_valid(local) && entry_is_in_vector(local, applied);
     store(s, group, remote, certain ? encode(s, local) : hidden_by(s, local));
@@ -99,7 +99,7 @@ void anti_entropy_back_up_remote_conflict_loser(struct region_state *s, uint32_t
                                                 const struct region_entry *local,
                                                 const struct region_entry *loser)
 {
-    if (s->recovery_rules && !entry_is_in_vector(local, &s->groups[group].applied))
+    if (s->features.data_loss_recovery && !entry_is_in_vector(local, &s->groups[group].applied))
         store_if_newer(s, group, local, loser);
     clock_correction_save_losing_write_if_needed(s, group, local, loser);
 }
@@ -107,7 +107,7 @@ void anti_entropy_back_up_remote_conflict_loser(struct region_state *s, uint32_t
 bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t group,
                                          const struct region_entry *e)
 {
-    return s->clock_rules && e->origin == s->table->origin &&
+    return s->features.clock_correction && e->origin == s->table->origin &&
            !entry_is_in_vector(e, &s->groups[group].stable);
 }
 

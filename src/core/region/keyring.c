@@ -51,7 +51,7 @@ static bool has_deleted_version(struct region_state *s, struct span ring_key, st
 {
     struct secret_keys keys;
     bool found = false;
-    if (!s->rejoin_rules || secret_keys_read(value, &s->out, &keys) != ERR_OK)
+    if (!s->features.rejoin_after_failover || secret_keys_read(value, &s->out, &keys) != ERR_OK)
         return false;
     struct entry_list markers =
         entries_below(s, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &s->out));
@@ -80,7 +80,8 @@ void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct
     enum { HASH_DIGITS = 16 };
     const size_t skip = strlen(KEYRING_DELETED);
     bool is_marker = span_starts(key, SPAN(KEYRING_DELETED)) && key.len > skip + HASH_DIGITS;
-    if (!s->rejoin_rules || !(is_marker || store_key_holds_archived_transit_key(key)))
+    if (!s->features.rejoin_after_failover ||
+        !(is_marker || store_key_holds_archived_transit_key(key)))
         return;
     struct region_entry e = region_find_replicated_entry_by_key(s, REGION_KEY, key);
     struct span prefix =
@@ -148,8 +149,8 @@ bool keyring_archive_keys_of_conflict_loser(struct region_state *s,
 bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
                                                const struct region_entry *e)
 {
-    return s->archive_rules && e->space == REGION_KEY && e->there == THERE_VALUE &&
-           store_key_holds_archived_transit_key(e->key);
+    return s->features.saves_deleted_transit_keys && e->space == REGION_KEY &&
+           e->there == THERE_VALUE && store_key_holds_archived_transit_key(e->key);
 }
 
 int64_t region_parse_transit_key_min_version(struct span value, struct arena *arena)
@@ -171,8 +172,9 @@ int64_t region_parse_transit_key_min_version(struct span value, struct arena *ar
 static bool destroys_versions(struct region_state *s, struct span before, struct span after)
 {
     return keyring_update_drops_versions(before, after, &s->out) ||
-           (s->rejoin_rules && region_parse_transit_key_min_version(after, &s->out) >
-                                   region_parse_transit_key_min_version(before, &s->out));
+           (s->features.rejoin_after_failover &&
+            region_parse_transit_key_min_version(after, &s->out) >
+                region_parse_transit_key_min_version(before, &s->out));
 }
 
 /* Saves our copy `local` of a transit key as a conflict record if the replicated write `incoming`
@@ -194,7 +196,7 @@ void keyring_back_up_keys_destroyed_in_split_brain(struct region_state *s,
             region_store_write_conflict(s, region_entry_replication_group_id(s, local), local,
                                         incoming, "revoked");
     }
-    if (s->failover_rules && local->space == REGION_KEY && local->there == THERE_VALUE &&
+    if (s->features.failover && local->space == REGION_KEY && local->there == THERE_VALUE &&
         !local->fate && store_key_holds_vault_transit_key(local->key) &&
         region_write_may_be_split_brain(s, local) &&
         destroys_versions(s, local->value, incoming->value))

@@ -258,7 +258,7 @@ static bool is_redundant_past_deletion(const struct region_state *s,
                                        const struct region_entry *here,
                                        const struct region_entry *theirs)
 {
-    return s->skips_past_deletions && theirs->past && theirs->there == THERE_DELETED &&
+    return s->features.skips_past_deletions && theirs->past && theirs->there == THERE_DELETED &&
            here->there == THERE_DELETED && !here->fate;
 }
 
@@ -339,7 +339,7 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
     if (entry_is_conflict(&e))
         region_store_write_conflict_from_remote(s, &e);
     else if (!c->flag || !replace_outdated(s, c->group, &e))
-        merge(s, c->group, &e, s->recovery_rules && c->number);
+        merge(s, c->group, &e, s->features.data_loss_recovery && c->number);
     if (e.there == THERE_DELETED && !entry_is_in_vector(&e, &g->applied))
         s->deleted_user = revocation_marker_get_deleted_user_name(s, &e);
     return ERR_OK;
@@ -370,7 +370,7 @@ bool anti_entropy_entry_needs_repair(const struct region_state *s,
     int order = region_entry_compare_write_order(s, remote, &here);
     if (!order)
         order = span_compare(remote->value, here.value);
-    if (order || !s->recovery_rules || remote->there != THERE_VALUE)
+    if (order || !s->features.data_loss_recovery || remote->there != THERE_VALUE)
         return order > 0;
     return remote->type != here.type ? remote->type > here.type : remote->version > here.version;
 }

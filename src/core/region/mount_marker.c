@@ -24,7 +24,8 @@ struct span mount_build_key_to_track_tightened_settings(const struct region_stat
                                                         const struct region_entry *e,
                                                         struct arena *arena)
 {
-    if (!s->era_rules || e->space != REGION_KEY || !span_starts(e->key, SPAN(MOUNT_RECORDS)))
+    if (!s->features.unique_key_versions || e->space != REGION_KEY ||
+        !span_starts(e->key, SPAN(MOUNT_RECORDS)))
         return SPAN_NONE;
     struct span uuid = span_text(mount_decode(e->key, e->value, arena)->uuid);
     return uuid.len ? ARENA_JOIN(arena, SPAN(MOUNT_MARKERS), uuid) : SPAN_NONE;

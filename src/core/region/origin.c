@@ -63,7 +63,7 @@ static void rewind_own_if_rolled_back(struct region_state *s, const struct regio
 {
     struct history_position stable = { version_vector_get(&s->groups[e->group].stable, e->origin),
                                        0 };
-    bool suspect = s->recovery_rules
+    bool suspect = s->features.data_loss_recovery
                        ? wrote_unaware(s, e, before)
                        : e->why <= REGION_END_EXPELLED &&
                              writer_ids_are_of_same_region(e->origin, s->table->origin) &&
@@ -113,7 +113,7 @@ static void rewind_to_end(struct region_state *s, const struct region_retired_wr
 static bool ends_differently(const struct region_state *s, const struct region_retired_writer *e,
                              struct history_position at)
 {
-    return s->recovery_rules && at.number == e->last && at.chain && e->chain &&
+    return s->features.data_loss_recovery && at.number == e->last && at.chain && e->chain &&
            at.chain != e->chain &&
            version_vector_get(&s->groups[e->group].stable, e->origin) < e->last;
 }
@@ -152,7 +152,7 @@ void region_reconfigure_replication_for_new_table(struct region_state *s,
         anti_entropy_abort_merging_remote_entries(s, group);
         /* Schedule tombstone collection. Some tombstones are kept only while a region is removed,
          * and the new table may have added that region back. */
-        s->groups[group].unswept |= s->rewind_rules;
+        s->groups[group].unswept |= s->features.disk_rollback;
     }
     for (size_t i = 0, n = s->rows.n; i < n; i++)
         if (!s->rows.items[i].fate)
@@ -204,7 +204,7 @@ void region_encode_writer_last_record_per_group(
         buf_u64(out, e->common.chain);
         buf_varint(out, e->rewinds);
     }
-    for (uint32_t group = 1; s->recovery_rules && group <= REGION_GROUPS_MAX; group++)
+    for (uint32_t group = 1; s->features.data_loss_recovery && group <= REGION_GROUPS_MAX; group++)
         buf_varint(out, last_record_by_group[group].uncertain);
 }
 
@@ -300,7 +300,7 @@ enum err region_switch_to_new_writer_id(struct region_state *s, const struct reg
     if (s->table->renewing == REGION_END_RESTAMPED) {
         int64_t accepted_ms = state_table(s)->accepted_ms;
         s->last_hlc = region_hlc((now_ms > accepted_ms ? now_ms : accepted_ms) + REGION_AHEAD_MS);
-        if (s->recovery_rules && c->chain > s->last_hlc)
+        if (s->features.data_loss_recovery && c->chain > s->last_hlc)
             s->last_hlc = c->chain;
         s->table->restamp_hlc = s->table->restore_rules ? c->origin : 0;
         s->table->restamp_replaced_hlc = 0;
@@ -372,8 +372,8 @@ void region_delete_local_copy_of_replicated_keys(struct region_state *s, int64_t
 {
     const struct region_table *t = state_table(s);
     struct purge p = { .keys = ARENA_ARRAY(arena, struct span, PURGE_MAX),
-                       .conflicts = !s->recovery_rules,
-                       .keeps_revocations = s->revocation_rules };
+                       .conflicts = !s->features.data_loss_recovery,
+                       .keeps_revocations = s->features.revocations };
     for (size_t i = 0; i < t->n_rules; i++) {
         p.prefix = t->rules[i].prefix;
         kv_scan(s->kv, p.prefix, 0, collect_shared_key, &p);

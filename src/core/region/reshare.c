@@ -36,7 +36,7 @@ bool region_entry_written_under_old_prefix_rule(const struct region_state *s, ui
 bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
                                                  const struct region_entry *e)
 {
-    if (!s->failover_rules || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
+    if (!s->features.failover || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
         e->there != THERE_VALUE || keys_is_reserved(e->key))
         return false;
     /* A key without a replication timestamp existed before its prefix was shared between regions. A
@@ -115,7 +115,7 @@ static uint64_t find_copier(const struct regions *r, const struct region_prefix_
 bool region_key_awaits_resync(const struct region_state *s, struct span key)
 {
     const struct regions *r = s->table;
-    const struct region_prefix_rule *rule = s->crdt_puts_await_copy && state_table(s)->cut
+    const struct region_prefix_rule *rule = s->features.crdt_puts_await_copy && state_table(s)->cut
                                                 ? region_find_prefix_rule_for_key(r, key)
                                                 : NULL;
     if (!rule || !rule->since || !region_is_catching_up(s, rule->group))
@@ -337,7 +337,7 @@ void region_delete_leftover_key_after_sharing_change(struct region_state *s, uin
 {
     struct region_entry here = region_find_replicated_entry_by_key(s, space, key);
     struct region_entry none = { .key = key, .space = space, .time_ms = now_ms };
-    bool stray = s->failover_rules && region_key_lacks_replication_metadata(s, &here);
+    bool stray = s->features.failover && region_key_lacks_replication_metadata(s, &here);
     if (!stray && !is_leftover(s, &here))
         return;
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, &here);
@@ -407,7 +407,8 @@ static bool visit_leftover(void *context, const struct region_entry *e)
 {
     struct region_sync *y = context;
     const struct region_state *s = *y->state;
-    if (is_leftover(s, e) || (s->failover_rules && region_key_lacks_replication_metadata(s, e))) {
+    if (is_leftover(s, e) ||
+        (s->features.failover && region_key_lacks_replication_metadata(s, e))) {
         y->sweep.found = true;
         region_sync_propose_raft_command(
             y, (struct region_command){ .kind = REGION_DO_LEFTOVER,

@@ -20,7 +20,7 @@ bool region_key_lacks_replication_metadata(const struct region_state *s,
  * version 22. */
 static inline bool region_has_copy_recovery(const struct region_state *s)
 {
-    return s->denylist_rules;
+    return s->features.denylists;
 }
 /* True if this region may still lack the key after a change of its prefix's sharing rule. Such a
  * change causes the prefix's keys to be sent again. If this region has learned of that only through

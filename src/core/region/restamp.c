@@ -141,11 +141,11 @@ clock_correction_decide_next_step(struct region_sync *sync,
     }
     if (!r->hlc)
         *valid_hlc = s->last_hlc;
-    if (r->hlc && (!s->clock_rules || is_caught_up(sync, r->since_ms)))
+    if (r->hlc && (!s->features.clock_correction || is_caught_up(sync, r->since_ms)))
         return RESTAMP_SWITCH;
     if (sync->now_ms - r->since_ms <= PATIENCE_MS)
         return RESTAMP_WAIT;
-    return s->cancels_restamps ? RESTAMP_CANCEL : RESTAMP_SWITCH;
+    return s->features.cancels_clock_correction ? RESTAMP_CANCEL : RESTAMP_SWITCH;
 }
 
 /* ---- the queue of writes, oldest first ---- */
@@ -246,7 +246,7 @@ bool clock_correction_retimestamp_write(struct region_state *s, uint32_t group,
                                         struct region_entry *e, uint64_t hlc, int64_t now_ms)
 {
     struct region_entry rival;
-    if (!s->clock_rules || !hlc) {
+    if (!s->features.clock_correction || !hlc) {
         e->hlc = region_next_hlc(s);
         return true;
     }

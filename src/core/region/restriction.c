@@ -393,7 +393,7 @@ enum { FIELDS = sizeof(fields) / sizeof(*fields), FIELDS_BELOW_18 = 38 };
 
 static const struct field *fields_end(const struct region_state *s)
 {
-    return fields + (s->failover_rules ? FIELDS : FIELDS_BELOW_18);
+    return fields + (s->features.failover ? FIELDS : FIELDS_BELOW_18);
 }
 
 /* ---- records ---- */
@@ -405,7 +405,7 @@ static enum record_kind kind_of(const struct region_state *s, const struct regio
     if (span_starts(e->key, keys_prefix(KEYS_APPROLE)) ||
         span_starts(e->key, SPAN("confman/vault/data/")))
         return LOGIN;
-    if (!s->failover_rules)
+    if (!s->features.failover)
         return OTHER;
     if (span_starts(e->key, keys_prefix(KEYS_POLICY)))
         return POLICY;
@@ -447,7 +447,7 @@ static json_t *read_record(const struct region_state *s, const struct region_ent
         return policy_normalize(e->value);
     if (kind == TRANSIT)
         return read_settings(e->value, arena);
-    if (s->failover_rules && span_starts(e->key, keys_prefix(KEYS_APPROLE)) &&
+    if (s->features.failover && span_starts(e->key, keys_prefix(KEYS_APPROLE)) &&
         bearer_role_read(e->value, &role) == ERR_OK)
         return bearer_role_to_json(&role);
     return read_object(e->value);
@@ -572,7 +572,7 @@ static json_t *find_changes(const struct region_state *s, enum record_kind kind,
             json_object_set_new(found, f->name, json_pack("{sO*sO*}", "old", c.old, "new", c.new));
         json_decref(c.record);
     }
-    if (was && s->failover_rules)
+    if (was && s->features.failover)
         find_denying_policies(s, was, is, arena, found);
     return found;
 }
@@ -588,7 +588,7 @@ static bool repeat_changes(const struct region_state *s, enum record_kind kind, 
         struct change c = { f, record, json_object_get(one, "old"), json_object_get(one, "new") };
         changed = (one && repeat(&c)) || changed;
     }
-    return (s->failover_rules && require_policies(record, json_object_get(changes, DENYING))) ||
+    return (s->features.failover && require_policies(record, json_object_get(changes, DENYING))) ||
            changed;
 }
 

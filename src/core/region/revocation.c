@@ -82,7 +82,8 @@ static bool marker_read(const struct non_kv_item *x, struct marker *out)
 static bool is_restriction(const struct region_state *s, const struct marker *m)
 {
     struct region_entry e = { .space = m->space, .key = m->key };
-    return s->vault_rules && revocation_marker_tightens_vault_settings(s, &e, m->replacement);
+    return s->features.vault_conflicts &&
+           revocation_marker_tightens_vault_settings(s, &e, m->replacement);
 }
 
 static void write_marker_prefix(uint8_t space, struct span key, struct buf *out)
@@ -262,16 +263,16 @@ void revocation_queue_markers_for_local_write(struct region_state *s,
         !is_tracked(s, after->space, after->key))
         return;
     arena_open_small(&arena, s->alloc);
-    grants_for_each_added_or_revoked(before, after, s->cascade_rules, &arena, on_grant_changed,
-                                     &(struct change){ s, after });
-    if (s->vault_rules)
+    grants_for_each_added_or_revoked(before, after, s->features.cascading_deletes, &arena,
+                                     on_grant_changed, &(struct change){ s, after });
+    if (s->features.vault_conflicts)
         note_restrictions(s, before, after, &arena);
-    if (s->cascade_rules && is_secret(after) && before->there == THERE_VALUE &&
+    if (s->features.cascading_deletes && is_secret(after) && before->there == THERE_VALUE &&
         after->there == THERE_DELETED)
         add_marker(s, &(struct marker){ REGION_KEY, after->key,
                                         grant_revocation_id_for_secret_settings(before, &arena),
                                         SPAN_NONE });
-    if (s->cascade_rules &&
+    if (s->features.cascading_deletes &&
         revocation_get_vault_mount_if_write_disabled_it(s, after, &arena, &mount))
         add_parent_marker(s, mount);
     arena_close(&arena);
@@ -371,7 +372,7 @@ static void find_parent_markers(const struct region_state *s, const struct regio
 {
     struct revocation_parent parents[PARENTS_MAX];
     struct arena arena;
-    if (!s->cascade_rules || !s->tombstones)
+    if (!s->features.cascading_deletes || !s->tombstones)
         return;
     arena_open_small(&arena, s->alloc);
     for (size_t i = revocation_find_owning_mount_or_approle(e, &arena, parents); i-- > 0;)
@@ -431,13 +432,13 @@ static void reserve_policy_name(struct region_state *s, const struct region_entr
     struct span name = span_from(deletion->key, keys_prefix(KEYS_POLICY).len);
     struct region_entry e = { .key = ARENA_JOIN(&s->out, SPAN(KEYS_DELETED_POLICIES), name),
                               .there = THERE_VALUE,
-                              .value = s->vault_rules ? last_text : SPAN_NONE,
+                              .value = s->features.vault_conflicts ? last_text : SPAN_NONE,
                               .time_ms = deletion->time_ms,
                               .author = deletion->author };
     struct kv_counts counts = { 0 };
     if (kv_get(s->kv, e.key, 0)) {
         struct region_entry old = region_find_replicated_entry_by_key(s, REGION_KEY, e.key);
-        if (!s->vault_rules || (!old.fate && span_equal(old.value, last_text)))
+        if (!s->features.vault_conflicts || (!old.fate && span_equal(old.value, last_text)))
             return;
         counts = (struct kv_counts){ old.count, old.version };
     }
@@ -481,7 +482,7 @@ static void overwrite(struct region_state *s, const struct region_entry *lost,
 static bool is_removed_secret(const struct region_state *s, const struct region_entry *e,
                               const struct map *revoked, struct arena *arena)
 {
-    return s->cascade_rules && revoked->n && is_secret(e) &&
+    return s->features.cascading_deletes && revoked->n && is_secret(e) &&
            !region_entry_grants_any_access(e, arena) &&
            map_get(revoked, grant_revocation_id_for_secret_settings(e, arena));
 }
@@ -525,8 +526,8 @@ static bool remove_revoked(const struct region_state *s, struct region_entry *e,
     }
     acl_restriction_checker_clear_cache(&check);
     e->time_ms = revoked.n ? cause->time_ms : e->time_ms;
-    bool changed =
-        revoked.n && grants_remove_revoked_from_entry(e, &revoked, s->cascade_rules, arena);
+    bool changed = revoked.n && grants_remove_revoked_from_entry(
+                                    e, &revoked, s->features.cascading_deletes, arena);
     if (is_removed_secret(s, e, &revoked, arena)) {
         e->there = THERE_DELETED;
         e->value = SPAN_NONE;
@@ -557,7 +558,7 @@ void revocation_erase_destroyed_secret_versions(const struct region_state *s,
     struct span no_replacement = SPAN_NONE;
     struct map revoked;
     struct marker m;
-    if (!s->conflict_rules || !is_secret(loser) || loser->there != THERE_VALUE)
+    if (!s->features.erases_destroyed_secrets || !is_secret(loser) || loser->there != THERE_VALUE)
         return;
     find_markers_for(s, loser, &markers);
     map_open(&revoked, s->alloc);
@@ -578,7 +579,7 @@ bool secret_losing_write_made_only_revocations(const struct region_state *s,
 {
     struct region_entry result = *winner, cause = { 0 };
     struct arena arena;
-    if (!s->cascade_rules || !is_secret(loser) || winner->there != THERE_VALUE)
+    if (!s->features.cascading_deletes || !is_secret(loser) || winner->there != THERE_VALUE)
         return false;
     arena_open_small(&arena, s->alloc);
     bool kept = remove_revoked(s, &result, NULL, true, &arena, &cause) &&
@@ -596,7 +597,7 @@ static struct region_entry find_entry_in_force(const struct region_state *s, uin
                                                struct span key)
 {
     struct region_entry e = region_find_replicated_entry_by_key(s, space, key);
-    if (s->failover_rules && !e.there && space == REGION_KEY &&
+    if (s->features.failover && !e.there && space == REGION_KEY &&
         span_is(key, RESTRICTION_DEFAULT_POLICY))
         return (struct region_entry){ .key = key,
                                       .there = THERE_VALUE,
@@ -613,7 +614,7 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
         return;
     arena_open_small(&arena, s->alloc);
     bool changed = remove_revoked(s, &next, before, false, &arena, &cause);
-    if (changed && s->clock_rules && is_secret(&next))
+    if (changed && s->features.clock_correction && is_secret(&next))
         secret_entry_advance_updated_timestamp(&next, &arena);
     /* `lost` is what the conflict list will show: normally the value before the revocation was
      * enforced. For a secret, use the value after it, so that destroyed versions do not survive in
@@ -650,7 +651,7 @@ static void enforce_on_children(struct region_state *s, struct revocation_parent
 {
     struct revocation_children children = { 0 };
     struct arena arena;
-    if (!s->cascade_rules)
+    if (!s->features.cascading_deletes)
         return;
     arena_open_small(&arena, s->alloc);
     revocation_find_keys_under_mount_or_approle(s, p, &arena, &children);
@@ -711,7 +712,8 @@ static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
         return;
     if (m.space == REGION_KEY)
         enforce_on_children(s, (struct revocation_parent){ m.key, m.grant }, before);
-    if (s->era_rules && m.space == REGION_KEY && span_starts(m.key, SPAN(MOUNT_MARKERS)))
+    if (s->features.unique_key_versions && m.space == REGION_KEY &&
+        span_starts(m.key, SPAN(MOUNT_MARKERS)))
         enforce_on_mount(s, m.key, before);
     else if (m.key.len)
         enforce_on_entry(s, m.space, m.key, before);
@@ -752,9 +754,9 @@ bool revocation_any_not_yet_enforced_by_home_region(const struct region_state *s
 static bool has_grant(const struct region_state *s, struct acl_restriction_checker *c,
                       const struct marker *m)
 {
-    return is_restriction(s, m)
-               ? acl_vault_record_still_allows_revoked_access(s, c, m->replacement)
-               : region_entry_contains_access_grant(c->entry, m->grant, s->cascade_rules, s->alloc);
+    return is_restriction(s, m) ? acl_vault_record_still_allows_revoked_access(s, c, m->replacement)
+                                : region_entry_contains_access_grant(
+                                      c->entry, m->grant, s->features.cascading_deletes, s->alloc);
 }
 
 /* Detects that another region's write `e` deliberately restores revoked access: `e` grants the
@@ -798,7 +800,7 @@ static void enforce_new_markers(struct region_state *s, uint64_t origin,
                                 const struct region_record *r)
 {
     struct version_vector before = { 0 };
-    if (s->cascade_rules &&
+    if (s->features.cascading_deletes &&
         r->number > region_find_writer_replication_state(s, AUTH_GROUP, origin)->ahead.number) {
         version_vector_copy(&before, s->alloc, &s->groups[AUTH_GROUP].applied);
         version_vector_set(&before, s->alloc, origin, r->number - 1);
@@ -822,7 +824,7 @@ void revocation_remove_revoked_grants_after_write(struct region_state *s, uint64
         space = is_auth ? space : REGION_KEY;
         struct span key = is_auth ? op->auth.name : op->put.key;
         bool tracked = is_tracked(s, space, key);
-        if (!tracked && !(home && s->cascade_rules && keys_is_reserved(key)))
+        if (!tracked && !(home && s->features.cascading_deletes && keys_is_reserved(key)))
             continue;
         struct region_entry e = region_find_replicated_entry_by_key(s, space, key);
         if (tracked && !r->ahead && e.origin == writer_id && e.number == r->number)
@@ -849,7 +851,7 @@ bool revocation_is_waiting_to_be_replicated_again(const struct region_state *s, 
     if (e.fate != FATE_REVIEW)
         return false;
     const struct non_kv_item *x = non_kv_item_find(s, REGION_KEY, marker);
-    if (!s->cascade_rules || !x || !marker_read(x, &m) ||
+    if (!s->features.cascading_deletes || !x || !marker_read(x, &m) ||
         (m.grant != GRANT_CONTENTS && !is_restriction(s, &m)))
         return true;
     const struct region_retired_writer *end =
@@ -869,7 +871,7 @@ static void reissue_markers(struct region_state *s, const struct items *markers)
             continue;
         VEC_PUSH(&s->markers, s->alloc, e.key);
         struct non_kv_item *const *x = &markers->list.items[i];
-        if (s->failover_rules && i + 1 < markers->list.n && x[1]->stamp.dot == x[0]->stamp.dot &&
+        if (s->features.failover && i + 1 < markers->list.n && x[1]->stamp.dot == x[0]->stamp.dot &&
             revocation_is_waiting_to_be_replicated_again(s, span_of(x[1]->bytes, x[1]->key_len)))
             continue;
         region_replicate_user_and_role_changes(

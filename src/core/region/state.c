@@ -69,104 +69,11 @@ void region_free_last_command_result(struct region_state *s)
         non_kv_items_free_removed(s);
 }
 
-void region_enable_data_loss_recovery_features(struct region_state *s, bool enabled)
+void region_set_features(struct region_state *s, struct region_features features)
 {
-    s->recovery_rules = enabled;
-}
-
-void region_enable_cascading_revocation(struct region_state *s, bool enabled)
-{
-    s->cascade_rules = enabled;
-}
-
-void region_enable_vault_conflict_handling(struct region_state *s, bool enabled)
-{
-    s->vault_rules = enabled;
-}
-
-void region_enable_disk_rollback_handling(struct region_state *s, bool enabled)
-{
-    s->rewind_rules = enabled;
-}
-
-void region_enable_failover_features(struct region_state *s, bool enabled)
-{
-    s->failover_rules = enabled;
-}
-
-void region_enable_key_version_reuse_prevention(struct region_state *s, bool enabled)
-{
-    s->era_rules = enabled;
-}
-
-void region_enable_secret_erasure_in_conflicts(struct region_state *s, bool enabled)
-{
-    s->conflict_rules = enabled;
-}
-
-void region_enable_clock_correction(struct region_state *s, bool enabled)
-{
-    s->clock_rules = enabled;
-}
-
-void region_enable_revocation_surviving_log_discard(struct region_state *s, bool enabled)
-{
-    s->denylist_rules = enabled;
-}
-
-void region_enable_recovery_from_multiple_restores(struct region_state *s, bool enabled)
-{
-    s->table->restore_rules = enabled;
-}
-
-void region_make_clock_correction_cancelable(struct region_state *s, bool enabled)
-{
-    s->cancels_restamps = enabled;
-}
-
-void region_enable_saving_deleted_transit_keys(struct region_state *s, bool enabled)
-{
-    s->archive_rules = enabled;
-}
-
-void region_enable_rejoin_after_forced_failover(struct region_state *s, bool enabled)
-{
-    s->rejoin_rules = enabled;
-}
-
-void region_enable_home_region_tiebreak(struct region_state *s, bool enabled)
-{
-    s->breaks_home_ties = enabled;
-}
-
-void region_enable_saving_anti_entropy_losing_writes(struct region_state *s, bool enabled)
-{
-    s->hides_copied_entries = enabled;
-}
-
-void region_enable_rejecting_crdt_puts_during_resync(struct region_state *s, bool enabled)
-{
-    s->crdt_puts_await_copy = enabled;
-}
-
-void region_enable_keeping_superseded_home_moves(struct region_state *s, bool enabled)
-{
-    s->table->keeps_superseded = enabled;
-}
-
-void region_enable_revoke_on_clock_correction_cancel(struct region_state *s, bool enabled)
-{
-    s->revokes_after_cancel = enabled;
-}
-
-void region_enable_keeping_tombstones_in_anti_entropy(struct region_state *s, bool enabled)
-{
-    s->skips_past_deletions = enabled;
-}
-
-void region_enable_revocation_features(struct region_state *s, bool enabled)
-{
-    s->revocation_rules = enabled;
+    s->features = features;
+    s->table->restore_rules = features.repeated_restores;
+    s->table->keeps_superseded = features.keeps_superseded_home_moves;
 }
 
 void region_begin_store_txn_if_needed(struct region_state *s, int64_t time_ms, struct span author)
@@ -280,7 +187,8 @@ bool region_is_replication_paused(const struct region_state *s, uint32_t group)
 
 bool region_may_apply_writes_from_other_regions(const struct region_state *s, uint32_t group)
 {
-    if (s->clock_rules && s->table->renewing == REGION_END_RESTAMPED && !s->table->reissuing)
+    if (s->features.clock_correction && s->table->renewing == REGION_END_RESTAMPED &&
+        !s->table->reissuing)
         return !s->groups[group].comparison &&
                !regions_local_region_is_joining_group(s->table, group);
     return !region_is_replication_paused(s, group);

@@ -159,49 +159,8 @@ struct region_state {
     int64_t settled_revision;
 
     /* State of the command that is being applied. */
-    /* True if the cluster version enables the rules for recovery from data loss
-     * (region_enable_data_loss_recovery_features). */
-    bool recovery_rules;
-    bool revocation_rules; /* see region_enable_revocation_features */
-    /* True if the rules of cluster version 15 apply: deleting a Vault mount or AppRole also deletes
-     * the keys written below it concurrently (region_enable_cascading_revocation). */
-    bool cascade_rules;
-    /* True if the rules of cluster version 16 apply, for concurrent writes to Vault roles, policies
-     * and mounts (region_enable_vault_conflict_handling). */
-    bool vault_rules;
-    bool rewind_rules; /* enables the rules for recovering from a disk rollback (state.h) */
-    /* Enables the rules for conflicts after a failover or split brain; see
-     * region_enable_failover_features. */
-    bool failover_rules;
-    /* Enables the rules that keep a key's version numbers from being reused; see
-     * region_enable_key_version_reuse_prevention. */
-    bool era_rules;
-    /* Enables the rules of cluster version 21, which limit what is stored as a conflict; see
-     * region_enable_secret_erasure_in_conflicts. */
-    bool conflict_rules;
-    bool clock_rules;      /* see region_enable_clock_correction */
-    bool denylist_rules;   /* see region_enable_revocation_surviving_log_discard */
-    bool cancels_restamps; /* see region_make_clock_correction_cancelable */
-    bool archive_rules;    /* see region_enable_saving_deleted_transit_keys */
-    /* True if the rules of cluster version 25 apply, for a former home region that returns after a
-     * forced failover (region_enable_rejoin_after_forced_failover). */
-    bool rejoin_rules;
-    /* Enables the tiebreak between two regions that became a prefix's home concurrently; see
-     * region_enable_home_region_tiebreak. */
-    bool breaks_home_ties;
-    int64_t command_ms;    /* the time of the region command that is running, or 0 */
-    /* If true, anti-entropy does not replace our tombstone with an old deletion from the other
-     * region's history of the key; see region_enable_keeping_tombstones_in_anti_entropy. */
-    bool skips_past_deletions;
-    /* If true, revoked access is removed when a correction of wrong timestamps is canceled; see
-     * region_enable_revoke_on_clock_correction_cancel. */
-    bool revokes_after_cancel;
-    /* If true, an entry that loses to one copied by an unfinished anti-entropy run is saved, so
-     * that it can be restored; see region_enable_saving_anti_entropy_losing_writes. */
-    bool hides_copied_entries;
-    /* True if puts of CRDT keys are refused while a prefix is copied to a changed list of regions
-     * (region_enable_rejecting_crdt_puts_during_resync). */
-    bool crdt_puts_await_copy;
+    struct region_features features;
+    int64_t command_ms; /* the time of the region command that is running, or 0 */
     struct arena out;
     struct buf scratch;
     VEC(struct region_applied_record) written;

@@ -93,7 +93,7 @@ struct regions {
      * enabled. */
     uint32_t auth_groups;
     /* True if the cluster version supports recovery from repeated restores
-     * (region_enable_recovery_from_multiple_restores). Not saved in checkpoints. */
+     * (region_features.repeated_restores). Not saved in checkpoints. */
     bool restore_rules;
     /* These track the correction of writes that were made while the clock was ahead (restamp.c).
      * `restamp_hlc` is the new timestamp of the last corrected write, and `restamp_replaced_hlc` is
@@ -126,7 +126,7 @@ struct regions {
      * each points to memory owned by the entry in `homes` for the same prefix. */
     VEC(struct prefix_home) superseded;
     /* If true, the loser of two competing moves of a home region is kept, in case the winning move
-     * is discarded (region_enable_keeping_superseded_home_moves). This field is not saved. */
+     * is discarded (region_features.keeps_superseded_home_moves). This field is not saved. */
     bool keeps_superseded;
 };
 

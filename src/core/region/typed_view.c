@@ -243,10 +243,10 @@ static bool continues_winner(const struct region_state *s, const struct region_e
     uint32_t group = region_entry_replication_group_id(s, lost);
     /* A region that has left the replication group cannot compute the lost amount, because it does
      * not know which additions to the counter the other regions kept. */
-    if (s->failover_rules && lost->fate == FATE_REVIEW &&
+    if (s->features.failover && lost->fate == FATE_REVIEW &&
         !region_self_is_in_replication_group(s, group))
         return false;
-    if (!s->recovery_rules || lost->fate != FATE_REVIEW || !won->there)
+    if (!s->features.data_loss_recovery || lost->fate != FATE_REVIEW || !won->there)
         return lost->fate != FATE_VALID;
     for (const struct writer_state *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->fate && row->group == group && row->origin == won->origin &&
@@ -264,7 +264,8 @@ bool crdt_describe_lost_write_as_json_op(struct region_state *s, struct region_e
     struct jsonw w;
     if (!crdt_deserialize_state_component(winner, &key, &kept) ||
         !crdt_deserialize_state_component(loser, &key, &p) ||
-        (p.tag == TAG_TRANSFER && !s->recovery_rules) || (p.tag == TAG_EXISTS && !p.gone))
+        (p.tag == TAG_TRANSFER && !s->features.data_loss_recovery) ||
+        (p.tag == TAG_EXISTS && !p.gone))
         return false;
     if (p.gone && ((kept.gone && !may_exist_elsewhere) || was_replaced(s, key, &p, loser)))
         return false;

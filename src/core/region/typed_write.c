@@ -78,8 +78,8 @@ static bool may_reclaim(const struct region_state *s, uint32_t group, struct spa
     for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++)
         if (e->group == group && version_vector_get(&s->groups[group].applied, e->origin) < e->last)
             return false;
-    bool gone = s->failover_rules ? !region_is_in_replication_group(t, from, group)
-                                  : region_find_index_by_name(t, from) < 0;
+    bool gone = s->features.failover ? !region_is_in_replication_group(t, from, group)
+                                     : region_find_index_by_name(t, from) < 0;
     return gone && !regions_proposed_table(s->table) &&
            regions_self_is_replication_group_coordinator(s->table, group);
 }

@@ -31,7 +31,7 @@ void region_advance_applied_position(struct region_state *s, uint32_t group, uin
                                              arena_copy(&s->out, bytes) };
     VEC_PUSH(&s->written, s->alloc, written);
     row->chain = region_add_record_to_log_checksum(row->chain, bytes);
-    if (s->rewind_rules && writer_id == s->table->origin)
+    if (s->features.disk_rollback && writer_id == s->table->origin)
         region_save_log_checksum_at_record(s, row, r->number);
     for (size_t i = 0; i < r->deps.n; i++)
         version_vector_set(&row->seen, s->alloc, r->deps.items[i].origin, r->deps.items[i].number);
@@ -256,7 +256,7 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
              (r->renewing == REGION_END_RESTAMPED &&
               !clock_correction_retimestamp_write(s, group, &e, hlc, now_ms)))
         return;
-    else if (r->renewing == REGION_END_FORKED && s->rewind_rules)
+    else if (r->renewing == REGION_END_FORKED && s->features.disk_rollback)
         region_assign_unused_key_version_after_fork(s, &e, now_ms);
     region_set_entry_timestamp_and_record_id(s, group, e.hlc, &e);
     struct region_op op = region_build_replication_op_for_entry(&e);

@@ -1,5 +1,6 @@
 /* One region: its log, its outbox, its leader, and what can happen to its disk. */
 #include "sim.h"
+#include "core/region/state_int.h"
 #include "core/region/table_int.h"
 
 struct span site_name(int i)
@@ -328,6 +329,9 @@ static void load(struct machine *m, struct span bytes)
         MUST(machine_load(m, piece) == ERR_OK, "P12");
     MUST(machine_load_end(m) == ERR_OK, "P12");
     MUST(!m->regions || m->regions->restore_rules == (m->level >= MACHINE_LEVEL_RESTORES), "P12");
+    MUST(!m->region ||
+             m->region->features.data_loss_recovery == (m->level >= MACHINE_LEVEL_RECOVERY),
+         "P12");
 }
 
 static void end_twin(struct site *s)

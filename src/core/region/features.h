@@ -1,0 +1,146 @@
+/* features: the replication rules that depend on the cluster version. */
+#pragma once
+#include <stdbool.h>
+
+/* Each field turns on rules that a cluster version added. The rules must stay off below that
+ * version, because members on older releases have to compute the same state. */
+struct region_features {
+    /* Enables the rules of cluster version 12 (MACHINE_LEVEL_RECOVERY), for recovery from data
+     * loss.
+     *
+     * - An entry that anti-entropy overwrites is saved, so that it can be restored (hidden.c).
+     * - A region that leaves the federation keeps its conflicts, because it may have the only
+     *   copy.
+     * - If a transfer of a bounded counter's share is discarded, it is stored as a conflict.
+     * - A repair also compares the types and version numbers of values.
+     * - A region that was restored from a backup is not suspected of a disk rollback, so it
+     *   keeps its own records (origin.c).
+     * - REGION_DO_GOSSIP and REGION_DO_ENTRY use their field `number`. REGION_DO_ORIGIN uses
+     *   `chain`, and lists the records that may exist on both sides of a fork. */
+    bool data_loss_recovery;
+    /* Enables the rules of cluster version 13 (MACHINE_LEVEL_REVOCATIONS).
+     *
+     * - A conflict with the reason "revoked" names the region that made the revocation, instead
+     *   of the home region that enforced it.
+     * - A region that leaves the federation keeps its service accounts and its records of
+     *   logouts. Otherwise a disabled account or a logged-out token would work again. */
+    bool revocations;
+    /* Enables the rules of cluster version 15 (MACHINE_LEVEL_CASCADE).
+     *
+     * - Deleting a Vault mount or AppRole also deletes the keys that a second home region wrote
+     *   below it at the same time (parent.h).
+     * - Deleting a version of a secret counts as a revocation, so it wins against concurrent
+     *   writes. */
+    bool cascading_deletes;
+    /* Enables the rules of cluster version 16 (MACHINE_LEVEL_VAULT_MERGE).
+     *
+     * - Reducing the access that a Vault role gives counts as a revocation, so it wins against
+     *   concurrent writes (restriction.h).
+     * - The last text of a deleted Vault policy is kept, so that it still restricts the tokens
+     *   that have the policy.
+     * - No conflicts are stored for the internal keys of the mount table. */
+    bool vault_conflicts;
+    /* Enables the rules of cluster version 17 (MACHINE_LEVEL_REWINDS), which limit the damage of
+     * a disk rollback or a split brain.
+     *
+     * - A home region avoids reusing a key's version numbers (era.h). It renumbers the writes
+     *   that it made after a disk rollback, and starts a new range of numbers if it may have
+     *   lost writes.
+     * - A discarded deletion is stored as a conflict if the deleted value may reappear.
+     * - Tombstones are kept longer while a region is removed, in case that region returns
+     *   (extra.c).
+     * - To detect a rollback of its own disk, this region keeps the chain hashes of its records
+     *   until all regions have confirmed them. If a needed hash is missing, it assumes a fork
+     *   (beat.c). */
+    bool disk_rollback;
+    /* Enables the rules of cluster version 18. These are the main rules;
+     * docs/internals/invariants.md has the guarantees that depend on them.
+     *
+     * - Tightening a Vault policy, a mount's TTLs or a transit key's settings counts as a
+     *   revocation, so it wins against concurrent writes (restriction.h).
+     * - If versions of a transit key are destroyed during a possible split brain, the old key is
+     *   saved as a conflict (keyring.c).
+     * - A local key whose prefix became shared in this region's absence is deleted and saved as
+     *   a conflict (reshare.c). */
+    bool failover;
+    /* Enables the rules of cluster version 20.
+     *
+     * - A home region's range of version numbers (era.h) survives every change of the prefix's
+     *   sharing rule, so that no number is used twice.
+     * - A lowered TTL of a Vault mount applies even if a second home region has moved the mount
+     *   to another path (mount_marker.h). */
+    bool unique_key_versions;
+    /* Enables the rules of cluster version 21.
+     *
+     * - When a secret is stored as a conflict, the data of its destroyed versions is erased.
+     * - No conflicts are stored for the keys that mark a conflict as resolved (KEYS_RESOLVED). */
+    bool erases_destroyed_secrets;
+    /* Enables the rules of cluster version 22 for wrong clocks.
+     *
+     * - A write that was made while this region's clock was ahead gets a corrected timestamp
+     *   (restamp.c), so that it does not overwrite a later write of another region.
+     * - If a revocation deletes a version of a secret, the version counts as deleted even on a
+     *   member whose clock is behind. */
+    bool clock_correction;
+    /* From cluster version 22 on, tokens and certificates stay revoked when the record that
+     * revoked them is discarded (denylist.c). */
+    bool denylists;
+    /* Enables the rules of cluster version 23.
+     *
+     * - After a prefix's sharing rule changes, one region replicates the prefix's keys again
+     *   (reshare.c). If that region and its fallback are both restored from backups, a third
+     *   region that has the keys can take over.
+     * - The progress of a timestamp correction (restamp.c) is kept in the replicated state, so
+     *   that a new leader can continue it. */
+    bool repeated_restores;
+    /* Enables a rule of cluster version 24. A region whose clock was ahead gives its writes
+     * corrected timestamps (restamp.c). A corrected write could override another region's write
+     * that has not arrived yet. With this rule, the region therefore cancels the correction if
+     * it cannot first catch up with the other regions. */
+    bool cancels_clock_correction;
+    /* Enables a rule of cluster version 24. In a split brain, two regions may both act as the
+     * home region. With this rule, archived versions that are removed by deleting a transit key
+     * during a split brain are saved as conflicts (keyring.c), because the other region may have
+     * encrypted data with them. */
+    bool saves_deleted_transit_keys;
+    /* Enables the rules of cluster version 25. The rules matter when a home was moved by force
+     * and the old home region returns, because both regions may have acted as the home.
+     *
+     * Either region may have encrypted data with versions of a transit key that the other has
+     * destroyed. To keep that data recoverable, keyring.c stores such versions as a conflict in
+     * three more cases:
+     *
+     * - A write of the key loses a conflict, and a deletion marker lists some of its versions.
+     * - A trim raises the key's min_available_version, even if it destroys only archived
+     *   versions.
+     * - A deletion marker lists versions that are in the key archive, which makes them unusable.
+     *
+     * Also, a region that revokes the same access twice writes the same revocation marker twice.
+     * The later marker now always wins, so that the second revocation is not lost (entry.c). */
+    bool rejoin_after_failover;
+    /* Enables the tiebreak for two regions that became the home of a prefix concurrently. The
+     * region that remains the home records one more takeover, so that its further writes win
+     * over those of the other region. */
+    bool breaks_home_ties;
+    /* Enables a rule for anti-entropy: an old deletion from the source region's history of a key
+     * does not replace our tombstone for that key. Without the rule, our deletion could lose to
+     * the source's value without being saved as a conflict. */
+    bool skips_past_deletions;
+    /* Enables a rule for a home region that pauses its writes to correct timestamps from a wrong
+     * clock (restamp.c). During the pause it cannot remove access that has been revoked. If the
+     * correction completes, the anti-entropy run that follows removes that access. With this
+     * rule, the region also removes it if the correction is canceled. */
+    bool revokes_after_cancel;
+    /* Enables a rule for conflicts during anti-entropy. A received entry can lose to an entry
+     * that was copied by an anti-entropy run that has not finished, and the winner may yet be
+     * discarded. With this rule the loser is saved, so that it can be restored in that case
+     * (hidden.c). */
+    bool saves_anti_entropy_losers;
+    /* Enables the rule that, after a prefix's list of regions changes, a put of a CRDT key is
+     * refused until the anti-entropy run that copies the prefix has finished. */
+    bool crdt_puts_await_copy;
+    /* Enables a rule for two competing moves of a prefix's home region. The losing move is
+     * remembered until all regions have the winning one. If the replication record of the
+     * winning move is discarded, the losing move takes effect again (table_home.c). */
+    bool keeps_superseded_home_moves;
+};
