@@ -142,8 +142,9 @@ static bool is_issued_here(const struct node *n, const struct jwt_claims *claims
     return claims->cluster == login_issuer_id(n) || claims->cluster == n->header.cluster_id;
 }
 
-/* Finds the auth revision of this cluster at which a signed token was valid; login_user_is_unchanged
- * covers the changes after it. Returns false if the token does not match the user's password.
+/* Finds the auth revision of this cluster at which a signed token was valid;
+ * login_user_is_unchanged covers the changes after it. Returns false if the token does not match
+ * the user's password.
  *
  * Auth revisions differ between regions, and a restore sets them back. A token from another cluster
  * is therefore checked by its password ID alone, and refused if it has none. */

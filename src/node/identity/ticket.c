@@ -84,7 +84,8 @@ static bool decode(struct arena *arena, struct span text, struct span *out)
 }
 
 /* Returns when the credential recorded in the ticket expires: 0 if never, BEARER_ENDED if it is
- * invalid. A session's idle timeout is checked only when a stream is being opened, because a session with an open stream is not idle. */
+ * invalid. A session's idle timeout is checked only when a stream is being opened, because a
+ * session with an open stream is not idle. */
 static int64_t origin_expiry_ms(struct call *call, struct span user, struct span text, bool opening)
 {
     struct node *n = call->node;
