@@ -50,6 +50,8 @@ class StreamExpiry(DiscoveryTest):
         self.must("PUT", "/v1/config/a", {"value": "in-time"})
         for stream in streams:
             self.assertTrue(any(b"in-time" in line for line in stream))
+        self.must("PUT", "/v1/flags/early", FLAG)
+        self.assertTrue(any(b"refetchEvaluation" in line for line in ticket))
 
         end_credential()
         wait_until(lambda: self.call("GET", "/v1/config/a", token=token)[0] == 401, SECONDS,
@@ -79,6 +81,16 @@ class StreamExpiry(DiscoveryTest):
     def test_the_parent_of_a_vault_token_is_renewed_for_less_time(self):
         self.vault.token = self.create_token()
         self.check(self.create_token(), lambda: self.vault.auth.token.renew_self(increment="1s"))
+
+    @pytest.mark.check
+    def test_a_renewed_token_outlasts_its_first_expiry_and_an_idle_stream_ends(self):
+        renewed, expiring = tokens = self.create_token(), self.create_token()
+        kept, idle = [self.open("/v1/watch?prefix=a", token) for token in tokens]
+        for token, increment in (renewed, "5s"), (renewed, "30m"), (expiring, "6s"):
+            self.vault.auth.token.renew(token, increment=increment)
+        self.assertIn(b"event: denied\n", idle.read())
+        self.must("PUT", "/v1/config/a", {"value": "in-time"})
+        self.assertTrue(any(b"in-time" in line for line in kept))
 
     def test_the_auth_method_of_a_vault_token_is_disabled(self):
         self.must("PUT", "/v1/users/app", {"roles": ["root"]})
@@ -124,9 +136,9 @@ class MeshCertificateExpiry(unittest.TestCase):
         set_clock(30)
         root.must("PUT", "/v1/config/a", {"value": LATE})
         # The server closes both connections on its next tick.
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(ConnectionError, ssl.SSLError):
             link.request("GET", "/v1/config/a")
             self.assertEqual(link.getresponse().status, 401)
-        with contextlib.suppress(OSError, http.client.IncompleteRead):
+        with contextlib.suppress(ConnectionError, ssl.SSLError, http.client.IncompleteRead):
             for line in watch:
                 self.assertNotIn(LATE, line.decode())

@@ -96,12 +96,13 @@ void login_recheck_before_first_message(struct call *call)
         c->err = ERR_AUTH_TOKEN;
 }
 
-/* True if a Vault token was renewed for less than its remaining lifetime. */
+/* True if a Vault token was renewed for less than its remaining lifetime. A token with a use count
+ * is ignored, because it can neither open a stream nor have children. */
 static bool shortens_vault_token(const struct kv_change *change)
 {
     struct bearer_token before, after;
     return change->prev && bearer_token_read(kv_value(change->prev), &before) == ERR_OK &&
-           bearer_token_read(kv_value(change->now), &after) == ERR_OK &&
+           !before.uses && bearer_token_read(kv_value(change->now), &after) == ERR_OK &&
            bearer_sooner(before.expires_ms, after.expires_ms) != before.expires_ms;
 }
 
