@@ -191,9 +191,9 @@ void agent_respond_from_local_state(struct agent *a, const struct consul_call *c
                                     struct http_answer *out);
 /* Returns an HTTP header line that asks a cluster member which of this agent's services the ACL
  * token may read, and whether it may read the node. */
-struct span agent_build_permission_query_http_header(const struct agent *a,
-                                                     const struct consul_call *c, struct span token,
-                                                     struct arena *arena);
+struct span agent_build_header_asking_what_token_may_read(const struct agent *a,
+                                                          const struct consul_call *c,
+                                                          struct span token, struct arena *arena);
 bool agent_all_registrations_use_token(const struct agent *a, struct span token);
 
 /* ---- entry.c: the node's services, checks and maintenance marks ---- */
@@ -322,13 +322,13 @@ void maintenance_mode_record_request_outcome(struct agent *a, const struct consu
                                              bool enable, bool accepted, bool outcome_unknown);
 /* Records that the service's maintenance, if any, was turned off by a provisional write (one
  * accepted without a quorum). The agent repeats the change with that write's `token`. */
-void maintenance_mode_record_provisional_disable(struct agent *a, struct span service_id,
-                                                 struct span token);
+void maintenance_mode_record_disabled_without_quorum(struct agent *a, struct span service_id,
+                                                     struct span token);
 /* Handles the response after the agent has resent a maintenance change that a member had accepted
  * without a quorum. Returns false if the request has to be retried. Otherwise `mark` may have been
  * freed. */
-bool maintenance_mode_on_response_to_resent_change(struct agent_registration *mark,
-                                                   const struct http1_response *r);
+bool maintenance_mode_on_retry_response(struct agent_registration *mark,
+                                        const struct http1_response *r);
 /* Records that the agent is about to register the service again, to correct its name in the
  * catalog. */
 void maintenance_mode_on_service_reregistration(struct agent *a, struct span service_id);

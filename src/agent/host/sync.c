@@ -537,7 +537,7 @@ static bool handle_special_response(struct agent_registration *e, const struct h
 {
     agent_evict_cache_if_token_invalid(e->agent, agent_registration_effective_acl_token(e), r);
     if (e->is.provisional)
-        return maintenance_mode_on_response_to_resent_change(e, r);
+        return maintenance_mode_on_retry_response(e, r);
     return postpones_removal(e, r) || retries_removal(e, r);
 }
 

@@ -452,7 +452,7 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
         for (size_t i = 0; i < page.n; i++) {
             const struct feed_change *c = &page.changes[i];
             struct sink_entry *e = sink_entries_find(content, c);
-            if (e && (any_version || sink_entry_was_written_from_change(&r->target, e, c)))
+            if (e && (any_version || sink_target_entry_matches_change(&r->target, e, c)))
                 e->verified = true;
             *gaps = *gaps || !e || !e->present;
         }

@@ -114,8 +114,8 @@ bool sink_entry_is_up_to_date(struct sink_target *t, const struct sink_entry *e,
 /* True if a sink wrote the target's entry `e` from the change `c`. The versions must be equal, and
  * so must the timestamp or the value. Requiring both would be too strict: a user may have edited
  * the value, or an SQL trigger may have changed the timestamp. */
-bool sink_entry_was_written_from_change(struct sink_target *t, const struct sink_entry *e,
-                                        const struct feed_change *c);
+bool sink_target_entry_matches_change(struct sink_target *t, const struct sink_entry *e,
+                                      const struct feed_change *c);
 /* True if the entry exists at the target and matches this sink's settings for what to copy. */
 bool sink_entry_exists_and_is_in_scope(const struct sink_target *t, const struct sink_entry *e);
 /* Returns the first entry, starting at e, that is present and selected by the sink's settings, or

@@ -81,8 +81,8 @@ bool sink_entry_is_up_to_date(struct sink_target *t, const struct sink_entry *e,
     return e->digest == digest;
 }
 
-bool sink_entry_was_written_from_change(struct sink_target *t, const struct sink_entry *e,
-                                        const struct feed_change *c)
+bool sink_target_entry_matches_change(struct sink_target *t, const struct sink_entry *e,
+                                      const struct feed_change *c)
 {
     return (e && e->present && e->version == c->version && e->updated_ms == c->updated_ms) ||
            sink_entry_is_up_to_date(t, e, c);

@@ -374,7 +374,7 @@ static void write_catalog_service(struct consul_response_writer *t,
     if (fields & FIELDS_NODE)
         consul_write_node_fields_json(t, s->agent, "NodeMeta");
     else
-        consul_add_node_to_filter_cpu_cost(t, s->agent);
+        consul_filter_charge_cpu_budget_for_node(t, s->agent);
     if (fields & FIELDS_IDENTITY) {
         jsonw_put_text(&t->w, "ServiceKind", r->kind);
         jsonw_put_text(&t->w, "ServiceID", s->id);

@@ -143,8 +143,8 @@ void consul_write_node_fields_json(struct consul_response_writer *t, const struc
     consul_write_service_or_node_meta_json(t, meta_field, &r);
 }
 
-void consul_add_node_to_filter_cpu_cost(struct consul_response_writer *t,
-                                        const struct catalog_agent *a)
+void consul_filter_charge_cpu_budget_for_node(struct consul_response_writer *t,
+                                              const struct catalog_agent *a)
 {
     (void)node_record(t, a);
 }

@@ -67,8 +67,8 @@ void consul_write_node_fields_json(struct consul_response_writer *t, const struc
                                    const char *meta_field);
 /* Updates the CPU budget for ?filter= as if consul_write_node_fields_json had written this node.
  * Writes nothing. */
-void consul_add_node_to_filter_cpu_cost(struct consul_response_writer *t,
-                                        const struct catalog_agent *a);
+void consul_filter_charge_cpu_budget_for_node(struct consul_response_writer *t,
+                                              const struct catalog_agent *a);
 void consul_write_node_json(struct consul_response_writer *t, const struct catalog_agent *a);
 /* Marks the start of one array element or object field in the output, so that
  * consul_end_json_item_or_drop_if_filtered_out can remove it again. */

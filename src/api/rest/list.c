@@ -290,7 +290,7 @@ struct rest_page_window {
     size_t n;
 };
 
-struct rest_page_window *rest_page_window_open(const struct rest_call *call, struct arena *arena)
+struct rest_page_window *rest_page_key_range_open(const struct rest_call *call, struct arena *arena)
 {
     if (!call->page)
         return NULL;
@@ -315,7 +315,7 @@ static struct span key_in_response(struct span key, struct arena *arena)
     return text_of(arena_take(arena, &b), arena);
 }
 
-void rest_page_window_add_key(struct rest_page_window *window, struct span key)
+void rest_page_key_range_add_key(struct rest_page_window *window, struct span key)
 {
     struct item item = { .key = key_in_response(key, window->arena) };
     struct item *kept = insert_item(window->page, window->items, &window->n, item);
@@ -323,7 +323,7 @@ void rest_page_window_add_key(struct rest_page_window *window, struct span key)
         kept->key = arena_copy(window->arena, kept->key);
 }
 
-bool rest_page_window_contains_key(const struct rest_page_window *window, struct span key)
+bool rest_page_key_range_contains(const struct rest_page_window *window, struct span key)
 {
     if (!window)
         return true;

@@ -63,9 +63,10 @@ size_t rest_max_items_to_list_for_page(const struct rest_call *call);
  * with a large list first adds the key of every item, in any order. It then encodes only the items
  * that the window has, and rest_convert_to_paged_response makes the same page of them as of the
  * whole list. A request without paging parameters gets NULL, which has every key. */
-struct rest_page_window *rest_page_window_open(const struct rest_call *call, struct arena *arena);
-void rest_page_window_add_key(struct rest_page_window *window, struct span key);
-bool rest_page_window_contains_key(const struct rest_page_window *window, struct span key);
+struct rest_page_window *rest_page_key_range_open(const struct rest_call *call,
+                                                  struct arena *arena);
+void rest_page_key_range_add_key(struct rest_page_window *window, struct span key);
+bool rest_page_key_range_contains(const struct rest_page_window *window, struct span key);
 /* Replaces page_size and page_token in the query of a list with the route's own parameters, and
  * sets call->page. ERR_BAD_REQUEST. */
 enum err rest_translate_paging_params(struct http_request *http, struct arena *arena,
@@ -93,8 +94,9 @@ void rest_mark_list_if_acl_filtered(struct jsonw *w, const struct rest_call *cal
 enum err rest_parse_client_labels(const struct http_request *http, struct arena *arena,
                                   struct rest_call *call, const char **detail) MUST_CHECK;
 /* What rollouts give this caller, until the next change; NULL: none is under way. */
-const struct rollout_view *rest_get_rollout_view(const struct rest_call *call, const struct kv *kv,
-                                                 struct arena *arena);
+const struct rollout_view *rest_get_active_rollouts_for_caller(const struct rest_call *call,
+                                                               const struct kv *kv,
+                                                               struct arena *arena);
 
 /* ---- config.c, configs.c ---- */
 

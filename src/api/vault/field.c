@@ -315,7 +315,8 @@ void vault_reset_null_settings(const struct vault_route *route, enum vault_metho
 
 #define OLD_NAMES "old_names"
 
-void vault_mark_legacy_field_names_used(const char *fields, json_t *parameters, json_t *record)
+void vault_record_use_of_deprecated_field_names(const char *fields, json_t *parameters,
+                                                json_t *record)
 {
     json_t *names = json_copy(json_object_get(record, OLD_NAMES));
     names = names ? names : json_object();

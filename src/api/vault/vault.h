@@ -153,7 +153,8 @@ void vault_reset_null_settings(const struct vault_route *route, enum vault_metho
 /* Those fields of a record, with defaults for what it lacks. */
 json_t *vault_fields_with_defaults(const char *fields, json_t *record);
 /* As in Vault, a field that was written by its old name is shown by both names from then on. */
-void vault_mark_legacy_field_names_used(const char *fields, json_t *parameters, json_t *record);
+void vault_record_use_of_deprecated_field_names(const char *fields, json_t *parameters,
+                                                json_t *record);
 bool vault_is_empty_value(json_t *value); /* null, false, 0, "", [], [""], {} */
 
 bool vault_has_field(json_t *object, const char *name);

@@ -46,7 +46,7 @@ void xds_close(struct xds *x)
     mem_free(x->alloc, x, sizeof(*x));
 }
 
-uint64_t xds_session_status_version(const struct xds *x)
+uint64_t xds_get_client_status_change_counter(const struct xds *x)
 {
     return x->facts;
 }

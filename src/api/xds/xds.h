@@ -128,4 +128,4 @@ void xds_session_visit_used_services_and_nacks(const struct xds_session *s, xds_
                                                void *context);
 /* Returns a counter that changes whenever any session's reported status (the services that it uses,
  * its callers, its rejected configs) may have changed. */
-uint64_t xds_session_status_version(const struct xds *x);
+uint64_t xds_get_client_status_change_counter(const struct xds *x);

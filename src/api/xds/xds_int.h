@@ -69,7 +69,7 @@ struct xds {
     struct arena scratch;
     /* Change counters. `touches` rises with every invalidation, and `epoch` only when permissions
      * change. `facts` changes whenever a session's reported status may have changed
-     * (xds_session_status_version). */
+     * (xds_get_client_status_change_counter). */
     uint64_t touches, epoch, facts;
 };
 

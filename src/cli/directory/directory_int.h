@@ -352,7 +352,7 @@ uint32_t directory_get_violated_schemas_bitmask(struct directory_command *r, str
                                                 const struct kv_put *config, bool after_apply,
                                                 struct arena *arena);
 /* Warns if undoing a failed apply would have to restore an old value that a schema rejects. */
-void directory_warn_if_undo_violates_schema(struct directory_command *r);
+void directory_warn_if_rollback_violates_schema(struct directory_command *r);
 /* Warns about stored configs that violate a new schema and that the apply does not change.
  * `dry_run_result` is the field "values" of the response to the schema's dry run. */
 void directory_warn_if_configs_violate_schema(struct directory_command *r,
@@ -367,14 +367,14 @@ void directory_check_object_count_and_quota_nesting(struct directory_command *r)
 /* ---- permissions.c ---- */
 
 /* Warns if the caller lacks a permission that an undo of the steps needs. */
-void directory_warn_if_undo_lacks_permission(struct directory_command *r);
+void directory_warn_if_rollback_lacks_permission(struct directory_command *r);
 
 /* ---- quotas.c ---- */
 
 int directory_check_quotas(struct directory_command *r);
 /* Warns if undoing a failed apply would have to restore an old value that exceeds a guard's size
  * limit. */
-void directory_warn_if_undo_exceeds_size_limit(struct directory_command *r);
+void directory_warn_if_rollback_exceeds_size_limit(struct directory_command *r);
 
 /* ---- flags.c ---- */
 

@@ -147,7 +147,7 @@ int directory_build_plan(struct directory_command *r)
     if (r->errors)
         return directory_exit_status_for_errors(r);
     directory_split_plan_into_steps(r);
-    directory_warn_if_undo_violates_schema(r);
+    directory_warn_if_rollback_violates_schema(r);
     directory_check_object_count_and_quota_nesting(r);
     return directory_exit_status_for_errors(r);
 }
@@ -547,9 +547,9 @@ int directory_dry_run_plan_steps(struct directory_command *r, bool as_draft)
     if (status == EXIT_DONE)
         status = check_deleted_roles(r);
     if (status == EXIT_DONE)
-        directory_warn_if_undo_lacks_permission(r);
+        directory_warn_if_rollback_lacks_permission(r);
     if (status == EXIT_DONE)
-        directory_warn_if_undo_exceeds_size_limit(r);
+        directory_warn_if_rollback_exceeds_size_limit(r);
     VEC_CLOSE(&k.deleted, &cli_heap);
     VEC_CLOSE(&k.dependents.configs, &cli_heap);
     return status;

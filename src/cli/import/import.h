@@ -5,7 +5,7 @@
 
 /* Runs `confman import KIND SOURCE`. */
 int import_from_external_system(const struct options *o, struct arena *arena);
-void import_warn_that_partial_flag_is_ignored(const struct options *o);
+void import_warn_that_partial_option_is_ignored(const struct options *o);
 int cli_run_secret_import_command(const struct options *o, struct arena *arena);
 /* Converts another system's export. Adds the flags to `flags` by name, in confman's format, and
  * sets *shared to their shared rules, or to NULL. Returns the number of flags that could not be

@@ -154,7 +154,8 @@ static void touch_nodes(struct catalog *c, struct catalog_ns *ns, int64_t revisi
         touch_ns(c, ns)->nodes = true;
 }
 
-void catalog_touch_agent(struct catalog *c, const struct catalog_agent *a)
+void catalog_mark_agent_blocking_queries_for_wakeup(struct catalog *c,
+                                                    const struct catalog_agent *a)
 {
     touch_nodes(c, a->ns, 0);
     for (size_t i = 0; i < a->instances.n; i++)

@@ -552,9 +552,9 @@ void catalog_mass_failure_guard_tick(struct catalog_mass_failure_guard *g, int64
 /* True if the instance is allowed to become critical after one member's probe timed out, without
  * confirmation by a second member. Only a limited number of a service's instances are allowed to
  * fail that way (guard.c). If the result is true, this instance counts against that limit. */
-bool catalog_admit_failure_seen_by_single_prober(struct catalog_mass_failure_guard *g,
-                                                 const struct catalog_instance *i, int64_t now_ms,
-                                                 int64_t wall_ms);
+bool catalog_allow_critical_on_unconfirmed_timeout(struct catalog_mass_failure_guard *g,
+                                                   const struct catalog_instance *i, int64_t now_ms,
+                                                   int64_t wall_ms);
 /* True if the recovery of this flapping instance may be delayed. At most half of a service's
  * instances are delayed at a time. */
 bool catalog_may_keep_flapping_instance_unhealthy(const struct catalog_instance *i);
@@ -799,9 +799,9 @@ struct catalog_write {
 
 /* True if the write names a service, but its instance ID now belongs to a different service on that
  * host. The instance that the client means no longer exists then. */
-bool catalog_write_instance_belongs_to_other_service(const struct catalog *c,
-                                                     const struct catalog_write *w,
-                                                     struct arena *arena);
+bool catalog_instance_id_is_used_by_other_service(const struct catalog *c,
+                                                  const struct catalog_write *w,
+                                                  struct arena *arena);
 /* Returns the instance that the write refers to, or NULL. For CATALOG_CHECK_REMOVE and
  * CATALOG_CHECK_UPDATE, sets *check_index to the check's index. */
 const struct catalog_instance *
@@ -846,4 +846,4 @@ void catalog_add_changed_service_list_hashes_to_txn(struct catalog *c, struct tx
 /* Adds writes to the empty transaction `out` so that all members report the same X-Consul-Index
  * again. This member's index can be higher than the others' after it has accepted registry writes
  * without a quorum. Call this periodically. */
-void catalog_build_txn_to_align_x_consul_index(struct catalog *c, struct txn *out);
+void catalog_build_txn_to_sync_blocking_query_indexes(struct catalog *c, struct txn *out);

@@ -294,7 +294,8 @@ void catalog_reindex_cluster_members(struct catalog *c);
 void catalog_add_builtin_consul_service(struct catalog *c, struct catalog_agent *a);
 void catalog_free_cluster_members(struct catalog *c);
 /* Adds the agent's node and services to the list of changed queries. Raises no revision. */
-void catalog_touch_agent(struct catalog *c, const struct catalog_agent *a);
+void catalog_mark_agent_blocking_queries_for_wakeup(struct catalog *c,
+                                                    const struct catalog_agent *a);
 
 /* list.c */
 /* Allocates an instance that is not yet in any list. */

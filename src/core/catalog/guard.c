@@ -106,9 +106,9 @@ static struct burst *burst_of(struct catalog_mass_failure_guard *g, const struct
     return b;
 }
 
-bool catalog_admit_failure_seen_by_single_prober(struct catalog_mass_failure_guard *g,
-                                                 const struct catalog_instance *i, int64_t now_ms,
-                                                 int64_t wall_ms)
+bool catalog_allow_critical_on_unconfirmed_timeout(struct catalog_mass_failure_guard *g,
+                                                   const struct catalog_instance *i, int64_t now_ms,
+                                                   int64_t wall_ms)
 {
     if (!i->service)
         return true;

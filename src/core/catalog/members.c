@@ -79,7 +79,7 @@ static void touch_members(struct catalog *c)
 {
     for (size_t i = 0; i < c->n_members; i++)
         if (c->members[i].agent)
-            catalog_touch_agent(c, c->members[i].agent);
+            catalog_mark_agent_blocking_queries_for_wakeup(c, c->members[i].agent);
 }
 
 uint64_t catalog_count_member_changes(const struct catalog *c)

@@ -327,7 +327,7 @@ static int64_t lowest_revision(const struct catalog_ns *in, struct span service)
     return service.len ? catalog_service_revision_by_escaped_name(in, service) : in->floor;
 }
 
-void catalog_build_txn_to_align_x_consul_index(struct catalog *c, struct txn *out)
+void catalog_build_txn_to_sync_blocking_query_indexes(struct catalog *c, struct txn *out)
 {
     const struct catalog_ns *lagging = NULL;
     if (!c->overlay.floors.n)

@@ -197,16 +197,18 @@ TEST(catalog_guard_lets_a_fifth_go)
     struct catalog_mass_failure_guard *g = catalog_mass_failure_guard_open(&w.heap);
     int out = 0;
     for (uint32_t i = 0; i < 20; i++)
-        out += catalog_admit_failure_seen_by_single_prober(g, s->instances.items[i], 1000, 9000000);
+        out +=
+            catalog_allow_critical_on_unconfirmed_timeout(g, s->instances.items[i], 1000, 9000000);
     EXPECT(out == 4);
     /* Instance 0 is among the four that the guard has allowed to fail above, so it may fail again
      * although the limit is reached. */
-    EXPECT(catalog_admit_failure_seen_by_single_prober(g, s->instances.items[0], 50000, 9000000));
+    EXPECT(catalog_allow_critical_on_unconfirmed_timeout(g, s->instances.items[0], 50000, 9000000));
     catalog_mass_failure_guard_tick(g, 110000);
     EXPECT(
-        !catalog_admit_failure_seen_by_single_prober(g, s->instances.items[10], 110000, 9000000));
+        !catalog_allow_critical_on_unconfirmed_timeout(g, s->instances.items[10], 110000, 9000000));
     catalog_mass_failure_guard_tick(g, 170001); /* a minute without timeouts */
-    EXPECT(catalog_admit_failure_seen_by_single_prober(g, s->instances.items[10], 170001, 9000000));
+    EXPECT(
+        catalog_allow_critical_on_unconfirmed_timeout(g, s->instances.items[10], 170001, 9000000));
     catalog_mass_failure_guard_close(g);
     EXPECT(teardown(&w));
     for (int n = 1; n < 4; n++) { /* one instance may be marked failed, unless it is the only one */
@@ -215,8 +217,8 @@ TEST(catalog_guard_lets_a_fifth_go)
         g = catalog_mass_failure_guard_open(&w.heap);
         out = 0;
         for (int i = 0; i < n; i++)
-            out += catalog_admit_failure_seen_by_single_prober(g, s->instances.items[i], 1000,
-                                                               9000000);
+            out += catalog_allow_critical_on_unconfirmed_timeout(g, s->instances.items[i], 1000,
+                                                                 9000000);
         EXPECT(out == (n > 1));
         catalog_mass_failure_guard_close(g);
         EXPECT(teardown(&w));

@@ -289,9 +289,9 @@ void provisional_writes_on_accept_time_reply(struct provisional *p, struct span 
 
 /* ---- committed changes ---- */
 
-bool provisional_instance_differs_only_in_checks(struct provisional *p,
-                                                 const struct kv_version *before,
-                                                 const struct kv_version *v)
+bool instance_versions_differ_only_in_health_checks(struct provisional *p,
+                                                    const struct kv_version *before,
+                                                    const struct kv_version *v)
 {
     if (!before || span_starts(kv_value(v), SPAN(CATALOG_LATE)))
         return false;
@@ -370,7 +370,7 @@ static void on_new_version(struct provisional *p, struct provisional_instance_wr
     struct provisional_write_time a = { fresh ? p->now.clock_ms - late_ms : PROVISIONAL_NEVER,
                                         false };
     bool edits_checks =
-        is_record && provisional_instance_differs_only_in_checks(p, c->replaced, c->now);
+        is_record && instance_versions_differ_only_in_health_checks(p, c->replaced, c->now);
     if (edits_checks)
         a = get_arrival(p, old);
     map_remove(&p->arrivals, old);

@@ -31,7 +31,7 @@ provisional_writes_find_last_registration_version(struct provisional *p, const s
 {
     for (int n = 0; n < HISTORY_MAX; n++) {
         const struct kv_version *before = previous_version(p, v);
-        if (!provisional_instance_differs_only_in_checks(p, before, v))
+        if (!instance_versions_differ_only_in_health_checks(p, before, v))
             break;
         v = before;
     }
@@ -177,7 +177,8 @@ provisional_writes_read_committed_history(struct provisional *p, const struct pr
          * the first version that changed more than health checks. Conflict resolution has already
          * chosen `e` over that version, so the version counts as older than `e` whatever its
          * timestamp says. */
-        if (e->op == CATALOG_REGISTER && !provisional_instance_differs_only_in_checks(p, before, v))
+        if (e->op == CATALOG_REGISTER &&
+            !instance_versions_differ_only_in_health_checks(p, before, v))
             break;
         if (!provisional_write_predates_committed_version(p, v, e))
             continue;

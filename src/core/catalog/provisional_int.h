@@ -171,9 +171,9 @@ bool provisional_health_check_write_is_superseded(const struct provisional *p,
                                                   bool registered);
 /* True if version `v` of an instance's record differs from the previous version, `before`, only in
  * its health checks. `before` may be NULL. */
-bool provisional_instance_differs_only_in_checks(struct provisional *p,
-                                                 const struct kv_version *before,
-                                                 const struct kv_version *v);
+bool instance_versions_differ_only_in_health_checks(struct provisional *p,
+                                                    const struct kv_version *before,
+                                                    const struct kv_version *v);
 
 /* provisional_history.c */
 struct provisional_edit {

@@ -531,9 +531,9 @@ static bool raw_write_is_denied(struct prerequisite_checker *c, const struct req
            (r->type == REQUEST_TXN && raw_txn_is_denied(c, &r->txn));
 }
 
-void flag_write_add_env_parents_unchanged_compare(const struct config_callbacks *callbacks,
-                                                  const struct kv *kv, const struct request *r,
-                                                  struct request_fence *fence, struct arena *arena)
+void flag_txn_require_env_inheritance_unchanged(const struct config_callbacks *callbacks,
+                                                const struct kv *kv, const struct request *r,
+                                                struct request_fence *fence, struct arena *arena)
 {
     struct prerequisite_checker c = { .world = callbacks, .kv = kv, .arena = arena };
     struct kv_compare *compare = ARENA_NEW(arena, struct kv_compare);

@@ -31,6 +31,6 @@ size_t flag_build_txn_compares_for_prerequisite_acl(const struct prerequisite_ch
  * parent changes before the write commits. This is needed because the caller's permissions on the
  * written flags' dependencies were checked only for the current parents. Does nothing if `fence`
  * already has compares. */
-void flag_write_add_env_parents_unchanged_compare(const struct config_callbacks *callbacks,
-                                                  const struct kv *kv, const struct request *r,
-                                                  struct request_fence *fence, struct arena *arena);
+void flag_txn_require_env_inheritance_unchanged(const struct config_callbacks *callbacks,
+                                                const struct kv *kv, const struct request *r,
+                                                struct request_fence *fence, struct arena *arena);

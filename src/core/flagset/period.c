@@ -45,7 +45,8 @@ static bool contains(struct span text, const char *word)
     return text.len && memmem(text.data, text.len, word, strlen(word));
 }
 
-struct flagset_period flagset_flag_stable_period(struct flagset *s, size_t i, int64_t now_ms)
+struct flagset_period flagset_period_of_constant_result_for_flag(struct flagset *s, size_t i,
+                                                                 int64_t now_ms)
 {
     struct flagset_period *p = &s->entries.items[i]->stable;
     if (p->from_ms <= now_ms && now_ms < p->until_ms)
@@ -70,7 +71,7 @@ struct flagset_period flagset_flag_stable_period(struct flagset *s, size_t i, in
     return *p;
 }
 
-struct flagset_period flagset_stable_period(struct flagset *s, int64_t now_ms)
+struct flagset_period flagset_period_of_constant_results(struct flagset *s, int64_t now_ms)
 {
     struct flagset_period *p = &s->stable;
     if (p->from_ms <= now_ms && now_ms < p->until_ms)
@@ -78,7 +79,7 @@ struct flagset_period flagset_stable_period(struct flagset *s, int64_t now_ms)
     *p = (struct flagset_period){ 0, INT64_MAX };
     add_rule_bounds(p, &s->shared, now_ms);
     for (size_t i = 0; i < s->entries.n; i++) {
-        struct flagset_period flag = flagset_flag_stable_period(s, i, now_ms);
+        struct flagset_period flag = flagset_period_of_constant_result_for_flag(s, i, now_ms);
         add_bound(p, flag.from_ms, now_ms);
         add_bound(p, flag.until_ms, now_ms);
     }

@@ -485,7 +485,7 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
     return all;
 }
 
-void sync_propose_positions_applied_by_all_regions(struct region_sync *sync, uint32_t group)
+void region_sync_propose_stable_version_vector(struct region_sync *sync, uint32_t group)
 {
     const struct region_state *s = *sync->state;
     const struct group *g = &s->groups[group];

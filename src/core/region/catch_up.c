@@ -80,7 +80,7 @@ static bool is_outdated_source(const struct region_sync *y, const struct peer_gr
             continue;
         for (size_t j = 0; j < stable->n; j++) {
             struct region_record_id dot = stable->items[j];
-            uint64_t needed = region_get_record_number_to_wait_for(s, group, dot);
+            uint64_t needed = region_get_sequence_number_of_causal_dependency(s, group, dot);
             if (needed > version_vector_get(&source->heads.applied, dot.origin) &&
                 needed > version_vector_get(&s->groups[group].applied, dot.origin))
                 return true;

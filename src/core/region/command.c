@@ -417,6 +417,6 @@ struct region_command_result region_execute_command(struct region_state *s,
     if (!err)
         region_resolve_concurrent_home_takeovers(s, now_ms);
     s->command_ms = 0;
-    crdt_store_pending_value_before_next_key(s, SPAN_NONE);
+    crdt_flush_merged_value_if_key_differs(s, SPAN_NONE);
     return (struct region_command_result){ err, x.outcome, s->began };
 }

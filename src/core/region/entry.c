@@ -205,7 +205,7 @@ static void store_key(struct region_state *s, uint32_t group, const struct regio
 static void store_part(struct region_state *s, const struct region_entry *e)
 {
     region_begin_store_txn_if_needed(s, e->time_ms, e->author);
-    crdt_store_pending_value_before_next_key(s, crdt_get_owning_key_of_component(e->key));
+    crdt_flush_merged_value_if_key_differs(s, crdt_get_owning_key_of_component(e->key));
 }
 
 /* True if storing `e` would erase a revocation that this region must still send again, because its

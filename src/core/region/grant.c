@@ -230,7 +230,7 @@ void secret_entry_advance_updated_timestamp(struct region_entry *e, struct arena
     e->value = arena_take(arena, &b);
 }
 
-uint64_t grant_revocation_id_for_secret_settings(const struct region_entry *e, struct arena *arena)
+uint64_t secret_hash_settings_for_revocation(const struct region_entry *e, struct arena *arena)
 {
     struct secret *s = ARENA_NEW(arena, struct secret);
     struct buf b;

@@ -36,7 +36,7 @@ uint64_t grant_id_for_role_membership(
  * When a secret is removed, its versions and its settings are revoked by id in all regions. The id
  * is a hash of the settings. Settings that another region changed during a split brain thus have a
  * different id, and survive the removal. */
-uint64_t grant_revocation_id_for_secret_settings(const struct region_entry *e, struct arena *arena);
+uint64_t secret_hash_settings_for_revocation(const struct region_entry *e, struct arena *arena);
 
 bool region_entry_contains_access_grant(const struct region_entry *e, uint64_t grant_id,
                                         bool track_soft_deletes, struct alloc *alloc);

@@ -20,9 +20,8 @@ static bool contains(struct span text, struct span part)
     return text.len && memmem(text.data, text.len, part.data, part.len);
 }
 
-struct span mount_build_key_to_track_tightened_settings(const struct region_state *s,
-                                                        const struct region_entry *e,
-                                                        struct arena *arena)
+struct span mount_build_key_from_uuid(const struct region_state *s, const struct region_entry *e,
+                                      struct arena *arena)
 {
     if (!s->features.unique_key_versions || e->space != REGION_KEY ||
         !span_starts(e->key, SPAN(MOUNT_RECORDS)))
@@ -53,9 +52,8 @@ static bool visit_record(void *context, struct span key, const struct kv_version
     return true;
 }
 
-void mount_list_store_keys_for_revocation_marker(const struct region_state *s,
-                                                 struct span marker_key, struct arena *arena,
-                                                 struct revocation_children *out)
+void mount_list_store_keys_by_uuid(const struct region_state *s, struct span marker_key,
+                                   struct arena *arena, struct revocation_children *out)
 {
     struct search x = { span_from(marker_key, strlen(MOUNT_MARKERS)), arena, out };
     kv_scan(s->kv, SPAN(MOUNT_RECORDS), 0, visit_record, &x);

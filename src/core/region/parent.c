@@ -166,7 +166,7 @@ bool revocation_get_vault_mount_if_write_disabled_it(const struct region_state *
     return empty;
 }
 
-bool revocation_is_mount_storage_in_use_marker(struct span key)
+bool key_reserves_vault_mount_storage_name(struct span key)
 {
     return span_starts(key, SPAN(MOUNT_STORES));
 }

@@ -39,4 +39,4 @@ bool revocation_get_vault_mount_if_write_disabled_it(const struct region_state *
                                                      struct arena *arena,
                                                      struct revocation_parent *out);
 /* True for the key that marks a mount's storage name as in use. */
-bool revocation_is_mount_storage_in_use_marker(struct span key);
+bool key_reserves_vault_mount_storage_name(struct span key);

@@ -366,8 +366,8 @@ static void begin_confirm_round(struct global_quorum_state *q, int64_t now_ms)
  * member must catch up first. That is unnecessary if the request made a replicated write, because
  * the confirmations then give the same guarantee: a remote member that has applied the write has
  * also applied everything that its own region committed earlier. */
-void region_global_quorum_begin_confirmation(struct global_quorum_state *q, bool whole,
-                                             int64_t now_ms)
+void region_global_quorum_on_request_executed(struct global_quorum_state *q, bool whole,
+                                              int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
     CHECK(q->phase == RUNS);

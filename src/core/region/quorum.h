@@ -57,7 +57,7 @@ struct region_voters {
 enum global_quorum_step {
     REGION_QUORUM_WAIT,   /* waiting for votes or records, or for the request to finish */
     REGION_QUORUM_LINGER, /* waiting for time to pass: step again within a few ms */
-    REGION_QUORUM_RUN,    /* run the request, then call region_global_quorum_begin_confirmation */
+    REGION_QUORUM_RUN,    /* run the request, then call region_global_quorum_on_request_executed */
     REGION_QUORUM_DONE,   /* return the response of the request */
     REGION_QUORUM_UNREACHABLE, /* failed, and the request has not run */
     REGION_QUORUM_UNKNOWN,     /* failed after the request ran; do not return its response */
@@ -76,8 +76,8 @@ enum global_quorum_step region_global_quorum_advance_request(struct global_quoru
                                                              int64_t now_ms);
 /* Reports that the request has run. `state_is_loaded` is false while a checkpoint is replacing the
  * state. */
-void region_global_quorum_begin_confirmation(struct global_quorum_state *q, bool state_is_loaded,
-                                             int64_t now_ms);
+void region_global_quorum_on_request_executed(struct global_quorum_state *q, bool state_is_loaded,
+                                              int64_t now_ms);
 /* True if the request ran without first catching up with a majority of regions. */
 bool region_global_quorum_request_skipped_catch_up(const struct global_quorum_state *q);
 void region_global_quorum_on_vote(struct global_quorum_state *q, struct span voting_region,

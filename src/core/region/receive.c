@@ -60,7 +60,7 @@ static bool deps_proposed(const struct region_state *s, const struct region_rece
 {
     const struct version_vector *deps = &a->record->deps;
     for (size_t i = 0; i < deps->n; i++)
-        if (region_get_record_number_to_wait_for(s, a->group, deps->items[i]) >
+        if (region_get_sequence_number_of_causal_dependency(s, a->group, deps->items[i]) >
             a->proposed(a->context, a->group, deps->items[i].origin))
             return false;
     return true;

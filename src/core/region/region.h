@@ -253,8 +253,9 @@ enum region_outcome region_predict_outcome_of_applying_record(const struct regio
  * Returns the number of the record to wait for, which is normally dep.number. If the stream of the
  * writer dep.origin was closed before that number, returns the number of the stream's final record
  * instead. */
-uint64_t region_get_record_number_to_wait_for(const struct region_state *s, uint32_t group,
-                                              struct region_record_id dep);
+uint64_t region_get_sequence_number_of_causal_dependency(const struct region_state *s,
+                                                         uint32_t group,
+                                                         struct region_record_id dep);
 /* Returns how many of the transactions that the version vector `v` covers are lost for good. When a
  * region is removed or restored, the region table records its last accepted transaction. Any that
  * it had written after that one will never be applied. */

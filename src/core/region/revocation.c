@@ -121,7 +121,7 @@ static void find_markers_for(const struct region_state *s, const struct region_e
     if (e->space == REGION_USER)
         find_markers(s, REGION_USER, SPAN_NONE, NULL, out);
     arena_open_small(&arena, s->alloc);
-    struct span mount = mount_build_key_to_track_tightened_settings(s, e, &arena);
+    struct span mount = mount_build_key_from_uuid(s, e, &arena);
     if (mount.len)
         find_markers(s, REGION_KEY, mount, NULL, out);
     arena_close(&arena);
@@ -237,7 +237,7 @@ static void note_restrictions(struct region_state *s, const struct region_entry 
                          acl_describe_access_reduced_by_write(s, before, after, arena) };
     if (m.replacement.len)
         add_marker(s, &m);
-    m.key = mount_build_key_to_track_tightened_settings(s, after, arena);
+    m.key = mount_build_key_from_uuid(s, after, arena);
     if (m.replacement.len && m.key.len && !mount_entry_was_created_by_vault_remount(before, after))
         add_marker(s, &m);
 }
@@ -270,7 +270,7 @@ void revocation_queue_markers_for_local_write(struct region_state *s,
     if (s->features.cascading_deletes && is_secret(after) && before->there == THERE_VALUE &&
         after->there == THERE_DELETED)
         add_marker(s, &(struct marker){ REGION_KEY, after->key,
-                                        grant_revocation_id_for_secret_settings(before, &arena),
+                                        secret_hash_settings_for_revocation(before, &arena),
                                         SPAN_NONE });
     if (s->features.cascading_deletes &&
         revocation_get_vault_mount_if_write_disabled_it(s, after, &arena, &mount))
@@ -484,7 +484,7 @@ static bool is_removed_secret(const struct region_state *s, const struct region_
 {
     return s->features.cascading_deletes && revoked->n && is_secret(e) &&
            !region_entry_grants_any_access(e, arena) &&
-           map_get(revoked, grant_revocation_id_for_secret_settings(e, arena));
+           map_get(revoked, secret_hash_settings_for_revocation(e, arena));
 }
 
 /* Removes revoked access from the user, role or key `e`. Revocations are recorded in replicated
@@ -626,7 +626,7 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
     /* The key may be the record of a Vault mount or AppRole. If the code below deletes it, the keys
      * that belong to that mount or AppRole must be deleted too. `deleted` identifies the mount or
      * AppRole for that purpose. */
-    struct revocation_parent deleted = { key, revocation_is_mount_storage_in_use_marker(key)
+    struct revocation_parent deleted = { key, key_reserves_vault_mount_storage_name(key)
                                                   ? GRANT_CONTENTS
                                                   : GRANT_EXISTS };
     if (orphan) {
@@ -691,7 +691,7 @@ static void enforce_on_mount(struct region_state *s, struct span key,
     struct revocation_children records = { 0 };
     struct arena arena;
     arena_open_small(&arena, s->alloc);
-    mount_list_store_keys_for_revocation_marker(s, key, &arena, &records);
+    mount_list_store_keys_by_uuid(s, key, &arena, &records);
     for (size_t i = 0; i < records.keys.n; i++)
         enforce_on_entry(s, REGION_KEY, records.keys.items[i], before);
     if (!records.keys.n)

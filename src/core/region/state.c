@@ -174,7 +174,7 @@ bool region_has_applied_version_vector(const struct region_state *s, uint32_t gr
 {
     for (size_t i = 0; i < v->n; i++)
         if (version_vector_get(&s->groups[group].applied, v->items[i].origin) <
-            region_get_record_number_to_wait_for(s, group, v->items[i]))
+            region_get_sequence_number_of_causal_dependency(s, group, v->items[i]))
             return false;
     return true;
 }
@@ -466,8 +466,9 @@ bool region_is_catching_up(const struct region_state *s, uint32_t group)
             region_has_data_from_unfinished_anti_entropy(s, group));
 }
 
-uint64_t region_get_record_number_to_wait_for(const struct region_state *s, uint32_t group,
-                                              struct region_record_id dep)
+uint64_t region_get_sequence_number_of_causal_dependency(const struct region_state *s,
+                                                         uint32_t group,
+                                                         struct region_record_id dep)
 {
     const struct region_retired_writer *e =
         s ? region_find_retired_writer_id(state_table(s), group, dep.origin) : NULL;
@@ -479,7 +480,8 @@ uint64_t region_count_permanently_lost_log_records(const struct region_state *s,
 {
     uint64_t lost = 0;
     for (size_t i = 0; i < v->n; i++)
-        lost += v->items[i].number - region_get_record_number_to_wait_for(s, group, v->items[i]);
+        lost += v->items[i].number -
+                region_get_sequence_number_of_causal_dependency(s, group, v->items[i]);
     return lost;
 }
 

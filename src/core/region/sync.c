@@ -245,7 +245,7 @@ static void each_second(struct region_sync *y, const struct region_state *s)
             sync_propose_region_table_change(
                 y, (struct region_change){ .kind = REGION_CHANGE_RECOUNT });
     for (size_t i = 0; i < t->n_groups; i++)
-        sync_propose_positions_applied_by_all_regions(y, t->groups[i].id);
+        region_sync_propose_stable_version_vector(y, t->groups[i].id);
     region_activate_prefix_sharing_change_if_ready(y);
 }
 

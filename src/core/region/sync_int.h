@@ -240,7 +240,7 @@ uint64_t sync_find_writer_whose_log_diverged(const struct region_sync *sync, uin
                                              const struct replication_positions *positions);
 /* True if another region can catch up by copying this region's data for the replication group. */
 bool sync_local_region_can_serve_as_copy_source(const struct region_state *s, uint32_t group);
-void sync_propose_positions_applied_by_all_regions(struct region_sync *sync, uint32_t group);
+void region_sync_propose_stable_version_vector(struct region_sync *sync, uint32_t group);
 
 /* ---- restamp.c ---- */
 

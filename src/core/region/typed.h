@@ -88,7 +88,7 @@ bool crdt_compute_merged_value(struct region_state *s, const struct crdt *crdt, 
  * different key. A CRDT key's value is derived from several stored entries, such as a set's
  * elements, and this avoids recomputing it for each entry that a command changes. Call it before
  * storing an entry of `next_key`, and with an empty span at the end of the command. */
-void crdt_store_pending_value_before_next_key(struct region_state *s, struct span next_key);
+void crdt_flush_merged_value_if_key_differs(struct region_state *s, struct span next_key);
 /* A CRDT value is stored as several internal entries, such as one counter total per region. `loser`
  * is such an entry that has lost a conflict. This function rewrites it as a client operation like
  * {"add": 5}, which users can read in the conflict list and apply again. Returns false if there is

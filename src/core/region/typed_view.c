@@ -171,7 +171,7 @@ static void record_losing_writers(struct region_state *s, const struct crdt *t)
     }
 }
 
-void crdt_store_pending_value_before_next_key(struct region_state *s, struct span next_key)
+void crdt_flush_merged_value_if_key_differs(struct region_state *s, struct span next_key)
 {
     struct kv_put put = { .key = s->stale };
     struct kv_delete_result gone;

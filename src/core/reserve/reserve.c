@@ -570,10 +570,10 @@ static bool is_denied(const struct machine *m, struct request r)
     return e != ERR_OK && e != ERR_AUTH_OLD_REVISION;
 }
 
-enum log_priority emergency_space_log_priority_on_full_disk(const struct machine *m,
-                                                            const struct request *r,
-                                                            enum reserve_class class,
-                                                            struct arena *arena)
+enum log_priority request_priority_for_log_space_on_full_disk(const struct machine *m,
+                                                              const struct request *r,
+                                                              enum reserve_class class,
+                                                              struct arena *arena)
 {
     static const enum log_priority by_class[] = { [RESERVE_NONE] = LOG_PRIORITY_OTHER,
                                                   [RESERVE_LOGIN] = LOG_PRIORITY_LOGIN,

@@ -37,10 +37,10 @@ enum { LOG_PRIORITY_PARTS = 64 };
 
 /* Returns the request's priority for log space on a full disk. `class` is its reserve class, from
  * emergency_space_compute_write_priority. */
-enum log_priority emergency_space_log_priority_on_full_disk(const struct machine *m,
-                                                            const struct request *r,
-                                                            enum reserve_class class,
-                                                            struct arena *arena);
+enum log_priority request_priority_for_log_space_on_full_disk(const struct machine *m,
+                                                              const struct request *r,
+                                                              enum reserve_class class,
+                                                              struct arena *arena);
 
 /* True if a put replicated from another region might switch a flag off, end a rollout, delete a
  * secret's version or revoke access. The check cannot rely on the stored value being the one that

@@ -98,9 +98,9 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
 /* Returns the hash value at which the current wave must pause for observation, or ROLLOUT_BOUND_ALL
  * for no pause. This keeps an environment from skipping a wave. For example, if it had no clients
  * during the 10% wave, the 50% wave pauses once 10% of its clients have the new values. */
-int64_t rollout_next_pause_bucket_threshold(const struct rollout_plan *p,
-                                            const struct rollout_state *s,
-                                            const struct rollout_census *c);
+int64_t rollout_client_hash_at_which_wave_pauses(const struct rollout_plan *p,
+                                                 const struct rollout_state *s,
+                                                 const struct rollout_census *c);
 /* A wave gives the new values to the clients whose label hash is below a threshold. Returns the
  * highest threshold for the current wave that does not restart too many instances of one
  * application at once. */

@@ -217,9 +217,9 @@ static int64_t bound_to_reach(const struct rollout_state *s, const struct rollou
     return ROLLOUT_BOUND_ALL;
 }
 
-int64_t rollout_next_pause_bucket_threshold(const struct rollout_plan *p,
-                                            const struct rollout_state *s,
-                                            const struct rollout_census *c)
+int64_t rollout_client_hash_at_which_wave_pauses(const struct rollout_plan *p,
+                                                 const struct rollout_state *s,
+                                                 const struct rollout_census *c)
 {
     int64_t lowest = ROLLOUT_BOUND_ALL;
     for (struct rollout_census one = *c; next_environment(&one);)

@@ -71,6 +71,6 @@ bool admit_stream_has_drained(struct call *call);
 /* True if there is memory to send a new client its initial state. */
 bool admit_has_space_for_new_stream(const struct node *n);
 /* Records the size of a push stream's queue, after a message was added to it. */
-void admit_record_stream_queue(struct call *call);
+void admit_record_stream_send_queue_size(struct call *call);
 /* Called every second. Measures the queues, and aborts unread streams if they hold too much. */
-void admit_check_unread_streams(struct node *n);
+void admit_abort_slow_streams_over_memory_limit(struct node *n);

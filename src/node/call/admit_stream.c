@@ -72,7 +72,7 @@ static size_t own_queued_bytes(const struct call *call)
     return queued - (shared >= OUTPUT_BYTES ? shared : 0);
 }
 
-inline void admit_record_stream_queue(struct call *call)
+inline void admit_record_stream_send_queue_size(struct call *call)
 {
     size_t queued = own_queued_bytes(call);
     if (queued > call->queue_peak_bytes)
@@ -121,7 +121,7 @@ static void abort_unread_streams(struct serve *s)
     }
 }
 
-void admit_check_unread_streams(struct node *n)
+void admit_abort_slow_streams_over_memory_limit(struct node *n)
 {
     struct serve *s = n->state.serve;
     size_t used = net_memory_used_bytes(s->net);

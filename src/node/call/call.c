@@ -167,7 +167,7 @@ inline void call_message_end(struct call *call)
     else if (call->stream)
         net_grpc_end_message(call->stream);
     if (call->pushes)
-        admit_record_stream_queue(call);
+        admit_record_stream_send_queue_size(call);
 }
 
 static void abort_response(struct call *call, bool cancel)
@@ -456,7 +456,7 @@ void call_write_text(struct call *call, struct span text)
     else
         net_send_chunk_or_ws_message(&call->conn->net, text, SPAN_NONE);
     if (call->pushes)
-        admit_record_stream_queue(call);
+        admit_record_stream_send_queue_size(call);
 }
 
 bool call_is_websocket(const struct call *call)
@@ -468,7 +468,7 @@ void call_send_websocket_text(struct call *call, struct span head, struct span t
 {
     net_send_chunk_or_ws_message(&call->conn->net, head, tail);
     if (call->pushes)
-        admit_record_stream_queue(call);
+        admit_record_stream_send_queue_size(call);
 }
 
 /* Ends a text stream from the server side. */

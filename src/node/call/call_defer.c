@@ -25,7 +25,7 @@ void call_send_grpc_with_deferred_encoding(struct call *call, const struct defer
     net_grpc_send_deferred_message(call->stream, !call->begun, message);
     call->begun = true;
     if (call->pushes)
-        admit_record_stream_queue(call);
+        admit_record_stream_send_queue_size(call);
 }
 
 bool call_try_encode_reply_on_network_thread(struct call *call, const struct reply *reply)

@@ -165,7 +165,8 @@ void call_flagd_send_names(struct call *call, struct span user,
     unsigned restricted = restricted_levels(n, user, set, &arena);
     for (size_t i = 0; i < total; i++) {
         if (elapsed &&
-            flagset_flag_stable_period(set, i, elapsed->until_ms).from_ms <= elapsed->from_ms)
+            flagset_period_of_constant_result_for_flag(set, i, elapsed->until_ms).from_ms <=
+                elapsed->from_ms)
             continue;
         if (!restricted || may_read_flag(n, user, set, i))
             changes[count++] = (struct flagd_change){ .name = flagset_name(set, i) };

@@ -36,8 +36,8 @@ struct config_callbacks config_make_callbacks_to_validate_as_author(struct chang
     return world;
 }
 
-const struct config_callbacks *config_make_user_callbacks(struct node *n, struct span user,
-                                                          struct arena *arena)
+const struct config_callbacks *
+config_make_validation_context_for_user(struct node *n, struct span user, struct arena *arena)
 {
     struct change_author *a = ARENA_NEW(arena, struct change_author);
     struct config_callbacks *world = ARENA_NEW(arena, struct config_callbacks);

@@ -28,8 +28,8 @@ void config_fill_validation_context(const struct node *n, struct config_callback
 uint64_t config_hash_state_for_list_cache(const struct node *n, struct span user);
 /* Returns the context for validating a config write that the leader makes on a user's behalf. It
  * has the node's schemas, references and rollouts, and checks the user's current permissions. */
-const struct config_callbacks *config_make_user_callbacks(struct node *n, struct span user,
-                                                          struct arena *arena);
+const struct config_callbacks *
+config_make_validation_context_for_user(struct node *n, struct span user, struct arena *arena);
 
 /* ---- throttling of imports and rollbacks ---- */
 

@@ -257,7 +257,7 @@ static void read_catalog(struct consul_query *q, const struct catalog *c)
         q->call.wait_ms + q->call.wait_ms / 16 *
                               (int64_t)(prng_below(&q->owner->node->state.consul->prng, 256)) / 256;
     if (behind)
-        wait_ms = consul_remaining_wait_for_client_index_ms(q);
+        wait_ms = consul_remaining_catch_up_wait_ms(q);
     if (!q->call.blocks || q->request.timed_out || (behind ? wait_ms <= 0 : index != q->call.index))
         consul_respond_from_catalog(q, c);
     else

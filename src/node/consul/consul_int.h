@@ -125,7 +125,7 @@ void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kin
 int64_t consul_remaining_blocking_wait_ms(struct consul_query *q);
 /* Returns how much longer the query may wait for this member to reach the client's index. A query
  * uses either this function or consul_remaining_blocking_wait_ms, never both. */
-int64_t consul_remaining_wait_for_client_index_ms(struct consul_query *q);
+int64_t consul_remaining_catch_up_wait_ms(struct consul_query *q);
 /* Forgets which keys have changed recently; call it after loading a checkpoint. Blocking queries
  * then assume that any key may have changed up to the checkpoint's revision. This is necessary
  * because a checkpoint does not show which keys were deleted, or which writes a restore has

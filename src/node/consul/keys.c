@@ -276,7 +276,7 @@ static void read_keys(struct consul_query *q)
 {
     struct node *n = q->owner->node;
     bool ahead = q->call.index > (uint64_t)kv_revision(n->machine.kv);
-    int64_t wait_ms = ahead ? consul_remaining_wait_for_client_index_ms(q) : q->call.wait_ms;
+    int64_t wait_ms = ahead ? consul_remaining_catch_up_wait_ms(q) : q->call.wait_ms;
     if (!q->call.blocks || q->request.timed_out ||
         (ahead ? wait_ms <= 0 : consul_query_keys_may_have_changed(q)) || is_stale_miss(q))
         respond_to_read(q);

@@ -129,7 +129,7 @@ int64_t consul_remaining_blocking_wait_ms(struct consul_query *q)
     return remaining_ms(q, q->call.wait_ms);
 }
 
-int64_t consul_remaining_wait_for_client_index_ms(struct consul_query *q)
+int64_t consul_remaining_catch_up_wait_ms(struct consul_query *q)
 {
     return remaining_ms(q, CONSUL_CATCH_UP_MS);
 }

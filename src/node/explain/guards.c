@@ -49,7 +49,8 @@ static void check_raw(struct can_i_evaluation *x, struct request r, struct arena
 {
     const struct kv *kv = x->node->machine.kv;
     struct span name;
-    struct config_callbacks user = *config_make_user_callbacks(x->node, x->query->user, scratch);
+    struct config_callbacks user =
+        *config_make_validation_context_for_user(x->node, x->query->user, scratch);
     if (!auth_enabled(x->node->machine.auth))
         user.permits = NULL; /* While authentication is disabled, nobody can override a guard. */
     bool guarded = guards_must_check_raw_kv_write(user.links, kv, &r);
@@ -95,7 +96,8 @@ static void check_approval(struct can_i_evaluation *x)
 {
     if (!auth_enabled(x->node->machine.auth))
         return;
-    struct config_callbacks user = *config_make_user_callbacks(x->node, x->query->user, x->arena);
+    struct config_callbacks user =
+        *config_make_validation_context_for_user(x->node, x->query->user, x->arena);
     const struct kv *kv = x->node->machine.kv;
     bool drafts = draft_caller_is_valid_approver_of_key(&user, kv, x->action.key, x->arena);
     enum wave_approval waves =
@@ -117,8 +119,9 @@ static void check_schema(struct can_i_evaluation *x, struct span key)
 {
     struct config_error f;
     if (!auth_enabled(x->node->machine.auth) ||
-        !guard_forbids_schema_change(config_make_user_callbacks(x->node, x->query->user, x->arena),
-                                     x->node->machine.kv, key, x->arena, &f))
+        !guard_forbids_schema_change(
+            config_make_validation_context_for_user(x->node, x->query->user, x->arena),
+            x->node->machine.kv, key, x->arena, &f))
         return;
     refuse(x, ERR_PERMISSION_DENIED, NULL, arena_text(x->arena, f.message));
     x->result.remedy = "as root, grant admin in that environment";

@@ -141,7 +141,7 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
         return 0;
     if (c->held == CATALOG_UNCONFIRMED && catalog_member_runs_health_probes(d->catalog, c->second))
         return c->second;
-    if (catalog_admit_failure_seen_by_single_prober(
+    if (catalog_allow_critical_on_unconfirmed_timeout(
             d->guard, i, registry_clock_excluding_stalls_ms(n), loop_wall_ms(n->loop)))
         return 0;
     n->metrics.probes_unconfirmed++;

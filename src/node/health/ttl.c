@@ -242,7 +242,7 @@ static bool may_expire_now(struct node *n, const struct catalog_check_timer *t)
     bool alone = i->service && i->service->instances.n == 1;
     return receiver_is_reachable(n, t) &&
            (alone ||
-            catalog_admit_failure_seen_by_single_prober(
+            catalog_allow_critical_on_unconfirmed_timeout(
                 d->guard, i, registry_clock_excluding_stalls_ms(n), loop_wall_ms(n->loop)));
 }
 

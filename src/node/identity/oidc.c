@@ -29,7 +29,7 @@ void oidc_refused(struct node *n, struct call *call, enum oidc_fault f, const ch
     n->metrics.oidc_faults[f]++;
     slog(tell ? SLOG_WARN : SLOG_DEBUG,
          login ? "a login by the issuer is refused" : "a token of the issuer is refused",
-         "reason=%s error=%s", oidc_fault_name(f), slog_quote(why));
+         "reason=%s error=%s", oidc_validation_error_name(f), slog_quote(why));
     if (login)
         call->caller.why = arena_text(&call->arena, span_text(why));
 }
@@ -140,8 +140,8 @@ static enum err update_roles(struct call *call, enum err last)
     struct node *n = call->node;
     struct oidc_proof *p = call->caller.proof;
     bool no_quorum = cluster_is_leaderless(n) && !call->caller.by_login;
-    int64_t ends_ms =
-        oidc_plan_roles(call, &p->claims, last == ERR_OK && !no_quorum, &call->arena, &p->goal);
+    int64_t ends_ms = oidc_compute_role_changes_from_claims(
+        call, &p->claims, last == ERR_OK && !no_quorum, &call->arena, &p->goal);
     if (postpones_grants(n) && !call->caller.by_login && only_grants(n, &p->goal))
         return accept_and_cache(call, p->goal.user, SCOPE_GRANTS_POSTPONED, ends_ms);
     enum err e = last;
@@ -169,7 +169,7 @@ static enum err accept_without_update(struct call *call, const struct oidc_claim
     struct node *n = call->node;
     struct auth_goal goal = { .user = build_user_name(oidc_get_caller_issuer(call), c, &n->turn) };
     if (!call->caller.was_authenticated) {
-        oidc_plan_roles(call, c, false, &n->turn, &goal);
+        oidc_compute_role_changes_from_claims(call, c, false, &n->turn, &goal);
         if (goal.n_roles || !only_grants(n, &goal))
             return ERR_UNHEALTHY;
     }
@@ -235,7 +235,7 @@ static enum err verify_claims(struct call *call, struct span claims, struct span
     if (more && !caller->by_login && oidc_request_userinfo(call, token))
         return ERR_OK;
     if (fault != OIDC_FINE) {
-        oidc_refused(n, call, fault, oidc_fault_text(fault, &c, &wanted, &n->turn));
+        oidc_refused(n, call, fault, oidc_validation_error_text(fault, &c, &wanted, &n->turn));
         return ERR_AUTH_TOKEN;
     }
     return accept_user(call, &c, token, may_wait);

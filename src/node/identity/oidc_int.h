@@ -126,8 +126,9 @@ bool oidc_verify_refreshed_token(struct node *n, struct span token, struct span 
 /* Fills in the roles that goal->user must gain and lose because of a token with these claims. If
  * `records` is set, it also proposes a record of the claims, which later tokens are compared with.
  * Returns the Unix time, in milliseconds, at which the token or one of the kept roles expires. */
-int64_t oidc_plan_roles(struct call *call, const struct oidc_claims *c, bool records,
-                        struct arena *arena, struct auth_goal *goal);
+int64_t oidc_compute_role_changes_from_claims(struct call *call, const struct oidc_claims *c,
+                                              bool records, struct arena *arena,
+                                              struct auth_goal *goal);
 
 /* ---- oidc_exchange.c ---- */
 

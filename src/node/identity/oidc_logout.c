@@ -56,7 +56,7 @@ static enum oidc_fault read_logout(struct call *call, struct span token, struct 
     }
     f = oidc_validate_logout_claims(c, &wanted);
     if (f != OIDC_FINE)
-        *why = oidc_fault_text(f, c, &wanted, &n->turn);
+        *why = oidc_validation_error_text(f, c, &wanted, &n->turn);
     return f;
 }
 

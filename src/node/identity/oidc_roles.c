@@ -186,8 +186,9 @@ static bool role_exists(struct node *n, struct span role)
 _Static_assert((int)OIDC_RULES_MAX <= (int)AUTH_GOAL_ITEMS_MAX,
                "a goal lists a role for each rule");
 
-int64_t oidc_plan_roles(struct call *call, const struct oidc_claims *c, bool records,
-                        struct arena *arena, struct auth_goal *goal)
+int64_t oidc_compute_role_changes_from_claims(struct call *call, const struct oidc_claims *c,
+                                              bool records, struct arena *arena,
+                                              struct auth_goal *goal)
 {
     struct node *n = call->node;
     const struct oidc *o = oidc_get_caller_issuer(call);

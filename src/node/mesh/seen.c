@@ -128,7 +128,7 @@ void mesh_store_summary_of_local_xds_clients(struct node *n)
     struct tree_path path;
     struct summary s;
     struct buf b;
-    if (m->seen_version == xds_session_status_version(m->xds) ||
+    if (m->seen_version == xds_get_client_status_change_counter(m->xds) ||
         loop_now_ms(n->loop) < m->seen_ms || replica_members(n)->alone ||
         !(replica_is_leader(n) || forward_can_reach_leader(n)))
         return;
@@ -145,7 +145,7 @@ void mesh_store_summary_of_local_xds_clients(struct node *n)
     int64_t pause_ms = (int64_t)b.len / SEEN_BYTES_PER_MS;
     txn_put(&t, key, &b);
     if (same)
-        m->seen_version = xds_session_status_version(m->xds);
+        m->seen_version = xds_get_client_status_change_counter(m->xds);
     else if (replica_propose_txn(n, &t) == ERR_OK)
         m->seen_ms = loop_now_ms(n->loop) + pause_ms;
 }

@@ -90,8 +90,8 @@ static void oidc_errors_text(const struct metrics *m, struct buf *out)
     metric_write_header(out, "confman_oidc_faults_total",
                         "OIDC tokens and logins refused, by reason", "counter");
     for (unsigned i = 1; i < OIDC_FAULTS; i++)
-        buf_format(out, "confman_oidc_faults_total{reason=\"%s\"} %llu\n", oidc_fault_name(i),
-                   (unsigned long long)m->oidc_faults[i]);
+        buf_format(out, "confman_oidc_faults_total{reason=\"%s\"} %llu\n",
+                   oidc_validation_error_name(i), (unsigned long long)m->oidc_faults[i]);
 }
 
 /* Writes an info metric: its value is always 1, and the label carries the information. */

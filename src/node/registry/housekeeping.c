@@ -49,7 +49,7 @@ void registry_sync_consul_indexes_across_members(struct node *n)
     struct txn t = { .arena = &n->turn };
     if (!registry_get_catalog_if_ready(n) || !replica_leader_id(n))
         return;
-    catalog_build_txn_to_align_x_consul_index(n->state.registry->catalog, &t);
+    catalog_build_txn_to_sync_blocking_query_indexes(n->state.registry->catalog, &t);
     if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
         slog(SLOG_DEBUG, "cannot realign the indexes of queries", "count=%zu", t.n_ops);
 }

@@ -106,7 +106,7 @@ static void record_heartbeat(struct node *n, const struct catalog_write *a)
     const struct catalog_instance *i =
         c ? catalog_find_instance_targeted_by_write(c, a, &at, &n->turn) : NULL;
     if (!i || a->op == CATALOG_DEREGISTER || a->op == CATALOG_MAINTAIN ||
-        catalog_write_instance_belongs_to_other_service(c, a, &n->turn))
+        catalog_instance_id_is_used_by_other_service(c, a, &n->turn))
         return;
     for (const struct catalog_check_timer *t = i->ttl; t; t = t->next)
         if (a->op != CATALOG_CHECK_UPDATE || t->at == at)
@@ -265,8 +265,8 @@ static void run_provisional(struct call_request *request)
     enum err e = plan(w, &t);
     if (e == ERR_INSTANCE_NOT_FOUND && w->ask.op == CATALOG_DEREGISTER && w->ask.service.len &&
         !w->ask.moved_to.len &&
-        !catalog_write_instance_belongs_to_other_service(
-            registry_get_catalog_if_ready(w->call->node), &w->ask, &w->call->arena))
+        !catalog_instance_id_is_used_by_other_service(registry_get_catalog_if_ready(w->call->node),
+                                                      &w->ask, &w->call->arena))
         e = ERR_OK;
     if (e != ERR_OK) {
         finish(w, e);

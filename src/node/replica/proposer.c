@@ -341,7 +341,7 @@ static void queue_records(struct node *n, const struct raft_update *u)
         log_batch_record(&n->state.replica->records, &r);
         n->state.replica->records_last = e->index;
     }
-    store_space_add_to_follower_log_estimate(n, n->state.replica->records.len - start);
+    store_space_update_estimate_of_follower_log_size(n, n->state.replica->records.len - start);
 }
 
 /* A member that restarts without a leader applies its log only up to the last commit record. Every
@@ -369,7 +369,7 @@ void proposer_on_commit_timer(void *context)
     if (!needs_commit_record(n))
         return;
     n->state.replica->stored_commit = r.index;
-    store_space_add_to_follower_log_estimate(n, 0);
+    store_space_update_estimate_of_follower_log_size(n, 0);
     log_batch_record(&n->state.replica->records, &r);
     node_request_loop_iteration(n);
 }

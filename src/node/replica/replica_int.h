@@ -349,7 +349,7 @@ enum err store_space_require_log_space_for_request(struct node *n,
                                                    const struct request *r) MUST_CHECK;
 /* Adds a batch of log records to the estimate of the log space that followers with full disks have
  * used (follower_log_bytes). */
-void store_space_add_to_follower_log_estimate(struct node *n, size_t bytes);
+void store_space_update_estimate_of_follower_log_size(struct node *n, size_t bytes);
 /* If the write `r` uses the store space that is reserved for emergency writes, counts it against
  * that reserve. Call it after the write is proposed. */
 void store_space_charge_write_to_emergency_space(struct node *n, const struct request *r);

@@ -147,7 +147,7 @@ void store_space_charge_write_to_emergency_space(struct node *n, const struct re
  * on followers with full disks, the leader must estimate their remaining space. It uses the bytes
  * that it has sent since they last had a spare segment. */
 
-void store_space_add_to_follower_log_estimate(struct node *n, size_t bytes)
+void store_space_update_estimate_of_follower_log_size(struct node *n, size_t bytes)
 {
     if (space_of(n)->quorum_low)
         space_of(n)->follower_log_bytes += (int64_t)bytes + LOG_BLOCK;
@@ -177,7 +177,7 @@ enum err store_space_require_log_space_for_request(struct node *n, const struct 
         return ERR_OK;
     enum reserve_class class = store_space_classify_write_for_full_store(n, r).class;
     int64_t kept = (int64_t)n->state.replica->spare_bytes / LOG_PRIORITY_PARTS *
-                   emergency_space_log_priority_on_full_disk(&n->machine, r, class, &n->turn);
+                   request_priority_for_log_space_on_full_disk(&n->machine, r, class, &n->turn);
     return store_space_log_bytes_left(n) >= kept ? ERR_OK : ERR_NOSPACE;
 }
 

@@ -152,7 +152,7 @@ void region_heartbeat_send(struct replication *r, struct region_channel *c)
     if (!c->member && standby_mode_is_on(r)) {
         h.age_ms = REGION_NEVER_MS;
         h.origin = 0;
-        h.fault = (uint8_t)standby_get_region_fault_code(r);
+        h.fault = (uint8_t)standby_get_reason(r);
     }
     bool speaks = !c->member && !h.drills && !c->drills && h.age_ms <= REGION_AWAY_MS;
     if (speaks)
@@ -318,7 +318,7 @@ static void update_staleness(const struct replication *r, struct region_group_pr
     if (region_last_applied(r, p->group, last.origin) >= last.number)
         p->complete_ms = p->told_ms;
     else if (region_last_applied(r, p->group, p->awaited.origin) >=
-             region_get_record_number_to_wait_for(s, p->group, p->awaited))
+             region_get_sequence_number_of_causal_dependency(s, p->group, p->awaited))
         p->complete_ms = p->awaited_ms;
     else
         return;

@@ -59,8 +59,8 @@ global_quorum_request_open(struct node *n, uint32_t group,
 void global_quorum_request_mark_executed_locally(struct node *n, struct global_quorum_request *q)
 {
     CHECK(q->next); /* The request is still open. */
-    region_global_quorum_begin_confirmation(q->quorum, !transfer_is_loading_snapshot(n),
-                                            region_now_ms(n->state.region));
+    region_global_quorum_on_request_executed(q->quorum, !transfer_is_loading_snapshot(n),
+                                             region_now_ms(n->state.region));
     region_schedule_replication_timer(n->state.region, 0);
 }
 

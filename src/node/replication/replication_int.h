@@ -520,7 +520,7 @@ bool standby_mode_is_on(const struct replication *r);
 /* Returns REGION_FAULT_NONE if this cluster is not on standby. Otherwise returns
  * REGION_FAULT_DUPLICATE if another cluster is known to act as our region, and REGION_FAULT_STANDBY
  * if none is. */
-enum region_fault standby_get_region_fault_code(const struct replication *r);
+enum region_fault standby_get_reason(const struct replication *r);
 /* Checks whether the region table received on `c` lists a different writer id for our region, which
  * suggests that another cluster has replaced this one. The cluster goes on standby once this member
  * has ruled out that it merely lags behind its leader. Call this before proposing the received

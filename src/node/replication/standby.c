@@ -476,7 +476,7 @@ void standby_raise_alarms(struct replication *r)
             SPAN_ARG(awaited), SPAN_ARG(self));
 }
 
-enum region_fault standby_get_region_fault_code(const struct replication *r)
+enum region_fault standby_get_reason(const struct replication *r)
 {
     return !standby_mode_is_on(r) ? REGION_FAULT_NONE
            : find_witness(r).len  ? REGION_FAULT_DUPLICATE

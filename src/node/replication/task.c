@@ -291,7 +291,7 @@ static void begin_on_standby(struct replication *r, struct region_admin_task_run
     bool removes = t->task.change.kind == REGION_CHANGE_REMOVE && t->task.change.force &&
                    standby_awaits_takeover_consent_from(r, t->task.change.name) &&
                    !remote_region_is_alive(r, remote_region_find(r, t->task.change.name));
-    if (!rejoins && standby_get_region_fault_code(r) == REGION_FAULT_DUPLICATE) {
+    if (!rejoins && standby_get_reason(r) == REGION_FAULT_DUPLICATE) {
         region_admin_task_finish(t, ERR_REGION_STANDBY);
     } else if (rejoins || removes) {
         t->proposed = standby_propose_takeover_of_region(r, &t->proposer.waiter);

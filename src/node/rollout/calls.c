@@ -345,7 +345,8 @@ static void run_command(struct request_state *a)
     const struct kv *kv = call->node->machine.kv;
     const char *denial;
     r = rollout_drop_unauthorized_approvals(
-        r, config_make_user_callbacks(call->node, r->author, &call->arena), kv, &call->arena);
+        r, config_make_validation_context_for_user(call->node, r->author, &call->arena), kv,
+        &call->arena);
     enum err e =
         rollout_authorize_command(r, ask->verb, call->rest->world, kv, &call->arena, &denial);
     const char *why = e == ERR_OK ? rollout_apply_command(r, ask->verb, event, &next) : NULL;

@@ -54,7 +54,8 @@ const char *rollout_build_state_transition_request(struct node *n, const struct 
                                                    struct span author, struct arena *arena,
                                                    struct request *out)
 {
-    const struct config_callbacks *world = config_make_user_callbacks(n, r->author, arena);
+    const struct config_callbacks *world =
+        config_make_validation_context_for_user(n, r->author, arena);
     *out =
         (struct request){ .type = REQUEST_TXN, .author = author, .auth_revision = REQUEST_BY_NODE };
     const char *why =
@@ -203,7 +204,8 @@ static void on_census_done(void *context)
             propose(d, r, &next);
     } else if (r) {
         r = rollout_drop_unauthorized_approvals(
-            r, config_make_user_callbacks(n, r->author, &n->turn), n->machine.kv, &n->turn);
+            r, config_make_validation_context_for_user(n, r->author, &n->turn), n->machine.kv,
+            &n->turn);
         f.n_regions = rollout_load_region_reports(n, r->id, &n->turn, &f.regions);
         f.ahead = rollout_find_blocking_rollout_id(
             rollout_active_set_excluding_ended(config_get_rollout_index(n)), r);

@@ -208,7 +208,7 @@ static enum err coverage(const struct routing_call_state *x)
         for (size_t k = 0; k < t->seen.n; k++)
             if (version_vector_get(region_applied_version_vector(s, t->group),
                                    t->seen.items[k].origin) <
-                region_get_record_number_to_wait_for(s, t->group, t->seen.items[k]))
+                region_get_sequence_number_of_causal_dependency(s, t->group, t->seen.items[k]))
                 return ERR_SESSION_NOT_READY;
     }
     return ERR_OK;

@@ -29,7 +29,8 @@ struct watcher_catch_up {
  * contains changes that no client made. That history is therefore treated as compacted. If the
  * watcher needs any of it, returns the revision of the rejoin (that of MACHINE_REJOIN_KEY).
  * Otherwise returns 0. */
-int64_t catch_up_rejoin_revision_if_history_is_lost(const struct node *n, const struct watcher *w);
+int64_t watcher_compacted_revision_after_region_rejoin(const struct node *n,
+                                                       const struct watcher *w);
 
 /* Sends history to lagging watchers until the time budget is used up. Returns true if more work is
  * ready. */

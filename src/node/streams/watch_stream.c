@@ -355,7 +355,7 @@ static void send_schedule_changes(struct watch_stream *s, int64_t now_ms)
         return;
     struct flagset *set = flagsets_get(config_get_flag_cache(n), n->machine.kv,
                                        f ? f->environment : s->call->rest->chain[0]);
-    struct flagset_period stable = flagset_stable_period(set, now_ms);
+    struct flagset_period stable = flagset_period_of_constant_results(set, now_ms);
     s->schedules = (struct flagset_period){ now_ms, stable.until_ms };
     if (stable.from_ms <= elapsed.from_ms)
         return;
@@ -415,7 +415,7 @@ static void end_compacted(struct node *n, struct watcher *w)
 {
     struct watch_stream *s = w->owner;
     int64_t compacted = kv_compact_revision(n->machine.kv), id = w->id;
-    int64_t rejoined = catch_up_rejoin_revision_if_history_is_lost(n, w);
+    int64_t rejoined = watcher_compacted_revision_after_region_rejoin(n, w);
     compacted = rejoined > compacted ? rejoined : compacted;
     n->metrics.watch_compacted++;
     if (s->etcd) {

@@ -355,8 +355,8 @@ static bool creator_is_denied(struct vault_work *w, const struct vault_creator *
 
 /* ---- roles ---- */
 
-const char *vault_permission_key(struct vault_work *w, const struct vault_mount *m,
-                                 const struct vault_route *r, const char *name)
+const char *vault_store_key_for_acl_check(struct vault_work *w, const struct vault_mount *m,
+                                          const struct vault_route *r, const char *name)
 {
     if (r->access & (VAULT_SECRET | VAULT_KEY | VAULT_KEY_USE | VAULT_ROLE))
         return VAULT_TEXT(w, "%s%s", vault_mount_prefix(w, m), name);
@@ -524,8 +524,8 @@ static unsigned capabilities_of_roles(struct vault_work *w, const struct bearer_
         const struct vault_route *r;
         struct vault_names names;
         if (vault_route_find(mount.engine, method, below, w->arena, &r, &names) == ERR_OK &&
-            roles_allow_route(w, t, r->access, vault_permission_key(w, &mount, r, names.name),
-                              method))
+            roles_allow_route(w, t, r->access,
+                              vault_store_key_for_acl_check(w, &mount, r, names.name), method))
             found |= capability_of[method] |
                      (method == VAULT_POST && r->access & VAULT_CREATES ? POLICY_CREATE : 0);
     }

@@ -300,7 +300,7 @@ static bool check_deletions_confirmed(struct vault_work *w, size_t count)
     return vault_check_err(w, ERR_REGION_DELETIONS);
 }
 
-bool vault_reduce_secret_ids(struct vault_work *w, const char *prefix)
+bool vault_delete_secret_ids_in_batches_if_too_many(struct vault_work *w, const char *prefix)
 {
     enum { STEP = REGION_OPS_MAX / 10 * 9 };
     if (!w->node->machine.regions)
@@ -408,7 +408,7 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
     }
     json_object_update(r.record, fields);
     if (vault_cluster_version_supports_api(w))
-        vault_mark_legacy_field_names_used(w->route->fields, w->given, r.record);
+        vault_record_use_of_deprecated_field_names(w->route->fields, w->given, r.record);
     /* "as_user" makes an AppRole log in as the confman user of the same name. Clear it if the
      * AppRole has its own policies, or if it is being imported. An import is recognized as a
      * request on the native API that sets "role_id". */
@@ -435,7 +435,7 @@ bool vault_handle_approle_request(struct vault_work *w)
         vault_remove(w,
                      vault_build_record_key(w, "role-id", jsonr_get_string(r.record, "role_id")));
         vault_remove_prefix(w, id_key(w, &r, ""));
-        return vault_reduce_secret_ids(w, id_key(w, &r, ""));
+        return vault_delete_secret_ids_in_batches_if_too_many(w, id_key(w, &r, ""));
     }
     if (w->request.method == VAULT_POST)
         return (whole || load_named(w, &r)) && update_role(w, r, w->in);

@@ -350,6 +350,6 @@ bool vault_handle_key_restore_request(struct vault_work *w)
     if (!k.versions.n || k.oldest > k.latest || k.oldest < first)
         return VAULT_BAD(w, "the backup has no usable version");
     restore_minimums(&k, json_object_get(policy, "confman_minimums"));
-    vault_key_pin_transit_key_id(w, &k, &replaced);
+    vault_key_save_id_in_settings(w, &k, &replaced);
     return vault_key_save(w, &k);
 }

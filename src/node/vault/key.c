@@ -249,8 +249,8 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
            VAULT_BAD(w, "the versions of a key take at most 1 MiB: trim the oldest");
 }
 
-void vault_key_pin_transit_key_id(struct vault_work *w, struct vault_key *k,
-                                  const struct secret_keys *old_versions)
+void vault_key_save_id_in_settings(struct vault_work *w, struct vault_key *k,
+                                   const struct secret_keys *old_versions)
 {
     if (w->node->machine.regions && old_versions->n)
         vault_set_string(
@@ -581,7 +581,7 @@ bool vault_handle_key_trim_request(struct vault_work *w)
                             "min_decryption_version and min_encryption_version");
     if (from > k.latest)
         return VAULT_BAD(w, VAULT_KEY_RETIRED);
-    vault_key_pin_transit_key_id(w, &k, &k.versions);
+    vault_key_save_id_in_settings(w, &k, &k.versions);
     while (k.versions.items[0].number < from)
         k.versions.items++, k.versions.n--;
     vault_set_number(k.settings, "min_available_version", from);

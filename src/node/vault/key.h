@@ -79,8 +79,8 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k);
  *
  * Call this before a trim or a restore removes the first version. `old_versions` are the versions
  * before that change. Does nothing if the cluster has no region table. */
-void vault_key_pin_transit_key_id(struct vault_work *w, struct vault_key *k,
-                                  const struct secret_keys *old_versions);
+void vault_key_save_id_in_settings(struct vault_work *w, struct vault_key *k,
+                                   const struct secret_keys *old_versions);
 /* Validates the settings of a new key and assigns them to k. */
 bool vault_key_init_settings(struct vault_work *w, struct vault_key *k, json_t *settings);
 /* Generates the next version and saves the key. */

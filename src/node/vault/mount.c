@@ -660,7 +660,8 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
         remove_store(w, m);
     remove_records(w, m, "");
     return shared || !mount_is_auth_path(m->path) ||
-           vault_reduce_secret_ids(w, VAULT_TEXT(w, KEYS_SECRET_IDS "%s/", m->store));
+           vault_delete_secret_ids_in_batches_if_too_many(
+               w, VAULT_TEXT(w, KEYS_SECRET_IDS "%s/", m->store));
 }
 
 bool vault_handle_mount_request(struct vault_work *w)

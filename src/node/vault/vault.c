@@ -142,7 +142,7 @@ enum err vault_find_route(struct vault_work *w)
         return e;
     if (w->route->access & VAULT_FOLDS)
         vault_lowercase(w->request.path + (below - w->request.path));
-    w->key = vault_permission_key(w, &w->mount, w->route, w->names.name);
+    w->key = vault_store_key_for_acl_check(w, &w->mount, w->route, w->names.name);
     return ERR_OK;
 }
 

@@ -279,8 +279,8 @@ const struct vault_match *vault_match_request_to_policies(struct vault_work *w);
 bool vault_rule_allows(struct vault_work *w, const struct policy_match *rule, json_t *given);
 /* Returns the store key that permissions for this route are checked against, or NULL if there is
  * none. */
-const char *vault_permission_key(struct vault_work *w, const struct vault_mount *m,
-                                 const struct vault_route *r, const char *name);
+const char *vault_store_key_for_acl_check(struct vault_work *w, const struct vault_mount *m,
+                                          const struct vault_route *r, const char *name);
 /* Records the holder of t as the caller, for the audit log and as the author of writes. */
 void vault_set_caller(struct vault_work *w, const struct bearer_token *t);
 /* Counts a verified login, once, against the rate limit of the user of its new token t. */
@@ -376,7 +376,7 @@ bool vault_wrap_response(struct vault_work *w); /* replaces w->answer with a wra
 void vault_expire_secret_ids(struct node *n);
 /* Call this on a complete transaction that deletes all secret IDs below `prefix`. If it is too
  * large to replicate, it is replaced by a deletion of secret IDs, and the handler runs again. */
-bool vault_reduce_secret_ids(struct vault_work *w, const char *prefix);
+bool vault_delete_secret_ids_in_batches_if_too_many(struct vault_work *w, const char *prefix);
 /* Passes the request to node/secrets, which executes it. */
 bool vault_dispatch_to_secret_store(struct vault_work *w, struct secret_ask *ask);
 bool vault_write_seal_status(struct vault_work *w, const struct secret_answer *a);

@@ -110,7 +110,7 @@ enum oidc_fault oidc_validate_logout_claims(const struct oidc_claims *c,
     return f != OIDC_FINE ? f : good ? OIDC_FINE : OIDC_KIND;
 }
 
-const char *oidc_fault_name(enum oidc_fault f)
+const char *oidc_validation_error_name(enum oidc_fault f)
 {
     static const char *const names[] = {
         [OIDC_FINE] = "none",         [OIDC_ISSUER] = "issuer",   [OIDC_TENANT] = "tenant",
@@ -189,8 +189,8 @@ static void explain_error(struct buf *b, enum oidc_fault f, const struct oidc_cl
         buf_text(b, "it is of a kind that proves nobody");
 }
 
-const char *oidc_fault_text(enum oidc_fault f, const struct oidc_claims *c,
-                            const struct oidc_expected_claims *w, struct arena *arena)
+const char *oidc_validation_error_text(enum oidc_fault f, const struct oidc_claims *c,
+                                       const struct oidc_expected_claims *w, struct arena *arena)
 {
     struct buf b;
     CHECK(f > OIDC_FINE && f <= OIDC_KIND);

@@ -107,7 +107,7 @@ struct oidc_expected_claims {
     int64_t now_s;
 };
 
-/* Why a token or a login is refused. oidc_fault_name is of metrics. */
+/* Why a token or a login is refused. oidc_validation_error_name is of metrics. */
 enum oidc_fault {
     OIDC_FINE,
     OIDC_ISSUER,
@@ -136,7 +136,7 @@ enum oidc_fault oidc_validate_claims(const struct oidc_claims *c,
  * Back-Channel Logout 1.0, 2.6). */
 enum oidc_fault oidc_validate_logout_claims(const struct oidc_claims *c,
                                             const struct oidc_expected_claims *w) MUST_CHECK;
-const char *oidc_fault_name(enum oidc_fault f);
+const char *oidc_validation_error_name(enum oidc_fault f);
 /* For people: what was found and what was wanted, 400 bytes at most. */
-const char *oidc_fault_text(enum oidc_fault f, const struct oidc_claims *c,
-                            const struct oidc_expected_claims *w, struct arena *arena);
+const char *oidc_validation_error_text(enum oidc_fault f, const struct oidc_claims *c,
+                                       const struct oidc_expected_claims *w, struct arena *arena);

@@ -38,7 +38,7 @@ static void read_all(struct span in, struct arena *arena)
                                       .now_s = 1000 };
     enum oidc_fault f = oidc_validate_claims(&c, &w);
     if (f != OIDC_FINE)
-        CHECK(strlen(oidc_fault_text(f, &c, &w, arena)) <= 400);
+        CHECK(strlen(oidc_validation_error_text(f, &c, &w, arena)) <= 400);
     if (f == OIDC_FINE)
         CHECK(c.user.len && c.user.len <= OIDC_USER_MAX && c.expires_s > 900 && c.n_audiences);
 }

@@ -253,7 +253,7 @@ TEST(oidc_logout_tokens_and_signers)
     EXPECT(oidc_validate_claims(&c, &w) == OIDC_FINE);
     w.signer = SPAN("https://l/t1/v2");
     EXPECT(oidc_validate_claims(&c, &w) == OIDC_ISSUER);
-    EXPECT(strstr(oidc_fault_text(OIDC_ISSUER, &c, &w, &b.arena), "another tenant"));
+    EXPECT(strstr(oidc_validation_error_text(OIDC_ISSUER, &c, &w, &b.arena), "another tenant"));
     EXPECT(bench_close(&b));
 }
 
@@ -279,7 +279,7 @@ TEST(oidc_faults_say_what_was_found)
         EXPECT(oidc_parse_claims(span_text(cases[i].claims), SPAN_NONE, SPAN("name"), NULL, 0,
                                  &b.arena, &c) == ERR_OK);
         EXPECT(oidc_validate_claims(&c, &w) == cases[i].fault);
-        EXPECT(strstr(oidc_fault_text(cases[i].fault, &c, &w, &b.arena), cases[i].says));
+        EXPECT(strstr(oidc_validation_error_text(cases[i].fault, &c, &w, &b.arena), cases[i].says));
     }
     EXPECT(bench_close(&b));
 }

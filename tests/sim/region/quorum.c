@@ -131,7 +131,7 @@ static void run_request(struct client *c)
         world.request = NULL;
         c->refused = c->write < 0 && (c->text[0] != '-' || c->saw >= 0);
     }
-    region_global_quorum_begin_confirmation(c->quorum, true, world.now_ms);
+    region_global_quorum_on_request_executed(c->quorum, true, world.now_ms);
 }
 
 static void step(struct client *c)

@@ -658,18 +658,18 @@ static void user_write(struct jsonw *w, const struct auth *auth, struct span use
 static void list_write(struct jsonw *w, const struct rest_call *call, const struct auth *auth,
                        bool users, struct arena *arena)
 {
-    struct rest_page_window *window = rest_page_window_open(call, arena);
+    struct rest_page_window *window = rest_page_key_range_open(call, arena);
     struct auth_names names;
     if (users)
         auth_users(auth, arena, &names);
     else
         auth_roles(auth, arena, &names);
     for (size_t i = 0; window && i < names.n; i++)
-        rest_page_window_add_key(window, names.items[i]);
+        rest_page_key_range_add_key(window, names.items[i]);
     jsonw_object(w);
     jsonw_put_array(w, users ? "users" : "roles");
     for (size_t i = 0; i < names.n; i++)
-        if (rest_page_window_contains_key(window, names.items[i]))
+        if (rest_page_key_range_contains(window, names.items[i]))
             (users ? user_write : role_write)(w, auth, names.items[i], arena);
     jsonw_array_end(w);
     jsonw_object_end(w);

@@ -117,13 +117,13 @@ void rest_respond_accounts(const struct rest_call *call, const struct kv_range_r
     if (one) {
         write_account(&w, found->items[0], auth, arena);
     } else {
-        struct rest_page_window *window = rest_page_window_open(call, arena);
+        struct rest_page_window *window = rest_page_key_range_open(call, arena);
         for (size_t i = 0; window && i < found->n; i++)
-            rest_page_window_add_key(window, name_of(found->items[i]));
+            rest_page_key_range_add_key(window, name_of(found->items[i]));
         jsonw_object(&w);
         jsonw_put_array(&w, "service_accounts");
         for (size_t i = 0; i < found->n; i++)
-            if (rest_page_window_contains_key(window, name_of(found->items[i])))
+            if (rest_page_key_range_contains(window, name_of(found->items[i])))
                 write_account(&w, found->items[i], auth, arena);
         jsonw_array_end(&w);
         jsonw_object_end(&w);

@@ -179,8 +179,9 @@ enum err rest_parse_client_labels(const struct http_request *http, struct arena 
     return *detail ? ERR_BAD_REQUEST : ERR_OK;
 }
 
-const struct rollout_view *rest_get_rollout_view(const struct rest_call *c, const struct kv *kv,
-                                                 struct arena *arena)
+const struct rollout_view *rest_get_active_rollouts_for_caller(const struct rest_call *c,
+                                                               const struct kv *kv,
+                                                               struct arena *arena)
 {
     if (!c->world || !c->world->rollouts || c->route == ROUTE_EXPORT)
         return NULL;

@@ -82,7 +82,7 @@ enum err rest_plan_config(struct rest_call *c, const struct kv *kv, struct arena
     struct span own = config_build_store_key(arena, c->environment, c->key), key = own;
     const struct kv_version *v;
     enum err e = kv_get_from_retained_history(kv, own, c->revision, &v);
-    const struct rollout_view *view = rest_get_rollout_view(c, kv, arena);
+    const struct rollout_view *view = rest_get_active_rollouts_for_caller(c, kv, arena);
     v = rollout_select_key_version_for_client(view, own, v);
     size_t levels = e != ERR_OK || v ? 1 : rest_load_environment_chain(c, kv, arena);
     if (levels > 1 &&
@@ -157,7 +157,7 @@ static void read_answer(const struct rest_call *call, const struct kv *kv,
                         const struct kv_range_result *r, struct arena *arena,
                         struct http_answer *out)
 {
-    const struct rollout_view *view = rest_get_rollout_view(call, kv, arena);
+    const struct rollout_view *view = rest_get_active_rollouts_for_caller(call, kv, arena);
     const struct kv_version *v = rollout_select_key_version_for_client(
         view, call->request.range.key, r->n ? r->items[0] : NULL);
     if (!v) {

@@ -59,7 +59,7 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
     if (c->levels > 1 &&
         !environment_ancestry_is_readable_at_revision(kv, c->revision, arena, c->chain, c->levels))
         return ERR_COMPACTED;
-    const struct rollout_view *view = rest_get_rollout_view(c, kv, arena);
+    const struct rollout_view *view = rest_get_active_rollouts_for_caller(c, kv, arena);
     bool merges = c->levels > 1 || view;
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->levels);
     for (size_t i = 0; i < c->levels; i++) {
@@ -258,7 +258,7 @@ void rest_build_configs_response(const struct rest_call *call, const struct kv *
                      config_list_respond_from_cache(call, cache_key, reply->revision, arena, out)))
         return;
     int64_t revision = call->revision > 0 ? call->revision : reply->revision;
-    const struct rollout_view *view = rest_get_rollout_view(call, kv, arena);
+    const struct rollout_view *view = rest_get_active_rollouts_for_caller(call, kv, arena);
     struct reply served = *reply;
     if (reply->type == REQUEST_TXN)
         served.txn = configs_apply_rollout_view(call, view, &reply->txn, arena);

@@ -118,12 +118,12 @@ void rest_build_rules_response(const struct rest_call *call, const struct kv *kv
 {
     const struct rule_kind *kind = kind_of(call);
     struct jsonw *w = http_begin_json_response(arena);
-    struct rest_page_window *window = rest_page_window_open(call, arena);
+    struct rest_page_window *window = rest_page_key_range_open(call, arena);
     for (size_t i = 0; window && i < reply->range.n; i++)
-        rest_page_window_add_key(window, key_of(kind, reply->range.items[i]));
+        rest_page_key_range_add_key(window, key_of(kind, reply->range.items[i]));
     jsonw_put_array(w, "items");
     for (size_t i = 0; i < reply->range.n; i++) {
-        if (!rest_page_window_contains_key(window, key_of(kind, reply->range.items[i])))
+        if (!rest_page_key_range_contains(window, key_of(kind, reply->range.items[i])))
             continue;
         item(w, kind, kv, reply->range.items[i], kind->brief);
         jsonw_object_end(w);

@@ -768,7 +768,7 @@ void rest_build_spring_response(const struct rest_call *c, const struct kv *kv,
                                 struct http_answer *out)
 {
     const struct spring_ask *a = c->spring;
-    const struct rollout_view *view = rest_get_rollout_view(c, kv, arena);
+    const struct rollout_view *view = rest_get_active_rollouts_for_caller(c, kv, arena);
     struct source_reader x = { .call = c,
                                .arena = arena,
                                .found = configs_apply_rollout_view(c, view, &reply->txn, arena),

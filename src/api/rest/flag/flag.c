@@ -962,7 +962,7 @@ void rest_build_flag_response(const struct rest_call *call, const struct kv *kv,
 {
     struct answering a = { .call = call, .flag = call->flag, .kv = kv, .arena = arena };
     if (a.flag->ask <= FLAG_GET && !a.flag->revision)
-        a.view = rest_get_rollout_view(call, kv, arena);
+        a.view = rest_get_active_rollouts_for_caller(call, kv, arena);
     if (a.flag->ask == FLAG_PUT || a.flag->ask == FLAG_DELETE)
         written(&a, &reply->txn, reply->revision, out);
     else if (a.flag->ask == FLAG_LIST)

@@ -76,8 +76,8 @@ static bool may_read(const struct response_writer *t, const struct catalog_servi
 static bool is_on_page(struct response_writer *t, struct span key)
 {
     if (t->selecting)
-        rest_page_window_add_key(t->window, key);
-    bool yes = !t->selecting && rest_page_window_contains_key(t->window, key);
+        rest_page_key_range_add_key(t->window, key);
+    bool yes = !t->selecting && rest_page_key_range_contains(t->window, key);
     arena_reset(&t->scratch);
     return yes;
 }
@@ -621,7 +621,7 @@ void rest_respond_services(const struct rest_call *call, const struct service_vi
     jsonw_open(&t.w, &b);
     jsonw_array(&t.w);
     arena_open(&t.scratch, arena->alloc);
-    t.window = rest_page_window_open(call, arena);
+    t.window = rest_page_key_range_open(call, arena);
     if (t.window) {
         t.selecting = true;
         write_regions(&t);
