@@ -21,7 +21,7 @@ static struct region_entry entry_of(const char *key, const char *members, struct
                                   .value = span_text(text) };
 }
 
-static struct region_state state = { .failover_rules = true };
+static struct region_state state = { .features.failover = true };
 
 static bool violates(const struct region_entry *e, struct span restriction)
 {
@@ -155,9 +155,9 @@ TEST(region_restriction_replaced_settings_need_version_18)
     EXPECT(wins("'jwks_url':'a'", "'jwks_url':'b'") && wins("'default_role':'a'", ""));
     EXPECT(merges("'jwks_url':'a'", "'jwks_url':'b'", "'jwks_url':'c'", "'jwks_url':'c'"));
     EXPECT(loses("", "'path_suffix':''") && wins("", "'token_type':'service'"));
-    state.failover_rules = false;
+    state.features.failover = false;
     EXPECT(loses("", "'token_type':'service'") && wins("", "'pem_keys':['a']"));
-    state.failover_rules = true;
+    state.features.failover = true;
 }
 
 #define PATHS(rules) "'path':{" rules "}"
