@@ -440,8 +440,15 @@ static void run(struct call_request *request)
     consul_unregister_blocking_query(q);
     if (!consul_enforce_max_stale(q, request))
         return;
+    /* This member may have looked up its own address while the request waited. */
+    if (q->agent_is_tentative && registry_get_catalog_if_ready(q->owner->node)) {
+        q->agent = registry_get_caller_host_ip(q->owner, &q->owner->http);
+        q->agent_is_tentative = false;
+    }
     if (q->call.entry)
         consul_handle_catalog_write(q->owner);
+    else if (q->call.kind == CONSUL_WRITE && q->agent_is_tentative)
+        consul_respond_error(q->owner, ERR_UNHEALTHY);
     else if (q->call.kind == CONSUL_WRITE)
         consul_handle_agent_write(q->owner);
     else if (q->call.kind == CONSUL_KEYS)
@@ -750,6 +757,7 @@ static void decode(struct call *call)
         (void)http_header_find(&call->http, CONSUL_NODE_HEADER, &q->agent_node);
     if (q->agent.len && !adopt_agent_node(q))
         return;
+    q->agent_is_tentative = q->agent.len && !registry_get_catalog_if_ready(call->node);
     if (passes_origin_check(call))
         submit(q);
     else

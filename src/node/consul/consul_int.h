@@ -35,6 +35,7 @@ struct consul_query {
     struct span agent;
     /* The Consul node on whose behalf a `confman agent` is calling; empty for other callers. */
     struct span agent_node;
+    bool agent_is_tentative; /* `agent` was determined before the catalog was ready */
     struct call_request request;
     /* The resource to authorize, for requests that access only one. */
     struct call_resource resource;

@@ -283,6 +283,8 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
 
 /* ---- calls ---- */
 
+static const char not_ready_text[] = "the list of services is being read";
+
 static void refused(struct call_request *request, enum err e)
 {
     struct eureka_query *q = request->context;
@@ -294,7 +296,7 @@ static void run(struct call_request *request)
     struct eureka_query *q = request->context;
     const struct catalog *c = registry_get_catalog_if_ready(q->owner->node);
     if (!c)
-        eureka_refuse(q, ERR_UNHEALTHY, "the list of services is being read");
+        eureka_refuse(q, ERR_UNHEALTHY, not_ready_text);
     else if (q->call.op >= EUREKA_REGISTER)
         eureka_handle_write(q);
     else if (q->call.op == EUREKA_INSTANCE || q->call.op == EUREKA_ANY_APP)
@@ -318,6 +320,11 @@ static void decode(struct call *call)
         return;
     }
     bool writes = c->op >= EUREKA_REGISTER;
+    /* The caller's host, which is part of the instance's key, may not be known yet. */
+    if (writes && !registry_get_catalog_if_ready(call->node)) {
+        eureka_refuse(q, ERR_UNHEALTHY, not_ready_text);
+        return;
+    }
     q->agent = registry_get_caller_host_ip(call, &call->http);
     if (writes)
         q->resource =

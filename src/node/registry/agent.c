@@ -54,14 +54,10 @@ static void resolve_forwarded_for(const struct node *n, const struct http_reques
 
 /* ---- callers on this host ---- */
 
-static struct span own_address(struct node *n)
+static struct span own_address(const struct node *n)
 {
-    struct catalog_member m;
-    for (size_t i = 0; i < replica_members(n)->n; i++)
-        if (replica_members(n)->members[i].id == n->header.member_id &&
-            registry_member_to_catalog_node(n, i, &n->turn, &m))
-            return m.address;
-    return SPAN("127.0.0.1");
+    const char *address = n->state.registry->own_address;
+    return span_text(address[0] ? address : "127.0.0.1");
 }
 
 struct span registry_get_caller_host_ip(struct call *call, const struct http_request *r)

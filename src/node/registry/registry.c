@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "io/tcp/source.h"
 #include "node/resolver/resolver.h"
 
@@ -137,8 +138,15 @@ static void update_member_nodes(struct node *n)
         return;
     if (d->has_source)
         update_source_address(n);
-    for (size_t i = 0; i < replica_members(n)->n; i++)
-        count += registry_member_to_catalog_node(n, i, &n->turn, &members[count]);
+    d->own_address[0] = 0;
+    for (size_t i = 0; i < replica_members(n)->n; i++) {
+        if (!registry_member_to_catalog_node(n, i, &n->turn, &members[count]))
+            continue;
+        if (replica_members(n)->members[i].id == n->header.member_id)
+            snprintf(d->own_address, sizeof(d->own_address), "%.*s",
+                     SPAN_ARG(members[count].address));
+        count++;
+    }
     if (catalog_set_members(d->catalog, members, count)) {
         subsystems_on_catalog_changed(n, d->catalog);
         node_request_loop_iteration(n);

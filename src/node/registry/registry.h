@@ -97,7 +97,10 @@ void registry_read_modify_write(struct call *call, const struct catalog_write *w
 
 /* Returns the IP address of the caller's host, allocated in the call's arena. For a local caller,
  * that is this member's address. For a trusted proxy (--trusted-proxies), it is the client address
- * that the proxy reports. */
+ * that the proxy reports.
+ *
+ * This member's address is known only once the catalog is ready. A request that arrives earlier
+ * must be refused before it waits for anything, or call this function again afterwards. */
 struct span registry_get_caller_host_ip(struct call *call, const struct http_request *r);
 /* Records who registered each health check that members will probe: an administrator, or else the
  * caller's IP address. That later decides whether the check's output may show the probed target's

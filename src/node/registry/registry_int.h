@@ -89,6 +89,8 @@ struct registry {
     /* The last known address from which this machine reaches other members. */
     struct catalog_address source;
     bool has_source;
+    /* The address of this member's node in the catalog; empty if it has no node. */
+    char own_address[CATALOG_ADDRESS_TEXT + 1];
     bool addresses_changed; /* the lookup of a member's host name has a new result */
 };
 

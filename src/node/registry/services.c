@@ -282,6 +282,11 @@ void services_handle_rest(struct call *call)
         call_refuse_http(call, ERR_BAD_REQUEST, why);
         return;
     }
+    /* The caller's host, which is part of the instance's key, may not be known yet. */
+    if (s->verb == SERVICE_REGISTER && !registry_get_catalog_if_ready(call->node)) {
+        call_refuse_http(call, ERR_UNHEALTHY, NULL);
+        return;
+    }
     x->request = (struct call_request){ .resources = &x->resource, .n_resources = 1 };
     if (s->verb < SERVICE_NAMES) {
         x->resource = registry_instance_acl_resource(s->ns, s->name, s->agent, s->id, &call->arena);
