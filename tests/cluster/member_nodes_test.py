@@ -172,3 +172,28 @@ def test_a_registration_during_the_lookup_of_a_new_url_belongs_to_the_member(
         if not waited:
             pytest.skip("the member has stopped waiting for the lookup")
         assert "web" in waited["Services"]
+
+
+@confman_only
+@pytest.mark.check
+def test_a_change_of_the_members_raises_the_index() -> None:
+    cluster = Cluster(1)
+    first = cluster.members[1]
+    consul = listen_for_consul(first)
+    paths = "catalog/nodes", "health/service/consul"
+
+    def index(path: str) -> int:
+        return int(curl(consul + path).headers["x-consul-index"])
+
+    with cluster, ThreadPoolExecutor(2) as pool, socket.socket() as unused:
+        unused.bind(("127.0.0.2", 0))
+        before = [index(path) for path in paths]
+        cluster.etcdctl("member", "add", "n2", "--learner",
+                        "--peer-urls", "http://%s:%d" % unused.getsockname())
+        queries = ["%s?wait=45s&index=%d" % pair for pair in zip(paths, before)]
+        after = list(pool.map(index, queries, timeout=30))
+        assert min(after) > max(before)
+        first.kill()
+        first.start()
+        first.wait_ready()
+        assert min(map(index, paths)) >= max(after)

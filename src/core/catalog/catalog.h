@@ -847,3 +847,8 @@ void catalog_add_changed_service_list_hashes_to_txn(struct catalog *c, struct tx
  * again. This member's index can be higher than the others' after it has accepted registry writes
  * without a quorum. Call this periodically. */
 void catalog_build_txn_to_sync_blocking_query_indexes(struct catalog *c, struct txn *out);
+/* Adds a write that raises the X-Consul-Index of all queries on the namespace, except the list of
+ * services. `ns` is escaped. The write wakes no blocking query. */
+void catalog_add_index_floor_to_txn(struct span ns, struct txn *out);
+/* Returns the revision of the last such write, or 0. */
+int64_t catalog_index_floor_revision(const struct catalog *c, struct span ns);

@@ -327,6 +327,20 @@ static int64_t lowest_revision(const struct catalog_ns *in, struct span service)
     return service.len ? catalog_service_revision_by_escaped_name(in, service) : in->floor;
 }
 
+void catalog_add_index_floor_to_txn(struct span ns, struct txn *out)
+{
+    struct buf empty;
+    buf_open(&empty, out->arena->alloc);
+    txn_put(out, ARENA_JOIN(out->arena, SPAN(CATALOG_LISTS), ns, SPAN(CATALOG_FLOOR_SUFFIX)),
+            &empty);
+}
+
+int64_t catalog_index_floor_revision(const struct catalog *c, struct span ns)
+{
+    const struct catalog_ns *in = catalog_find_namespace(c, ns);
+    return in ? in->floor : 0;
+}
+
 void catalog_build_txn_to_sync_blocking_query_indexes(struct catalog *c, struct txn *out)
 {
     const struct catalog_ns *lagging = NULL;
@@ -352,14 +366,8 @@ void catalog_build_txn_to_sync_blocking_query_indexes(struct catalog *c, struct 
     /* Write the namespace's "/floor" key. Queries never report a revision below that key's, so this
      * raises the namespace's blocking-query indexes on all members. Each call handles one
      * namespace; later calls handle the others. */
-    if (lagging) {
-        struct buf empty;
-        buf_open(&empty, out->arena->alloc);
-        txn_put(
-            out,
-            ARENA_JOIN(out->arena, SPAN(CATALOG_LISTS), lagging->name, SPAN(CATALOG_FLOOR_SUFFIX)),
-            &empty);
-    }
+    if (lagging)
+        catalog_add_index_floor_to_txn(lagging->name, out);
     if (!out->n_ops && !c->overlay.marks.n) {
         close_floors(c);
         map_open(&c->overlay.floors, c->alloc);

@@ -256,6 +256,7 @@ static void read_catalog(struct consul_query *q, const struct catalog *c)
     int64_t wait_ms =
         q->call.wait_ms + q->call.wait_ms / 16 *
                               (int64_t)(prng_below(&q->owner->node->state.consul->prng, 256)) / 256;
+    q->owner->node->state.consul->catalog_was_read = true;
     if (behind)
         wait_ms = consul_remaining_catch_up_wait_ms(q);
     if (!q->call.blocks || q->request.timed_out || (behind ? wait_ms <= 0 : index != q->call.index))
@@ -873,8 +874,34 @@ static void changed(struct node *n, const struct machine_done *d)
     consul_session_checks_update_on_kv_changes(n, d);
 }
 
+/* The members' nodes are not in the store, so only an extra write can raise X-Consul-Index for
+ * them on all members. A member that has reported no index does not make that write, because etcd's
+ * clients do not expect a membership change to raise the revision. */
+static void raise_index_after_member_change(struct node *n)
+{
+    struct txn t = { .arena = &n->turn };
+    if (!n->state.consul->must_raise_index || !registry_get_catalog_if_ready(n) ||
+        !replica_leader_id(n))
+        return;
+    catalog_add_index_floor_to_txn(SPAN(CATALOG_NS), &t);
+    (void)!replica_propose_txn(n, &t); /* The next tick tries again. */
+}
+
+static void wake_queries_if_index_was_raised(struct node *n)
+{
+    struct consul_api *d = n->state.consul;
+    const struct catalog *c =
+        d->catalog_was_read && d->member_change_revision ? registry_get_catalog_if_ready(n) : NULL;
+    if (!c || catalog_index_floor_revision(c, SPAN(CATALOG_NS)) <= d->member_change_revision)
+        return;
+    d->member_change_revision = 0;
+    d->must_raise_index = false;
+    consul_recheck_all_queries(n);
+}
+
 static bool turn(struct node *n)
 {
+    wake_queries_if_index_was_raised(n);
     bool more = consul_release_ended_session_locks_step(n);
     more = consul_evaluate_session_health_checks_step(n) || more;
     return consul_resume_blocking_queries_step(n) || more;
@@ -887,8 +914,8 @@ static void installed(struct node *n)
     consul_wake_all_queries(n);
 }
 
-/* A change of the members' nodes raises no X-Consul-Index, so neither the response cache nor a
- * blocking query would notice it. */
+/* A change of the members' nodes raises X-Consul-Index only later, and only with a quorum. Until
+ * then, neither the response cache nor a blocking query would notice it. */
 static void on_catalog_changed(struct node *n, const struct catalog *c)
 {
     uint64_t changes = catalog_count_member_changes(registry_mutable_catalog(n));
@@ -896,6 +923,8 @@ static void on_catalog_changed(struct node *n, const struct catalog *c)
     if (changes == n->state.consul->member_changes)
         return;
     n->state.consul->member_changes = changes;
+    n->state.consul->member_change_revision = kv_revision(n->machine.kv);
+    n->state.consul->must_raise_index = n->state.consul->catalog_was_read;
     consul_cache_invalidate(n);
     consul_end_waits_of_catalog_queries(n);
 }
@@ -903,6 +932,7 @@ static void on_catalog_changed(struct node *n, const struct catalog *c)
 static void tick(struct node *n)
 {
     consul_session_checks_tick(n);
+    raise_index_after_member_change(n);
     consul_wake_queries_on_acl_change(n);
     consul_wake_queries_on_remote_catalog_reload(n);
     consul_cache_clear(n);

@@ -177,6 +177,8 @@ void consul_wake_queries_on_remote_catalog_reload(struct node *n);
 void consul_wake_all_queries(struct node *n);
 /* The same for all but the queries of keys and sessions. */
 void consul_end_waits_of_catalog_queries(struct node *n);
+/* Makes the blocked queries respond whose index has changed. */
+void consul_recheck_all_queries(struct node *n);
 bool consul_resume_blocking_queries_step(struct node *n);
 
 /* ---- cache.c ---- */
@@ -225,6 +227,11 @@ struct consul_api {
      * began its list. The finished list is then not cached. */
     bool encoding_is_outdated;
     uint64_t member_changes; /* the last value seen of catalog_count_member_changes */
+    /* The store's revision when the members' nodes last changed, or 0 once X-Consul-Index has risen
+     * above it. */
+    int64_t member_change_revision;
+    bool catalog_was_read; /* a client has sent this member a catalog or health query */
+    bool must_raise_index; /* the members' nodes have changed since the first such query */
     struct consul_sessions sessions;
     struct consul_session_checks session_checks;
 };

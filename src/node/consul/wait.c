@@ -289,6 +289,14 @@ void consul_end_waits_of_catalog_queries(struct node *n)
     }
 }
 
+void consul_recheck_all_queries(struct node *n)
+{
+    struct consul_blocking_queries *w = waits_of(n);
+    for (size_t i = 0; i < w->topics.cap; i++)
+        if (w->topics.slots[i].value)
+            set_due(w, w->topics.slots[i].value);
+}
+
 void consul_wake_queries_on_remote_catalog_reload(struct node *n)
 {
     struct consul_blocking_queries *w = waits_of(n);
@@ -299,9 +307,7 @@ void consul_wake_queries_on_remote_catalog_reload(struct node *n)
     if (registry_is_loading_remote_catalogs(n) || loaded == w->remote_loaded_revision)
         return;
     w->remote_loaded_revision = loaded;
-    for (size_t i = 0; i < w->topics.cap; i++)
-        if (w->topics.slots[i].value)
-            set_due(w, w->topics.slots[i].value);
+    consul_recheck_all_queries(n);
 }
 
 /* Wakes a blocking query if its user's permissions have changed and have then stayed the same for
