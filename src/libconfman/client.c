@@ -128,8 +128,30 @@ static void finish(struct confman *c, struct rpc *call)
         rpc_free(call);
 }
 
+/* A request, login or stream that gets 429 is retried, so those who wait for it see only a timeout.
+ * This keeps the response for those waits. NULL discards it. */
+static void set_rate_limit(struct confman *c, const struct confman_error *error)
+{
+    monitor_enter(c->monitor);
+    if (error)
+        c->rate_limit = *error;
+    c->rate_limit_until_us = error ? loop_clock_us() + (c->timeout_ms + GRACE_MS) * 1000 : 0;
+    monitor_leave(c->monitor);
+}
+
+void client_explain_timeout(const struct confman *c, struct confman_error *out)
+{
+    if (loop_clock_us() < c->rate_limit_until_us)
+        *out = c->rate_limit;
+    else
+        error_set(out, CONFMAN_UNAVAILABLE, "no server has answered in time");
+}
+
 static void give_up(struct confman *c, struct rpc *call)
 {
+    if (call->error.code == CONFMAN_OK && !(call->doubt && call->writes) &&
+        loop_clock_us() < c->rate_limit_until_us)
+        call->error = c->rate_limit;
     struct confman_error was = call->error;
     if (call->doubt && call->writes)
         error_set(&call->error, CONFMAN_UNKNOWN, "the write was sent and no answer came: %.180s",
@@ -240,6 +262,8 @@ void rpc_over(struct confman *c, struct rpc *call, bool whole, uint32_t h2_code)
         decode_problem(call->http, buf_all(&call->in), &arena, &call->error);
         arena_close(&arena);
     }
+    if (call->http == 429)
+        set_rate_limit(c, &call->error);
     if (call->stream)
         finish(c, call);
     else
@@ -277,6 +301,8 @@ static void logged_in(struct confman *c, struct rpc *call)
         call->error.code = CONFMAN_LOGIN; /* etcd's code for a wrong password */
     enum confman_code code = call->error.code;
     bool later = code == CONFMAN_BUSY || code == CONFMAN_UNAVAILABLE || code == CONFMAN_UNKNOWN;
+    if (code == CONFMAN_BUSY)
+        set_rate_limit(c, &call->error);
     if (later)
         c->login_not_before_ms = client_now(c) + jitter(c, 4 * BACKOFF_MS);
     c->login_failed = !later && code != CONFMAN_OK;
@@ -324,6 +350,7 @@ void client_channel_gone(struct confman *c, struct channel *k)
     if (c->home != k)
         return;
     c->home = NULL;
+    set_rate_limit(c, NULL);
     c->endpoints[k->endpoint].down = k->state != CHANNEL_READY || k->probing || !k->probed_ms;
     if (c->n_preferred < c->n_endpoints)
         c->leader_address[0] = 0; /* the next endpoint may be of another region */

@@ -552,7 +552,7 @@ enum confman_code confman_copy_wait(struct confman_copy *copy, enum confman_stat
     if (copy->state < state) {
         *e = copy->error;
         if (e->code == CONFMAN_OK || e->code == CONFMAN_FILE)
-            error_set(e, CONFMAN_UNAVAILABLE, "no server has answered in time");
+            client_explain_timeout(c, e);
     }
     monitor_leave(c->monitor);
     return e->code;

@@ -333,7 +333,7 @@ enum confman_code confman_instance_wait(struct confman_instance *i, int64_t time
     if (!i->registered) {
         *e = i->error;
         if (e->code == CONFMAN_OK)
-            error_set(e, CONFMAN_UNAVAILABLE, "no server has answered in time");
+            client_explain_timeout(c, e);
     }
     monitor_leave(c->monitor);
     return e->code;

@@ -365,7 +365,7 @@ enum confman_code confman_service_wait(struct confman_service *s, int64_t timeou
     if (!s->live) {
         *e = s->error;
         if (e->code == CONFMAN_OK || e->code == CONFMAN_FILE)
-            error_set(e, CONFMAN_UNAVAILABLE, "no server has answered in time");
+            client_explain_timeout(c, e);
     }
     monitor_leave(c->monitor);
     return e->code;

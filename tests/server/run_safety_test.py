@@ -7,9 +7,10 @@ import tempfile
 
 import pytest
 
-from lib.node import confman_bin, free_port, wait_until
+from lib.node import Node, confman_bin, free_port, wait_until
 from lib.seal import make_key
 from lib.secret_kit import APPLICATION, SecretsCase, read_lines
+from lib.web import curl
 
 PRINT = 'echo "$HOST $PASSWORD"'
 
@@ -32,6 +33,17 @@ class RunSafetyTest(SecretsCase):
         self.assertEqual(process.wait(60), 1)
         self.assertEqual(self.once(*cache, script="exit 1")[0], 1)
         self.assertEqual(self.once(*cache, offline=True)[:2], (0, "good -"))
+
+    def test_a_throttled_login_is_reported_as_a_refusal(self):
+        with Node(args=["--login-failures-max", "1"]) as node:
+            for words in "user add root:pw", "user grant-role root root", "auth enable":
+                subprocess.run([confman_bin(), *words.split(), "--endpoint", node.endpoint],
+                               check=True, capture_output=True)
+            self.assertIn(429, (curl(node.url + "/v1/config", "-u", "root:%d" % i).status
+                                for i in range(5)))
+            process = self.start("--user", "root:pw", "--timeout", "2", endpoint=node.endpoint)
+            self.assertIn("too many", process.communicate(timeout=60)[1])
+            self.assertEqual(process.returncode, 1)
 
     def test_a_null_field_is_missing(self):
         self.rotate(None)
