@@ -53,3 +53,17 @@ def test_a_key_is_written_just_before_the_commit(written, status):
             http(member, *start, 201)   # A flag that was off before the request is no obstacle.
         rollout, = http(member, "GET", "rollouts")["items"]
         assert rollout["state"] != "undone"
+
+
+@confman_only
+def test_a_key_is_written_just_after_the_start_is_proposed():
+    def change(n):
+        return {"changes": [{"kind": "flag", "key": "a", "value": flag(n)}]}
+
+    with server() as member:
+        http(member, "PUT", "flags/a", flag(1), 201)
+        assert race(member, ("POST", "rollouts", change(2)), ("PUT", "flags/a", flag(3)),
+                    ("DELETE", "flags/a", None), ("POST", "txn", change(3)),
+                    ("PUT", "config/other", {"value": 1})) == [201, 409, 409, 409, 201]
+        rollout, = http(member, "GET", "rollouts")["items"]
+        assert rollout["state"] != "undone"

@@ -622,6 +622,19 @@ static void report_reach(struct validator *c)
 
 /* ---- transactions ---- */
 
+static bool is_subject_to_rollouts(const struct validator *c)
+{
+    return c->world->rollouts && !c->consent->rollout && !c->consent->as_draft &&
+           !c->consent->batch_step;
+}
+
+/* True if the write needs a compare that fails when a rollout starts first. A transaction that has
+ * no space for one is accepted without it, and then ends such a rollout. */
+static bool must_detect_rollout_start(const struct validator *c, size_t n_compares)
+{
+    return c->world->guards_11 && is_subject_to_rollouts(c) && n_compares < KV_OPS_MAX;
+}
+
 static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_txn *guards)
 {
     size_t n = txn->n_compares, fixed = CONFIG_RULE_COMPARES, more = 0;
@@ -647,7 +660,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     size_t room = KV_OPS_MAX - n - fixed;
     size_t wanted = c->seen.n + (fenced ? FENCE_COMPARES_MIN : 0);
     room = wanted < room && !c->impact.scanned ? wanted : room;
-    struct kv_compare *all = ARENA_ARRAY(c->arena, struct kv_compare, n + fixed + room);
+    struct kv_compare *all = ARENA_ARRAY(c->arena, struct kv_compare, n + fixed + room + 1);
     if (n)
         memcpy(all, txn->compares, n * sizeof(*all));
     memcpy(all + n, ranges, fixed * sizeof(*all));
@@ -659,6 +672,8 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
                                 "it is written: write fewer configs at once");
         add_error(c, ERR_REFERENCE_LIMIT, &(struct config_error){ .message = text });
         return c->err;
+    } else if (must_detect_rollout_start(c, n + fixed + more)) {
+        all[n + fixed + more++] = config_build_fence_precondition(c->kv);
     }
     *guards = (struct kv_txn){ .compares = &all[n], .n_compares = fixed + more };
     txn->compares = all;
@@ -686,7 +701,7 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
 {
     const struct config_write_options *meant = c->consent;
     struct config_error f = { .by = NULL };
-    if (!c->world->rollouts || meant->rollout || meant->as_draft || meant->batch_step)
+    if (!is_subject_to_rollouts(c))
         return;
     const struct rollout *r = rollout_find_active_by_changed_key(
         rollout_active_set_excluding_ended(c->world->rollouts), key);

@@ -12,6 +12,9 @@
  * While a guard has "refuse_raw", raw writes (those through etcd's API or /v1/keys) follow the same
  * rules. They carry the compares and the put in a struct request_fence.
  *
+ * The start of a rollout always puts the key, so that a concurrent write to one of its keys is
+ * refused instead of ending it. Writes therefore compare the key even without guards or schemas.
+ *
  * Imports, rollbacks and undos also compare and put the key, even without guards or schemas. A
  * small one does so in its only transaction, and a large one (a batch) in the transaction that
  * starts it. So none of them commits unless the member that planned it has applied all earlier ones
@@ -84,7 +87,7 @@ static size_t compare_reads(const struct impact *m, struct kv_compare *out, size
     return n;
 }
 
-static struct kv_compare fence_unchanged(const struct kv *kv)
+struct kv_compare config_build_fence_precondition(const struct kv *kv)
 {
     const struct kv_version *fence = kv_get(kv, keys_prefix(KEYS_FENCE), 0);
     return key_unchanged(keys_prefix(KEYS_FENCE), fence ? fence->mod_revision : 0);
@@ -96,7 +99,7 @@ void config_txn_require_no_import_or_reference_change(const struct kv *kv, struc
     struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, txn->n_compares + 1);
     if (txn->n_compares)
         memcpy(all, txn->compares, txn->n_compares * sizeof(*all));
-    all[txn->n_compares++] = fence_unchanged(kv);
+    all[txn->n_compares++] = config_build_fence_precondition(kv);
     txn->compares = all;
 }
 
@@ -119,7 +122,7 @@ static size_t add_compares(const struct impact *m, struct kv_compare *out, size_
                            struct arena *arena)
 {
     CHECK(room >= FENCE_COMPARES_MIN && m->seen);
-    out[0] = fence_unchanged(m->kv);
+    out[0] = config_build_fence_precondition(m->kv);
     return m->structural ? 1 + compare_reads(m, out + 1, room - 1, arena) : 1;
 }
 

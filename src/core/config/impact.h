@@ -445,6 +445,9 @@ struct span impact_affected_environments_and_guards_json(struct impact *m, struc
 struct kv_compare config_build_no_puts_in_range_precondition(const struct kv *kv, struct span key,
                                                              struct span end);
 
+/* Returns a compare that fails if the key "confman/fence" is written first. */
+struct kv_compare config_build_fence_precondition(const struct kv *kv);
+
 enum { FENCE_COMPARES_MIN = 2 };
 
 /* Appends up to `capacity` compares that fail if a concurrent write invalidates the impact analysis

@@ -592,14 +592,10 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
     for (const struct change *x = c->items; x < c->items + c->n; x++)
         if (!x->deletes)
             ops[n++] = put_op(staged_key(r->id, false, x->key, arena), x->value, x->type);
-    bool links = false;
-    for (size_t i = 0; i < r->plan.n_changes; i++)
-        links |= r->plan.changes[i].flag && link_flag_may_refer(c->items[i].value);
     /* Also write the key "confman/fence". Every validated write requires that key to be unchanged
-     * since its validation (fence.c). So a concurrent write that makes a value depend on one of the
-     * rollout's keys is validated again, this time with the rollout running. */
-    if (c->world->guards_11 && (links || config_count_schemas_or_guards(kv, KEYS_GUARD, arena) ||
-                                config_count_schemas_or_guards(kv, KEYS_SCHEMA, arena)))
+     * since its validation (fence.c). So a concurrent write that changes one of the rollout's keys,
+     * or makes a value depend on one, is validated again, this time with the rollout running. */
+    if (c->world->guards_11)
         ops[n++] = put_op(keys_prefix(KEYS_FENCE), SPAN_NONE, 0);
     CHECK(n <= KV_OPS_MAX);
     *out = (struct kv_txn){ c->txn.compares, ops, NULL, c->txn.n_compares, n, 0, NULL };
