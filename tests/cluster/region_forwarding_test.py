@@ -7,6 +7,7 @@ import json
 import pathlib
 import tempfile
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import pytest
@@ -298,13 +299,35 @@ class Refusals(unittest.TestCase):
                     {"X-Vault-Token": self.key})
             eventually(lambda: not any(r["connected"] for r in self.us.get("regions")["regions"]
                                        if not r["self"]))
-            self.assertEqual(self.vault("new/a").status, 503)
+            # Both requests wait for the other region, so they share one outage.
+            with ThreadPoolExecutor(1) as pool:
+                forwarded = pool.submit(self.consul)
+                self.assertEqual(self.vault("new/a").status, 503)
+            request_id = forwarded.result().headers["x-request-id"]
+            record, = eventually(lambda: self.records(self.logs[1], request_id=request_id))
+            self.assertIn(record["result"], ("region_unreachable", "home_silent"))
         self.assertEqual([self.vault(p).status for p in ("new/a", "none/a")], [204, 404])
 
     def test_a_full_quota(self):
         self.limit("prefix/confman/", max_keys=1)
         for write in self.rest, self.consul, self.vault:
             self.assert_audited(write(), "quota_exceeded")
+
+    def test_both_regions_log_the_keys_of_a_refused_write(self):
+        for prefix in "confman/", "h/":
+            self.limit("prefix/" + prefix, max_bytes=1)
+        self.consul()
+        self.vault("sys/policy/named", policy='path "a" {capabilities = ["read"]}')
+        with contextlib.closing(self.us.door.api()) as kv:
+            for method, message in ((kv.Put, pb.PutRequest(key=b"h/put")),
+                                    (kv.Txn, pb.TxnRequest(success=[put(b"h/txn")]))):
+                with self.assertRaises(grpc.RpcError):
+                    method(message, metadata=HOME + [("token", self.key)])
+        for log in self.logs:
+            eventually(lambda log=log: self.records(log, asked=["h/txn"]))
+            self.assertTrue(self.records(log, key="h/put", result="quota_exceeded"))
+            for key in "confman/kv/a", "confman/policy/named":
+                self.assertTrue(self.records(log, asked=[key], result="quota_exceeded"), key)
 
     def test_a_vault_write_keeps_its_reason(self):
         def write(token=self.key):

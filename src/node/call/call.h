@@ -118,6 +118,9 @@ struct call {
     const struct span *token_owner;
     /* The reason that the caller gave for a Vault request, for the audit log; may be NULL. */
     const struct span *vault_reason;
+    /* JSON fields for the audit record of a refusal that has no other source for the
+     * write's keys, such as a refusal by another region; may be NULL. */
+    const char *audit_keys;
     bool audited;  /* True once the outcome of the current attempt is in the audit log. */
     bool admitted; /* True once the call has been counted against the rate limits. */
     /* True if this member has applied every write that was committed before the call arrived. */

@@ -6,6 +6,7 @@
 #include <time.h>
 #include <unistd.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "io/file/file.h"
 #include "node/call/pipeline.h"
 #include "wire/json/json.h"
@@ -580,6 +581,46 @@ static void write_resources(struct jsonw *w, const struct call_resource *resourc
     jsonw_array_end(w);
 }
 
+void audit_save_resource_keys(struct call *call, const struct call_resource *resources,
+                              size_t count)
+{
+    struct buf b;
+    if (!call->node->state.config->audit)
+        return;
+    buf_open(&b, &call->node->alloc);
+    write_resources(&(struct jsonw){ &b, true }, resources, count);
+    call->audit_keys = arena_take_text(&call->arena, &b);
+}
+
+void audit_save_request_keys(struct call *call, const struct request *r)
+{
+    struct buf b;
+    if (!call->node->state.config->audit || !request_writes(r))
+        return;
+    buf_open(&b, &call->node->alloc);
+    struct jsonw w = { &b, true };
+    if (r->type == REQUEST_TXN)
+        write_requested_keys(&w, &r->txn);
+    else if (r->type == REQUEST_PUT || r->type == REQUEST_DELETE)
+        write_subject(&w, r);
+    call->audit_keys = arena_take_text(&call->arena, &b);
+}
+
+static void write_unproposed_keys(struct jsonw *w, const struct call *call,
+                                  const struct call_resource *resources, size_t count)
+{
+    if (count > 1 || (count && (resources->key.len || !call->audit_keys)))
+        write_resources(w, resources, count);
+    else if (call->rest && call->rest->request.type == REQUEST_TXN)
+        write_requested_keys(w, &call->rest->request.txn);
+    else if (call->rest && call->rest->secret && call->rest->request.type == REQUEST_RANGE)
+        /* A write to a secret starts as a read of its key. */
+        write_resources(
+            w, &(struct call_resource){ CALL_PUT, .key = call->rest->request.range.key }, 1);
+    else if (call->audit_keys)
+        buf_text(w->out, call->audit_keys);
+}
+
 static void log_unproposed(struct call *call, const char *request,
                            const struct call_resource *resources, size_t count, enum err e)
 {
@@ -602,14 +643,7 @@ static void log_unproposed(struct call *call, const char *request,
     } else if (call->method) {
         jsonw_put_string(&w, "path", call->method->path);
     }
-    if (count)
-        write_resources(&w, resources, count);
-    else if (call->rest && call->rest->request.type == REQUEST_TXN)
-        write_requested_keys(&w, &call->rest->request.txn);
-    else if (call->rest && call->rest->secret && call->rest->request.type == REQUEST_RANGE)
-        /* A write to a secret starts as a read of its key. */
-        write_resources(
-            &w, &(struct call_resource){ CALL_PUT, .key = call->rest->request.range.key }, 1);
+    write_unproposed_keys(&w, call, resources, count);
     const struct reply unchanged = { .revision = kv_revision(call->node->machine.kv) };
     audit_end(call->node, note, e, e == ERR_OK ? &unchanged : NULL, NULL);
 }

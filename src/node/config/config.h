@@ -108,6 +108,10 @@ enum err audit_start_search(struct node *n, const struct audit_query *query, aud
 /* Logs a write that has not been proposed: as rejected with e, or as "asked" if e is ERR_OK. */
 void audit_log_request_outcome(struct call *call, const struct request *r, enum err e);
 struct call_resource;
+/* These save the keys of a write, in case it is refused when its request is no longer at hand. */
+void audit_save_request_keys(struct call *call, const struct request *r);
+void audit_save_resource_keys(struct call *call, const struct call_resource *resources,
+                              size_t count);
 /* audit_log_rejected_write logs a write to these resources that was refused before it was proposed.
  * It does nothing if the call has already been logged (call->audited). */
 void audit_log_rejected_write(struct call *call, const struct call_resource *resources,

@@ -9,6 +9,7 @@
 #include "core/region/table.h"
 #include "io/cipher/cipher.h"
 #include "io/tcp/hangup.h"
+#include "node/config/config.h"
 
 static void add_agent_headers(struct call *call, struct http_answer *a)
 {
@@ -649,6 +650,9 @@ static bool passes_origin_check(const struct call *call)
 
 static void on_remote_response(struct call *call, enum err e, const struct http_answer *a)
 {
+    /* The error code cannot be derived from the responses below. */
+    if (!a && call->writes)
+        audit_log_rejected_write(call, NULL, 0, e);
     if (a)
         call_answer_http(call, a);
     else if (e == ERR_HOME_SILENT)
@@ -667,6 +671,10 @@ static void forward_to_datacenter(struct consul_query *q)
     int64_t wait_ms = q->call.blocks ? q->call.wait_ms + q->call.wait_ms / 16 : 0;
     bool forwards =
         q->call.op == CONSUL_KV || q->call.op == CONSUL_TXN || q->call.kind == CONSUL_STATE;
+    if (call->writes && (q->call.op == CONSUL_KV || q->call.op == CONSUL_TXN)) {
+        consul_kv_set_resources_to_authorize(q);
+        audit_save_resource_keys(call, q->request.resources, q->request.n_resources);
+    }
     if (!forwards || call->from->relayed)
         refuse_datacenter(call, "No path to datacenter: only kv, txn and reads of the catalog "
                                 "reach another region; send this request to a member there");

@@ -216,6 +216,7 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
         add_rate_limit_headers(x, &request);
     add_conflicts_header(x, &request);
     add_audit_headers(call, &request);
+    audit_save_request_keys(call, r);
     struct region_verdict verdict;
     enum err e = machine_check_region_access(&call->node->machine, &remote, &verdict);
     x->delegated_deletions = e == ERR_REGION_ELSEWHERE ? verdict.deletions : REGION_OPS_MAX;

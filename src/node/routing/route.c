@@ -520,6 +520,7 @@ __attribute__((noinline)) static bool classify_and_route(struct call *call, stru
     x->key = probe.key;
     x->reads = probe.reads;
     x->forwardable = probe.forwardable;
+    audit_save_request_keys(call, r);
     if (routing_reject_if_keys_span_regions(x, r))
         return true;
     assign_request_id(x, &(struct http_request){ .path = span_text(call->method->path) });
