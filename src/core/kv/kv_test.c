@@ -451,3 +451,36 @@ TEST(kv_authors_are_bounded)
     kv_authors_close(&a);
     EXPECT(ok && heap.used == 0);
 }
+
+TEST(kv_large_range_has_the_same_order_at_once_and_in_steps)
+{
+    struct bench b;
+    struct prng p = { 1 };
+    up(&b);
+    for (int i = 0; i < 1500; i++) {
+        /* Many values are equal, or differ only in length or after their first eight bytes. */
+        uint8_t key[] = { 'k', (uint8_t)prng_below(&p, 30), (uint8_t)prng_below(&p, 30) };
+        uint8_t value[12] = { 0 };
+        value[prng_below(&p, sizeof(value))] = i % 2 ? 1 : 0xff;
+        put(&b, span_of(key, sizeof(key)), span_of(value, prng_below(&p, sizeof(value) + 1)));
+    }
+    for (int i = 0; i < 4 * 3 * (KV_BY_VALUE + 1); i++) {
+        struct kv_range r = { .key = SPAN("k"),
+                              .range_end = SPAN("l"),
+                              .limit = i & 1 ? 301 : 0,
+                              .revision = i & 2 ? 1000 : 0,
+                              .order = i / 4 % 3,
+                              .target = i / 12 };
+        struct kv_range_result found;
+        struct kv_ranging *cursor;
+        EXPECT(kv_range(b.kv, &r, &b.arena, &found) == ERR_OK);
+        EXPECT(kv_range_cursor_open(b.kv, &r, &b.heap, &cursor) == ERR_OK);
+        while (kv_range_cursor_step(cursor, 100))
+            continue;
+        const struct kv_range_result *stepped = kv_range_cursor_result(cursor);
+        EXPECT(found.n > 300 && found.n == stepped->n);
+        EXPECT(memcmp(found.items, stepped->items, found.n * sizeof(*found.items)) == 0);
+        kv_range_cursor_close(cursor);
+    }
+    EXPECT(down(&b));
+}

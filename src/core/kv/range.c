@@ -1,3 +1,4 @@
+#include "base/sort.h"
 #include "core/kv/kv_int.h"
 
 enum { LIST_MIN = 16 };
@@ -105,6 +106,60 @@ bool kv_sort_step(struct kv_sorting *s, const struct kv_version **items, size_t 
     return false;
 }
 
+/* ---- sorting many keys at once: a merge sort, which has fewer cache misses than the heap ---- */
+
+enum { MERGE_SORT_MIN = 256 };
+
+static uint64_t ascending_rank(int32_t target, const struct kv_version *v)
+{
+    if (target == KV_BY_VERSION)
+        return (uint64_t)kv_version(v);
+    if (target == KV_BY_CREATE)
+        return (uint64_t)kv_create_revision(v);
+    if (target == KV_BY_MOD)
+        return (uint64_t)v->mod_revision;
+    return sort_rank_of_bytes(kv_value(v));
+}
+
+static int values_ascending(const void *a, const void *b)
+{
+    return span_compare(kv_value(a), kv_value(b));
+}
+
+static int values_descending(const void *a, const void *b)
+{
+    return span_compare(kv_value(b), kv_value(a));
+}
+
+/* Gives the same result as kv_sort_step. The list must be in key order. */
+static void sort_list(struct kv_sorting *s, struct list *l, size_t keep)
+{
+    if (s->target == KV_BY_KEY) {
+        CHECK(s->descend);
+        for (size_t i = 0; i < l->n / 2; i++) {
+            const struct kv_version *v = l->items[i];
+            l->items[i] = l->items[l->n - 1 - i];
+            l->items[l->n - 1 - i] = v;
+        }
+        return;
+    }
+    if (keep < MERGE_SORT_MIN || keep < l->n / 64) { /* The heap is small enough to be faster. */
+        (void)kv_sort_step(s, l->items, l->n, keep, SIZE_MAX);
+        return;
+    }
+    size_t bytes = (l->n + l->n / 2) * sizeof(struct sort_entry);
+    struct sort_entry *all = mem_alloc(l->arena->alloc, bytes);
+    for (size_t i = 0; i < l->n; i++) {
+        uint64_t rank = ascending_rank(s->target, l->items[i]);
+        all[i] = (struct sort_entry){ s->descend ? ~rank : rank, l->items[i] };
+    }
+    sort_compare_fn *by_value = s->descend ? values_descending : values_ascending;
+    sort_by_rank(all, l->n, s->target == KV_BY_VALUE ? by_value : NULL, all + l->n);
+    for (size_t i = 0; i < keep; i++)
+        l->items[i] = all[i].item;
+    mem_free(l->arena->alloc, all, bytes);
+}
+
 /* ---- the three ways through a range ---- */
 
 /* Neither a limit nor an order changes anything. */
@@ -206,7 +261,7 @@ enum err kv_range(const struct kv *kv, const struct kv_range *r, struct arena *a
     kv_range_found(r, &p, l.n, out);
     out->items = l.items;
     if (p.sorts)
-        (void)kv_sort_step(&p.sorting, l.items, l.n, out->n, SIZE_MAX);
+        sort_list(&p.sorting, &l, out->n);
     return ERR_OK;
 }
 
