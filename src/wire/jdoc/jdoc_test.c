@@ -234,3 +234,74 @@ TEST(jdoc_reads_large_containers_between_other_values)
     arena_close(&arena);
     EXPECT(heap.used == 0);
 }
+
+/* Returns the start of an array with n zeros, followed by `rest`. */
+static const char *after_zeros(size_t n, const char *rest)
+{
+    struct buf b;
+    buf_open(&b, &heap);
+    buf_u8(&b, '[');
+    for (size_t i = 0; i < n; i++)
+        buf_text(&b, "0,");
+    buf_text(&b, rest);
+    return arena_take_text(&arena, &b);
+}
+
+TEST(jdoc_reads_the_end_of_a_large_array_like_that_of_a_small_one)
+{
+    static const char *const ends[] = { "1]",
+                                        "\"]\\\"]\",\"\\\\\",\"[,\",2]",
+                                        "[[1,2],{}],{\"}\":[],\"a\":1},3]",
+                                        "",
+                                        "]",
+                                        "1,",
+                                        "1,]",
+                                        "1},2]",
+                                        "[1},2]",
+                                        "\"a",
+                                        "\"\\",
+                                        "\"\\u12\",1]",
+                                        "1],2" };
+    open_arena();
+    for (size_t i = 0; i < sizeof(ends) / sizeof(*ends); i++) {
+        const struct jdoc *small = doc(after_zeros(1, ends[i]));
+        struct jdoc_fault expected = fault;
+        for (size_t n = 4095; n <= 4097; n++) {
+            const char *text = after_zeros(n, ends[i]);
+            const struct jdoc *v = doc(text);
+            EXPECT(!v == !small && !strcmp(fault.why, expected.why));
+            EXPECT(v || fault.place == expected.place + 2 * (n - 1));
+            EXPECT(!v || span_is(jdoc_serialize(v, &arena), text));
+            EXPECT(!v || v->items[v->n - 1].place == v->n - 1);
+        }
+    }
+    const char *nested = after_zeros(5000, after_zeros(5000, "1],2]"));
+    EXPECT(span_is(jdoc_serialize(doc(nested), &arena), nested));
+    EXPECT(doc(after_zeros(JDOC_VALUES_MAX - 2, "1]")));
+    EXPECT(!doc(after_zeros(JDOC_VALUES_MAX, "1]")) && strstr(fault.why, "too many"));
+    arena_close(&arena);
+    EXPECT(heap.used == 0);
+}
+
+TEST(jdoc_sorts_names_that_begin_alike)
+{
+    open_arena();
+    for (int n = 2; n < 101; n++) {
+        struct buf b;
+        buf_open(&b, &heap);
+        buf_text(&b, "{\"k\\u0000\":0,\"k\":0");
+        for (int i = 0; i < n; i++)
+            buf_format(&b, ",\"k%s%d\":0", i % 2 ? "\xc3\xa9 long name " : "", i * 37 % 101);
+        buf_u8(&b, '}');
+        const struct jdoc *v = doc(arena_text(&arena, buf_all(&b)));
+        EXPECT(v);
+        for (uint32_t i = 1; i < v->n; i++)
+            EXPECT(span_compare(jdoc_sorted_member(v, i - 1)->name,
+                                jdoc_sorted_member(v, i)->name) < 0);
+        b.len--;
+        buf_text(&b, ",\"k0\":0}");
+        EXPECT(!doc(arena_take_text(&arena, &b)) && span_is(fault.name, "k0"));
+    }
+    arena_close(&arena);
+    EXPECT(heap.used == 0);
+}

@@ -1,9 +1,14 @@
 /* From text to tree. */
 #include "base/check.h"
+#include "base/sort.h"
 #include "base/text.h"
 #include "base/vec.h"
 #include "wire/jdoc/jdoc.h"
 #include "wire/protobuf/protobuf.h"
+
+/* The children of a container are collected on a stack. After this many, it is cheaper to count the
+ * others and parse them in place than to grow the stack and copy it. */
+enum { STACKED_CHILDREN = 4096 };
 
 struct reading {
     struct span text;
@@ -12,6 +17,7 @@ struct reading {
     struct jdoc_fault *fault;
     VEC(struct jdoc) open; /* children of what is not closed yet, innermost last */
     size_t values, values_max;
+    size_t counted_to; /* No text is counted twice, so that nesting cannot multiply the work. */
     bool too_many;
 };
 
@@ -27,7 +33,7 @@ static int peek(const struct reading *r)
     return r->at < r->text.len ? r->text.data[r->at] : -1;
 }
 
-static void skip_space(struct reading *r)
+static inline void skip_space(struct reading *r)
 {
     for (int c = peek(r); c == ' ' || c == '\t' || c == '\n' || c == '\r'; c = peek(r))
         r->at++;
@@ -175,43 +181,55 @@ static bool read_number(struct reading *r, struct jdoc *out)
 
 /* ---- arrays and objects ---- */
 
-/* Merge sort from the bottom up. False: a name comes twice. */
-static bool sort_names(struct reading *r, struct jdoc *object)
+static int compare_names(const void *a, const void *b)
+{
+    return span_compare(((const struct jdoc *)a)->name, ((const struct jdoc *)b)->name);
+}
+
+static size_t common_name_prefix(const struct jdoc *items, size_t n)
+{
+    size_t common = items[0].name.len;
+    for (size_t i = 1; i < n && common; i++) {
+        size_t k = 0;
+        while (k < common && k < items[i].name.len &&
+               items[i].name.data[k] == items[0].name.data[k])
+            k++;
+        common = k;
+    }
+    return common;
+}
+
+/* Builds an object's index. Returns false if a name occurs twice. It is not inlined, so that its
+ * array stays out of the stack frames of the recursive parser. */
+__attribute__((noinline)) static bool sort_names(struct reading *r, struct jdoc *object)
 {
     size_t n = object->n;
-    uint32_t *index = (uint32_t *)(object->items + n), *from = index, *to = NULL;
+    uint32_t *index = (uint32_t *)(object->items + n);
     const struct jdoc *items = object->items;
-    bool sorted = true;
+    bool sorted = true, unique = true;
     for (size_t i = 0; i < n; i++) {
-        from[i] = (uint32_t)i;
+        index[i] = (uint32_t)i;
         sorted = sorted && (i == 0 || span_compare(items[i - 1].name, items[i].name) < 0);
     }
     if (sorted)
         return true;
-    to = ARENA_ARRAY(r->arena, uint32_t, n);
-    for (size_t width = 1; width < n; width *= 2) {
-        for (size_t low = 0; low < n; low += 2 * width) {
-            size_t mid = low + width < n ? low + width : n;
-            size_t high = mid + width < n ? mid + width : n;
-            size_t a = low, b = mid;
-            for (size_t k = low; k < high; k++) {
-                bool left = a < mid && (b >= high || span_compare(items[from[a]].name,
-                                                                  items[from[b]].name) <= 0);
-                to[k] = left ? from[a++] : from[b++];
-            }
-        }
-        uint32_t *other = from;
-        from = to;
-        to = other;
+    struct sort_entry few[96];
+    size_t bytes = (n + n / 2) * sizeof(*few), common = common_name_prefix(items, n);
+    struct sort_entry *all = bytes <= sizeof(few) ? few : mem_alloc(r->arena->alloc, bytes);
+    for (size_t i = 0; i < n; i++)
+        all[i] =
+            (struct sort_entry){ sort_rank_of_bytes(span_from(items[i].name, common)), &items[i] };
+    sort_by_rank(all, n, compare_names, all + n);
+    for (size_t i = 0; i < n && unique; i++) {
+        const struct jdoc *field = all[i].item;
+        index[i] = (uint32_t)(field - items);
+        unique = !i || all[i - 1].rank != all[i].rank || compare_names(all[i - 1].item, field) != 0;
+        if (!unique)
+            r->fault->name = field->name;
     }
-    if (from != index)
-        memcpy(index, from, n * sizeof(*index));
-    for (size_t i = 1; i < n; i++)
-        if (span_equal(items[from[i - 1]].name, items[from[i]].name)) {
-            r->fault->name = items[from[i]].name;
-            return false;
-        }
-    return true;
+    if (all != few)
+        mem_free(r->arena->alloc, all, bytes);
+    return unique;
 }
 
 static void adopt(struct jdoc *parent)
@@ -220,47 +238,56 @@ static void adopt(struct jdoc *parent)
         parent->items[i].parent = parent;
 }
 
-/* Moves the open children from base on into the arena, with index_bytes of room behind them. If
- * they are many and take most of the stack, the arena takes over the stack's memory, and the other
- * open children are copied instead. */
-static struct jdoc *take_children(struct reading *r, size_t base, size_t index_bytes)
+/* Completes a child that is at its final address, and adds it to the container. */
+static void add_child(struct jdoc *container)
 {
-    enum { MANY = 20000 };
-    const size_t n = r->open.n - base, size = sizeof(struct jdoc);
-    struct jdoc *stack = r->open.items;
-    r->open.n = base;
-    if (n < MANY || n < base) {
-        struct jdoc *items = arena_alloc(r->arena, n * size + index_bytes);
-        return n ? memcpy(items, stack + base, n * size) : items;
-    }
-    struct buf b = { .data = (uint8_t *)stack,
-                     .len = (base + n) * size,
-                     .cap = r->open.cap * size,
-                     .alloc = r->arena->alloc };
-    r->open.items = base ? memcpy(mem_alloc(b.alloc, base * size), stack, base * size) : NULL;
-    r->open.cap = base;
-    buf_room(&b, index_bytes);
-    b.len += index_bytes;
-    return (struct jdoc *)(uintptr_t)arena_take(r->arena, &b).data + base;
+    struct jdoc *child = &container->items[container->n];
+    child->place = container->n++;
+    adopt(child);
 }
 
-/* The open children from base on are out's; they move to where they stay. */
-static bool close_container(struct reading *r, size_t base, struct jdoc *out)
+/* Moves the open children from `base` on into the arena, with space for `more` children and for an
+ * object's index. */
+static void move_children(struct reading *r, size_t base, size_t more, struct jdoc *out)
 {
     size_t n = r->open.n - base;
-    out->n = (uint32_t)n;
-    size_t index_bytes = out->type == JDOC_OBJECT ? n * sizeof(uint32_t) : 0;
-    out->items = take_children(r, base, index_bytes);
-    out->zero = 0;
-    for (size_t i = 0; i < n; i++) {
-        struct jdoc *child = &out->items[i];
-        child->place = (uint32_t)i;
-        if (child->type >= JDOC_ARRAY)
-            adopt(child);
-    }
+    size_t size = sizeof(struct jdoc) + (out->type == JDOC_OBJECT ? sizeof(uint32_t) : 0);
+    out->items = arena_alloc(r->arena, (n + more) * size);
+    if (n)
+        memcpy(out->items, r->open.items + base, n * sizeof(struct jdoc));
+    while (out->n < n)
+        add_child(out);
+    r->open.n = base;
+}
+
+static bool close_container(struct reading *r, size_t base, struct jdoc *out)
+{
+    if (!out->items)
+        move_children(r, base, 0, out);
     if (out->type == JDOC_OBJECT && !sort_names(r, out))
         return bad(r, "an object has the same name twice");
     return true;
+}
+
+/* Counts the remaining children of the current container, the first of which starts at r->at. If
+ * the text is invalid or has too many values, the parser fails within that many children. */
+static size_t count_remaining_children(struct reading *r)
+{
+    const uint8_t *text = r->text.data;
+    size_t n = 1, at = r->at, left = r->values_max - r->values;
+    for (size_t depth = 1; at < r->text.len && depth && n <= left; at++) {
+        if (text[at] == ',')
+            n += depth == 1;
+        else if (text[at] == '[' || text[at] == '{')
+            depth++;
+        else if (text[at] == ']' || text[at] == '}')
+            depth--;
+        else if (text[at] == '"')
+            for (at++; at < r->text.len && text[at] != '"'; at++)
+                at += text[at] == '\\';
+    }
+    r->counted_to = at;
+    return n;
 }
 
 static bool read_value(struct reading *r, unsigned depth, struct jdoc *out);
@@ -279,11 +306,25 @@ static bool read_name(struct reading *r, struct span *name)
     return true;
 }
 
+static bool read_child(struct reading *r, unsigned depth, struct jdoc *container)
+{
+    struct jdoc stacked, *child = container->items ? &container->items[container->n] : &stacked;
+    *child = (struct jdoc){ 0 };
+    if ((container->type == JDOC_OBJECT && !read_name(r, &child->name)) ||
+        !read_value(r, depth + 1, child))
+        return false;
+    if (child == &stacked)
+        VEC_PUSH(&r->open, r->arena->alloc, stacked);
+    else
+        add_child(container);
+    return true;
+}
+
 static bool read_container(struct reading *r, unsigned depth, struct jdoc *out)
 {
     bool object = peek(r) == '{';
     int end = object ? '}' : ']';
-    size_t base = r->open.n;
+    size_t base = r->open.n, counted = 0;
     out->type = object ? JDOC_OBJECT : JDOC_ARRAY;
     if (depth >= JDOC_DEPTH_MAX)
         return bad(r, "arrays and objects stand too deep in one another");
@@ -294,10 +335,13 @@ static bool read_container(struct reading *r, unsigned depth, struct jdoc *out)
         return close_container(r, base, out);
     }
     for (;;) {
-        struct jdoc child = { 0 };
-        if ((object && !read_name(r, &child.name)) || !read_value(r, depth + 1, &child))
+        if (r->open.n - base == STACKED_CHILDREN && r->at >= r->counted_to) {
+            counted = count_remaining_children(r);
+            move_children(r, base, counted, out);
+        }
+        CHECK(out->n < STACKED_CHILDREN + counted);
+        if (!read_child(r, depth, out))
             return false;
-        VEC_PUSH(&r->open, r->arena->alloc, child);
         skip_space(r);
         int c = peek(r);
         if (c != ',' && c != end)
