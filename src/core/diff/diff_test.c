@@ -139,6 +139,13 @@ TEST(diff_of_text_joins_groups_that_touch)
     EXPECT(all_back());
 }
 
+TEST(diff_of_text_keeps_no_memory)
+{
+    open_arena();
+    EXPECT(lines_are("a\n", "b\n", "@@ -1,1 +1,1 @@\n-a\n+b\n") && heap.used == 0);
+    EXPECT(all_back());
+}
+
 TEST(diff_of_text_is_unified)
 {
     open_arena();

@@ -18,7 +18,7 @@ enum mark { KEPT, REMOVED, ADDED };
 /* What a line of the answer is; in order. */
 struct step {
     uint8_t mark;
-    size_t from, to; /* places of lines: of what is KEPT both count */
+    uint32_t from, to; /* places of lines: of what is KEPT both count */
 };
 
 struct script {
@@ -32,7 +32,7 @@ static struct lines cut(struct span text, struct arena *arena)
     size_t count = 1;
     for (size_t i = 0; i < text.len; i++)
         count += text.data[i] == '\n';
-    out.items = ARENA_ARRAY(arena, struct line, count);
+    out.items = arena_alloc(arena, count * sizeof(*out.items));
     while (text.len) {
         const uint8_t *end = memchr(text.data, '\n', text.len);
         size_t len = end ? (size_t)(end - text.data) + 1 : text.len;
@@ -58,7 +58,7 @@ static bool spend(struct diff_budget *budget, uint64_t steps)
 
 static void add(struct script *s, enum mark mark, size_t from, size_t to)
 {
-    s->items[s->n++] = (struct step){ (uint8_t)mark, from, to };
+    s->items[s->n++] = (struct step){ (uint8_t)mark, (uint32_t)from, (uint32_t)to };
 }
 
 static void replace_all(struct script *s, struct lines a, struct lines b, size_t skip)
@@ -82,7 +82,7 @@ static bool reach(const int32_t *last, int d, int k, int n, int m, int *x, bool 
 
 /* The edits from the end back to the start, written from behind. */
 static void walk_back(struct script *s, const int32_t *const *reached, int edits, size_t n_a,
-                      size_t n_b, size_t skip)
+                      size_t n_b, uint32_t skip)
 {
     struct step *end = s->items + s->n + n_a + n_b, *at = end;
     int x = (int)n_a, y = (int)n_b, before = 0;
@@ -92,12 +92,12 @@ static void walk_back(struct script *s, const int32_t *const *reached, int edits
         if (d)
             CHECK(reach(reached[d - 1] + d, d, x - y, (int)n_a, (int)n_b, &before, &down));
         for (; x > before; x--, y--)
-            *--at = (struct step){ KEPT, skip + (size_t)x - 1, skip + (size_t)y - 1 };
+            *--at = (struct step){ KEPT, skip + (uint32_t)x - 1, skip + (uint32_t)y - 1 };
         if (!d)
             break;
         x -= !down;
         y -= down;
-        *--at = (struct step){ down ? ADDED : REMOVED, skip + (size_t)x, skip + (size_t)y };
+        *--at = (struct step){ down ? ADDED : REMOVED, skip + (uint32_t)x, skip + (uint32_t)y };
     }
     CHECK(x == 0 && y == 0);
     size_t count = (size_t)(end - at);
@@ -130,7 +130,7 @@ static bool shortest(struct script *s, struct lines a, struct lines b, size_t sk
                 return false;
             now[k + d + 1] = x;
             if (x == n && x - k == m) {
-                walk_back(s, reached, d, a.n, b.n, skip);
+                walk_back(s, reached, d, a.n, b.n, (uint32_t)skip);
                 return true;
             }
         }
@@ -141,7 +141,7 @@ static bool shortest(struct script *s, struct lines a, struct lines b, size_t sk
 static struct script compare(struct lines a, struct lines b, struct diff_budget *budget,
                              struct arena *arena)
 {
-    struct script s = { .items = ARENA_ARRAY(arena, struct step, 2 * (a.n + b.n) + 2) };
+    struct script s = { .items = arena_alloc(arena, (a.n + b.n) * sizeof(struct step)) };
     size_t head = 0, tail = 0, least = a.n < b.n ? a.n : b.n;
     while (head < least && equal(&a.items[head], &b.items[head]))
         head++;
@@ -175,7 +175,7 @@ static void write_group(const struct step *steps, size_t n, struct lines a, stru
         to += steps[i].mark != REMOVED;
     }
     /* An empty side is told by the line before it, as POSIX has it. */
-    buf_format(out, "@@ -%zu,%zu +%zu,%zu @@\n", steps[0].from + (from > 0), from,
+    buf_format(out, "@@ -%u,%zu +%u,%zu @@\n", steps[0].from + (from > 0), from,
                steps[0].to + (to > 0), to);
     for (size_t i = 0; i < n; i++) {
         if (steps[i].mark == ADDED)
@@ -188,8 +188,11 @@ static void write_group(const struct step *steps, size_t n, struct lines a, stru
 void diff_text(struct span from, struct span to, struct diff_budget *budget, struct arena *arena,
                struct buf *out)
 {
-    struct lines a = cut(from, arena), b = cut(to, arena);
-    struct script s = compare(a, b, budget, arena);
+    /* The lines can take many times the memory of the text, and one response has many diffs. */
+    struct arena scratch;
+    arena_open(&scratch, arena->alloc);
+    struct lines a = cut(from, &scratch), b = cut(to, &scratch);
+    struct script s = compare(a, b, budget, &scratch);
     for (size_t i = 0; i < s.n;) {
         if (s.items[i].mark == KEPT) {
             i++;
@@ -205,4 +208,5 @@ void diff_text(struct span from, struct span to, struct diff_budget *budget, str
         write_group(s.items + start, end - start, a, b, out);
         i = end;
     }
+    arena_close(&scratch);
 }
