@@ -459,3 +459,15 @@ TEST(flag_impossible_date_is_refused_but_still_loads)
     EXPECT(flag_validate(SPAN("f"), json, &t.arena, t.why) == ERR_OK);
     EXPECT(close_all(&t));
 }
+
+TEST(flag_numbers_are_read_as_by_strtod)
+{
+    static const char *const texts[] = {
+        "0", "-7", "12.5", "12e3", "999999999999999", "9007199254740993"
+    };
+    struct bench t;
+    open_all(&t);
+    for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
+        EXPECT(read_json(&t, span_text(texts[i])).number == strtod(texts[i], NULL));
+    EXPECT(close_all(&t));
+}

@@ -1,5 +1,6 @@
 /* JSON values: reading into an arena, looking up, writing. */
 #include "core/flag/flag_int.h"
+#include "base/number.h"
 #include "base/text.h"
 #include "wire/protobuf/protobuf.h"
 #include <stdlib.h>
@@ -122,6 +123,12 @@ static bool read_number(struct reader *r, double *out)
     size_t n = (size_t)(r->at - start);
     if (n >= sizeof(text))
         return fail(r, "a number is too long");
+    /* A double holds any integer of 15 digits exactly, so the much slower strtod is not needed. */
+    uint64_t integer;
+    if (n <= 15 && number_digits(span_of(start, n), &integer) == n) {
+        *out = (double)integer;
+        return true;
+    }
     memcpy(text, start, n);
     text[n] = 0;
     *out = strtod(text, NULL);
