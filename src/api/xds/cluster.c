@@ -31,9 +31,8 @@ struct span xds_format_cluster_name(struct xds_builder *m, const struct xds_serv
     struct span subset = WHEN(target->subset >= 0, service->traffic.subsets[target->subset].name);
     bool tls = m->client->grpc && m->client->identity &&
                xds_lookup_service_and_track_dependency(m, target->to, true)->meshed;
-    return arena_format_span(m->arena, "%.*s/%.*s%s%.*s%s", SPAN_ARG(target->to.ns),
-                             SPAN_ARG(target->to.service), subset.len ? "#" : "", SPAN_ARG(subset),
-                             tls ? "@tls" : "");
+    return ARENA_JOIN(m->arena, target->to.ns, SPAN("/"), target->to.service,
+                      WHEN(subset.len, SPAN("#")), subset, WHEN(tls, SPAN("@tls")));
 }
 
 void xds_list_cluster_names(struct xds_builder *m, struct xds_list *out)

@@ -72,7 +72,7 @@ static struct span match(struct arena *a, const struct mesh_route *route)
 }
 
 static struct span action(struct xds_builder *m, const struct xds_service *v,
-                          const struct mesh_route *route)
+                          const struct mesh_route *route, struct span retries)
 {
     struct arena *a = m->arena;
     const struct mesh_traffic *t = &v->traffic;
@@ -98,7 +98,7 @@ static struct span action(struct xds_builder *m, const struct xds_service *v,
                route->n_shares == 1
                    ? BYTES(cluster, 1, xds_format_cluster_name(m, v, route->shares))
                    : MSG(weighted_clusters, 3, xds_encode_weighted_clusters(m, v, route, false)),
-               retry_policy(m, t), LIST(more));
+               retries, LIST(more));
 }
 
 /* Builds a service's virtual host. `more` holds its domains, and any routes that precede the
@@ -110,10 +110,11 @@ static struct span virtual_host(struct xds_builder *m, struct mesh_name name, st
     struct arena *a = m->arena;
     const struct xds_service *v = xds_lookup_service_and_track_dependency(m, name, true);
     struct xds_list routes = { 0 };
+    struct span retries = retry_policy(m, &v->traffic);
     for (size_t i = 0; i < v->traffic.n_routes; i++)
-        xds_list_append(
-            a, &routes,
-            MSG(routes, 3, match(a, &v->traffic.routes[i]), action(m, v, &v->traffic.routes[i])));
+        xds_list_append(a, &routes,
+                        MSG(routes, 3, match(a, &v->traffic.routes[i]),
+                            action(m, v, &v->traffic.routes[i], retries)));
     return MSG(virtual_hosts, 2, BYTES(name, 1, mesh_format_name("", name, a)), more, LIST(routes),
                TEXT(response_headers_to_remove, 11, XDS_UNREACHED));
 }

@@ -174,6 +174,8 @@ static void collect_instances(struct xds *x, struct xds_service *v, const struct
                               const struct catalog_list *list, struct tree *out)
 {
     struct map before;
+    struct arena parsed; /* holds one instance's record */
+    arena_open(&parsed, x->alloc);
     map_open(&before, x->alloc);
     for (size_t k = 0; k < v->n; k++)
         map_set(&before, v->instances[k].record, &v->instances[k]);
@@ -191,7 +193,9 @@ static void collect_instances(struct xds *x, struct xds_service *v, const struct
                                                .healthy = healthy,
                                                .weight = healthy ? catalog_instance_weight(i) : 1,
                                                .modified = catalog_instance_mod_revision(i) };
-        read_record(i, &before, &x->scratch, &one->instance);
+        read_record(i, &before, &parsed, &one->instance);
+        one->instance.zone = arena_copy(&x->scratch, one->instance.zone);
+        arena_reset(&parsed);
         for (size_t s = 0; s < v->traffic.n_subsets; s++)
             if (catalog_instance_has_tag(i, v->traffic.subsets[s].value))
                 one->instance.subsets |= (uint16_t)(1U << s);
@@ -199,6 +203,7 @@ static void collect_instances(struct xds *x, struct xds_service *v, const struct
             tree_insert(out, &one->instance, &one->node);
     }
     map_close(&before);
+    arena_close(&parsed);
 }
 
 /* Returns the service from the nearest region that has a healthy instance or, if there is none,

@@ -26,15 +26,30 @@ static const struct kv_version *last_valid(const struct kv *kv, struct span key,
     return v;
 }
 
+static bool parse_traffic(const struct kv_version *v, struct mesh_name service, struct arena *arena,
+                          struct mesh_traffic *out)
+{
+    struct mesh_config_parser r = { .arena = arena };
+    return v && mesh_parse_traffic_config(&r, arena_copy(arena, kv_value(v)), service, out);
+}
+
 void xds_load_traffic_config(const struct kv *kv, struct mesh_name service, struct arena *arena,
                              struct mesh_traffic *out, struct xds_source *source)
 {
-    struct mesh_config_parser r = { .arena = arena };
     struct span key = mesh_format_name(MESH_TRAFFIC, service, arena);
-    bool exists;
-    const struct kv_version *v = last_valid(kv, key, arena->alloc, &exists);
+    struct mesh_name named;
+    /* The newest version is nearly always valid, and is then parsed only once. */
+    const struct kv_version *v = kv_get(kv, ARENA_JOIN(arena, SPAN(MESH_CONFIGS), key), 0);
+    bool valid = v && kv_value(v).len <= MESH_CONFIG_MAX &&
+                 mesh_parse_config_key(key, &named) == MESH_IS_TRAFFIC &&
+                 parse_traffic(v, service, arena, out);
+    if (v && !valid) {
+        bool exists;
+        v = last_valid(kv, key, arena->alloc, &exists);
+        valid = parse_traffic(v, service, arena, out);
+    }
     *source = (struct xds_source){ 0 };
-    if (v && mesh_parse_traffic_config(&r, arena_copy(arena, kv_value(v)), service, out))
+    if (valid)
         *source = (struct xds_source){ key, kv_version_counted_across_deletes(v), kv_value(v) };
     else
         mesh_default_traffic_config(service, arena, out);

@@ -100,6 +100,7 @@ static void drop_unused(struct xds_session *s)
 enum { RESPONSE_INSTANCES_MAX = 500000 };
 
 struct response {
+    struct arena *arena; /* holds `fields` */
     struct xds_list fields;
     size_t bytes;     /* total size of the resources built for this response */
     size_t instances; /* total number of instances in the services that this response covers */
@@ -160,6 +161,11 @@ static struct span build_resource(struct xds_builder *m, struct xds_session_reso
     return bytes;
 }
 
+static void add_field(struct response *r, struct span field)
+{
+    xds_list_append(r->arena, &r->fields, arena_copy(r->arena, field));
+}
+
 static void add_entry(struct xds_builder *m, struct xds_session_resource *e, struct response *r)
 {
     struct arena *a = m->arena;
@@ -176,7 +182,7 @@ static void add_entry(struct xds_builder *m, struct xds_session_resource *e, str
         r->news |= delta || all || bytes.len;
     }
     if (news && delta && !bytes.len)
-        xds_list_append(a, &r->fields, BYTES(removed_resources, 6, name));
+        add_field(r, BYTES(removed_resources, 6, name));
     if (!bytes.len || !(news || all))
         return;
     if (news && m->type == XDS_CLUSTER)
@@ -186,7 +192,7 @@ static void add_entry(struct xds_builder *m, struct xds_session_resource *e, str
         bytes = MSG(resources, 2,
                     BYTES(version, 1, arena_format_span(a, "%llu", (unsigned long long)e->hash)),
                     bytes, BYTES(name, 3, name));
-    xds_list_append(a, &r->fields, bytes);
+    add_field(r, bytes);
 }
 
 static void send(struct xds_builder *m, struct response *r)
@@ -229,7 +235,7 @@ static void respond(struct xds_builder *m, enum xds_type type, bool keep)
 {
     struct xds_session *s = m->session;
     struct xds_watch *w = &s->watches[type];
-    struct response r = { .news = !w->answered && w->wildcard };
+    struct response r = { .arena = m->arena, .news = !w->answered && w->wildcard };
     struct xds_session_resource *e;
     struct tree_path path;
     uint8_t bit = (uint8_t)(1U << type);
@@ -242,13 +248,20 @@ static void respond(struct xds_builder *m, enum xds_type type, bool keep)
         s->uses.items[i]->types &= (uint8_t)~bit;
     if (xds_type_requires_full_state(type))
         expand_wildcard(m, keep);
+    /* Building a resource takes many times its size, so that memory is reused for the next one. */
+    struct arena scratch;
+    arena_open(&scratch, r.arena->alloc);
+    m->arena = &scratch;
     XDS_EACH (e, path, w) {
         if (type != XDS_ENDPOINTS || !(skip_endpoints(w, e, &r) || is_resolving(m, e)))
             add_entry(m, e, &r);
         else if (e->use)
             e->use->types |= bit;
         unwanted |= !e->hash;
+        arena_reset(&scratch);
     }
+    m->arena = r.arena;
+    arena_close(&scratch);
     if (r.news && !s->over_limit)
         send(m, &r);
     if (unwanted)
