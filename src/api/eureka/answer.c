@@ -2,6 +2,7 @@
 #include "api/eureka/eureka_int.h"
 #include "base/format.h"
 #include "base/hash.h"
+#include "base/text.h"
 #include "wire/json/json.h"
 #include "wire/xml/xml.h"
 
@@ -361,6 +362,37 @@ static struct span without_foreign_vips(struct response_writer *t, const struct 
     return list;
 }
 
+/* `text` is the JSON that follows a field's name, and has no escapes. Returns true if the field is
+ * certainly a list without foreign VIP addresses. */
+static bool field_has_allowed_vips(struct response_writer *t, const struct catalog_instance *i,
+                                   struct span text)
+{
+    if (!span_starts(text, SPAN(":\"")))
+        return false;
+    text = span_from(text, 2);
+    for (struct span list = span_cut(&text, '"'), vip; eureka_next_vip(&list, &vip);)
+        if (is_foreign_vip(t, i, vip))
+            return false;
+    return true;
+}
+
+/* Returns false only if the instance has no foreign VIP address. This is much faster than parsing
+ * the record. It checks every field that could hold such addresses, at any depth: "vipAddress",
+ * "secureVipAddress", and the name, which is the address of an instance from another API. */
+static bool might_have_foreign_vip(struct response_writer *t, const struct catalog_instance *i)
+{
+    struct span rest = kv_value(i->record), name = SPAN("{\"name\""), suffix = SPAN("ipAddress\"");
+    if (!span_starts(rest, name) || memchr(rest.data, '\\', rest.len) ||
+        !field_has_allowed_vips(t, i, span_from(rest, name.len)))
+        return true;
+    for (const uint8_t *at; (at = memmem(rest.data, rest.len, suffix.data, suffix.len)) != NULL;) {
+        rest = span_from(rest, (size_t)(at - rest.data) + suffix.len);
+        if (!field_has_allowed_vips(t, i, rest))
+            return true;
+    }
+    return false;
+}
+
 /* Reads an instance's info. Returns false if it lacks the VIP address that the request asks for. */
 static bool read_info(struct response_writer *t, const struct catalog_instance *i,
                       struct eureka_info *out)
@@ -479,7 +511,8 @@ static void write_instance(struct response_writer *t, const struct catalog_insta
         t->counts[status]++;
     if (!i->record || there == deleted || (delta && !changed_recently(t, i)))
         return;
-    bool parsed = !t->remainder || is_lookup_by_vip(t->call) || needs_vip_check(t, i);
+    bool parsed = !t->remainder || is_lookup_by_vip(t->call) ||
+                  (needs_vip_check(t, i) && might_have_foreign_vip(t, i));
     if (parsed && !read_info(t, i, &info))
         return;
     if (!delta)

@@ -196,6 +196,51 @@ TEST(eureka_list_is_the_same_wherever_its_remainder_begins)
     }
 }
 
+TEST(eureka_remainder_has_no_foreign_vip_however_the_record_is_written)
+{
+#define RECORD(fields) "{\"name\":\"z\",\"more\":{\"hostName\":\"h\"," fields "}}"
+    static const char *const records[] = {
+        RECORD("\"vipAddress\":\"v,w\""),
+        RECORD("\"vipAddress\":\"v, a0\""),
+        RECORD("\"vipAddress\":\"v\",\"secureVipAddress\":\"A0\""),
+        RECORD("\"vipAddress\" : \"a0\""),
+        RECORD("\"vipAddress\":\"\\u00610\""),
+        RECORD("\"vip\\u0041ddress\":\"a0\""),
+        "{\"name\":\"a0\"}",
+        "{\"port\":1,\"name\":\"a0\"}",
+    };
+    struct fixture w;
+    struct span lists[2];
+    setup(&w);
+    struct kv *kv = kv_open(&w.heap);
+    struct catalog *c = catalog_open(&w.heap);
+    fill_catalog(&w, kv, c);
+    for (size_t k = 0; k < sizeof(records) / sizeof(*records); k++) {
+        struct kv_op op = { .type = KV_OP_PUT, .put.value = span_text(records[k]) };
+        op.put.key = catalog_build_instance_store_key(
+            CATALOG_SERVICES, SPAN(CATALOG_NS), SPAN("z"), SPAN("10.0.0.5"),
+            arena_format_span(&w.arena, "z%zu", k), &w.arena);
+        commit(&w, kv, c, &(struct txn){ .ops = { op }, .n_ops = 1 });
+    }
+    EXPECT(catalog_find_service(c, SPAN(CATALOG_NS), SPAN("z"))->instances.n >= 6);
+    for (int k = 0; k < 2; k++) {
+        struct eureka_call call = { .op = EUREKA_APPS };
+        struct eureka_remainder rest = { .after_bytes = k ? 0 : SIZE_MAX };
+        struct eureka_view view = {
+            .catalog = c, .kv = kv, .may_join = may_join_no_other, .remainder = &rest
+        };
+        struct buf body;
+        buf_open(&body, &w.heap);
+        EXPECT(eureka_build_read_response(&call, &view, &w.arena, &body));
+        EXPECT(!k || eureka_finish_application_list(&call, &rest, SIZE_MAX, &body));
+        lists[k] = arena_take(&w.arena, &body);
+    }
+    EXPECT(span_equal(lists[0], lists[1]));
+    catalog_close(c);
+    kv_close(kv);
+    EXPECT(teardown(&w));
+}
+
 static bool delta_contains(struct fixture *w, const struct eureka_view *view, const char *text)
 {
     struct buf body;
