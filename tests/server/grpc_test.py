@@ -1,5 +1,6 @@
 """confman's own gRPC services, by Debian's grpc and protoc: what REST says, as messages."""
 import json
+import pathlib
 import unittest
 
 import grpc
@@ -56,6 +57,17 @@ class GrpcTest(unittest.TestCase):
                          "default")
         self.assertGreater(self.configs.Delete(key="a/yes", change_log="x").revision, 0)
         self.refused(grpc.StatusCode.NOT_FOUND, "", self.configs.Get, key="a/yes")
+
+    def test_large_list_is_converted_on_a_worker_thread(self):
+        value = b"[" + b"1.0," * 40000 + b"2]"
+        for i in range(3):
+            self.configs.Set(key=f"large/{i}", value=value, type="json")
+        first = self.configs.List(prefix="large/", limit=2)
+        second = self.configs.List(prefix="large/", page_token=first.next_page_token)
+        self.assertEqual([*first.items, *second.items],
+                         [self.configs.Get(key=f"large/{i}") for i in range(3)])
+        threads = pathlib.Path(f"/proc/{self.node.process.pid}/task").glob("*/comm")
+        self.assertIn("confman-encode\n", [name.read_text() for name in threads])
 
     def test_conditions_and_bad_input(self):
         bad, failed = grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.FAILED_PRECONDITION

@@ -2,6 +2,7 @@
 #include "api/http/dry_run.h"
 #include "api/confman/confman.h"
 #include "node/call/call_int.h"
+#include "node/call/encode.h"
 
 static bool is_write_with_conditional_header(const struct call *call,
                                              const struct http_request *head)
@@ -61,23 +62,75 @@ bool call_is_native_grpc(const struct call *call)
     return call->method && call->method->api == GRPC_CONFMAN;
 }
 
-/* Uses the per-iteration arena, because the call's arena would keep growing during a long watch. */
-void call_native_grpc_send_json(struct call *call, struct span json)
+static void send_message(struct call *call, enum err e, struct span message)
 {
-    struct buf b;
-    buf_open(&b, &call->node->alloc);
-    enum err e = native_grpc_response_from_rest(call->method, json, &call->node->turn, &b);
     if (e == ERR_OK) {
-        buf_span(call_message_begin(call), buf_all(&b));
+        buf_span(call_message_begin(call), message);
         call_message_end(call);
     } else if (e == ERR_ANSWER_TOO_LARGE) {
         call_finish(call, err_grpc(e), err_native_text(e));
     } else {
         call_finish(call, 13, "the answer could not be made");
     }
+}
+
+/* Uses the per-iteration arena, because the call's arena would keep growing during a long watch. */
+void call_native_grpc_send_json(struct call *call, struct span json)
+{
+    struct buf b;
+    buf_open(&b, &call->node->alloc);
+    enum err e = native_grpc_response_from_rest(call->method, json, &call->node->turn, &b);
+    send_message(call, e, buf_all(&b));
     if (b.len)
         mem_wipe(b.data, b.len);
     buf_close(&b);
+}
+
+/* ---- large lists of configs, which a worker thread converts ---- */
+
+enum { LARGE_LIST_BYTES = 256 << 10 };
+
+struct list_encoder {
+    struct encoder encoder;
+    const struct grpc_method *method;
+    struct span json;
+};
+
+static struct encoded encode_list(const struct encoder *e, size_t budget, struct arena *arena)
+{
+    const struct list_encoder *x = (const struct list_encoder *)e;
+    struct arena
+        scratch; /* The parsed JSON is freed here, because the core thread frees `arena`. */
+    struct buf b;
+    (void)budget;
+    arena_open(&scratch, arena->alloc);
+    buf_open(&b, arena->alloc);
+    enum err err = native_grpc_response_from_rest(x->method, x->json, &scratch, &b);
+    arena_close(&scratch);
+    return (struct encoded){ .err = err, .body = arena_take(arena, &b) };
+}
+
+static void on_list_encoded(struct call *call, void *context, const struct encoded *result)
+{
+    (void)context;
+    send_message(call, result->err, result->body);
+    if (!call->ended)
+        call_finish(call, 0, "");
+}
+
+/* Returns false if the response must be sent at once. That includes a response from a work item
+ * other than the protocol handler, because such an item expects the call to end. */
+static bool convert_on_worker(struct call *call, struct span json)
+{
+    if (json.len <= LARGE_LIST_BYTES || call->work != &call->handler ||
+        strcmp(call->method->path, "/confman.v1.Configs/List") != 0)
+        return false;
+    struct list_encoder *x = ARENA_NEW(&call->arena, struct list_encoder);
+    *x = (struct list_encoder){ .encoder = { .encode = encode_list, .input_bytes = json.len },
+                                .method = call->method,
+                                .json = arena_copy(&call->arena, json) };
+    call_run_response_encoder(call, &x->encoder, on_list_encoded, NULL);
+    return true;
 }
 
 void call_native_grpc_respond(struct call *call, const struct http_answer *a)
@@ -88,6 +141,8 @@ void call_native_grpc_respond(struct call *call, const struct http_answer *a)
         call_finish(call, code, text);
         return;
     }
+    if (convert_on_worker(call, a->body))
+        return;
     call_native_grpc_send_json(call, a->body.len ? a->body : SPAN("{}"));
     if (!call->ended)
         call_finish(call, 0, "");
