@@ -7,16 +7,20 @@ used between two of its responses, so the load of the machine has little effect 
 """
 import base64
 import concurrent.futures
+import functools
 import http.client
 import json
+import random
 import socket
 import sys
 import time
 from collections.abc import Callable, Iterable
 
 import grpc
+from google.protobuf import json_format
 
-from lib import mesh_kit
+from lib import eureka, mesh_kit
+from lib.etcd_api import pb
 from lib.node import Node
 from lib.protocols import add_listeners, b64
 from lib.seal import make_key
@@ -26,6 +30,8 @@ TEXT = "x" * 1000000
 FIELDS = {f"field{i * 7919 % 60000}": "value" for i in range(60000)}
 UNLIMITED = [("grpc.max_receive_message_length", -1)]
 FLAG = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on")
+LARGE_FLAG = dict(FLAG,
+                  targeting={"if": [{"in": [{"var": "id"}, list(range(30000))]}, "on", "off"]})
 
 
 def encode(body: object) -> bytes:
@@ -34,28 +40,32 @@ def encode(body: object) -> bytes:
 
 class Server(Node):
     ports: dict[str, int]
+    token = ""
 
     def core_ms(self) -> float:
         with open(f"/proc/{self.process.pid}/schedstat", encoding="ascii") as f:
             return int(f.read().split()[0]) / 1e6
 
+    def headers(self) -> dict[str, str]:
+        credential = {"Authorization": "Bearer " + self.token} if self.token else {}
+        return {"Content-Type": "application/json", **credential}
+
     def ask(self, method: str, path: str, body: object = b"",
             api: str = "rest") -> tuple[int, bytes]:
         link = http.client.HTTPConnection("127.0.0.1", self.ports[api])
-        link.request(method, path, encode(body),
-                     {"Content-Type": "application/json", "Accept-Encoding": "gzip"})
+        link.request(method, path, encode(body), {**self.headers(), "Accept-Encoding": "gzip"})
         response = link.getresponse()
         return response.status, response.read()
 
     def fill(self, method: str, requests: Iterable[tuple[str, object]], api: str = "rest") -> None:
         links = [socket.create_connection(("127.0.0.1", self.ports[api])) for _ in range(50)]
         rest = iter(requests)
+        headers = "".join(f"{name}: {value}\r\n" for name, value in self.headers().items())
         while batch := list(zip(links, rest, strict=False)):
             for link, (path, body) in batch:
                 data = encode(body)
-                link.sendall(f"{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: "
-                             f"application/json\r\nContent-Length: {len(data)}\r\n\r\n".encode()
-                             + data)
+                link.sendall(f"{method} {path} HTTP/1.1\r\nHost: localhost\r\n{headers}"
+                             f"Content-Length: {len(data)}\r\n\r\n".encode() + data)
             for link, _ in batch:
                 text = link.recv(1 << 16)
                 assert text[9:10] == b"2", text
@@ -136,7 +146,9 @@ def changes(s: Server) -> None:
     s.configs("d", 8, [1] * len(DENSE), "other")
     s.configs("f", 4, FIELDS)
     s.configs("f", 4, dict(FIELDS, more=1), "other")
-    for prefix in "d", "f":
+    s.configs("l", 8, "a\n" * 250000)
+    s.configs("l", 8, "a\n" * 250000 + "b", "other")
+    for prefix in "d", "f", "l":
         s.measure(f"/v1/diff?prefix={prefix}/&to_environment=other")
         s.measure(f"/v1/schemas/{prefix}/", dict(items=dict(type="number")), method="PUT")
     s.measure("/v1/config/f/k0", dict(value=FIELDS), method="PUT")
@@ -178,6 +190,61 @@ def keys(s: Server) -> None:
     s.measure("/v3/kv/deleterange", dict(key=b64("big/"), range_end=b64("big0"), prev_kv=True))
 
 
+def transactions(s: Server) -> None:
+    def nested(ops: list[dict]) -> dict:
+        if len(ops) > 25:
+            ops = [dict(request_txn=nested(ops[i::25])) for i in range(25)]
+        return dict(success=ops)
+
+    def measure(label: str, txn: dict) -> None:
+        data = encode(txn)
+        s.observe("txn: " + label, lambda: s.ask("POST", "/v3/kv/txn", data))
+
+    def commit(channel: grpc.Channel, message: bytes) -> tuple[int, bytes]:
+        return 0, channel.unary_unary("/etcdserverpb.KV/Txn")(message)
+
+    values = random.Random(1)
+    for i in range(32):
+        puts = [dict(request_put=dict(key=b64(f"k/{i}/{k}"), value=b64(str(values.random()))))
+                for k in range(15625)]
+        assert s.ask("POST", "/v3/kv/txn", nested(puts))[0] == 200
+    measure("15,625 nested puts", nested(puts))
+    store = dict(key=b64("k/"), range_end=b64("k0"))
+    for target in "KEY", "MOD", "VALUE":
+        for limit in 10, 0:
+            read = dict(request_range=dict(store, sort_target=target, sort_order="DESCEND",
+                                           limit=limit, keys_only=True))
+            measure(f"sort 500,000 keys by {target}, limit {limit}", dict(success=[read]))
+            measure("the same with a put", dict(success=[read, puts[0]]))
+        with grpc.insecure_channel(s.endpoint, UNLIMITED) as channel:
+            txn = json_format.ParseDict(dict(success=[read, puts[0]]), pb.TxnRequest())
+            s.observe("txn: the same over gRPC",
+                      functools.partial(commit, channel, txn.SerializeToString()))
+    compare = dict(key=b64("k/1/"), range_end=b64("k/10"), target="MOD", result="GREATER")
+    measure("nested compares of 2,000,000 keys",
+            nested([dict(request_txn=dict(compare=[compare]))] * 128))
+
+
+def patterns(s: Server) -> None:
+    for pattern, value in (("x*y$", TEXT + "y!"), ("^(x+)+$", "x" * 40 + "!"),
+                           (r"\p{L}*\d", "é" * 100000), (r"[^a]*\d", "x" * 100000),
+                           (r"(x|y){1,9}\d", TEXT)):
+        s.measure("/v1/schemas/x", dict(schema=dict(pattern=pattern), value=value))
+
+
+def vips(s: Server) -> None:
+    s.ask("POST", "/v3/auth/user/add", dict(name="root", password="pw"))
+    s.ask("POST", "/v3/auth/role/add", dict(name="root"))
+    s.ask("POST", "/v3/auth/user/grant", dict(user="root", role="root"))
+    s.ask("POST", "/v3/auth/enable", {})
+    s.token = json.loads(s.ask("POST", "/v1/login", dict(user="root", password="pw"))[1])["token"]
+    s.fill("POST", ((f"/eureka/apps/s{i % 100}",
+                     dict(instance=eureka.info(f"s{i % 100}", f"h{i}", vipAddress=f"vip{i % 100}")))
+                    for i in range(50000)))
+    for path in "apps", "apps/delta", "vips/vip1":
+        s.measure("/eureka/" + path)
+
+
 def services(s: Server) -> None:
     s.fill("POST", (("/v1/register", dict(service=f"s{i % 10}", id=f"i{i}", port=80, ttl_s=3600))
                     for i in range(50000)))
@@ -195,9 +262,8 @@ def others(s: Server) -> None:
     s.measure("/ofrep/v1/evaluate/flags", dict(context={}))
     s.measure("/ofrep/v1/evaluate/flags/f1", dict(context=FIELDS))
     s.measure("/v1/flags")
-    large = dict(FLAG, targeting={"if": [{"in": [{"var": "id"}, list(range(30000))]}, "on", "off"]})
     for i in range(80):
-        s.ask("PUT", f"/v1/flags/f{i}?environment=large", large)
+        s.ask("PUT", f"/v1/flags/f{i}?environment=large", LARGE_FLAG)
     s.measure("/ofrep/v1/evaluate/flags?environment=large", dict(context={}))
     s.measure("/v1/flags?environment=large")
     s.fill("PUT", ((f"/v1/secrets/s{i}", dict(data=dict(a="b"))) for i in range(30000)))
@@ -208,6 +274,12 @@ def others(s: Server) -> None:
               "vault")
     s.fill("PUT", ((f"/v1/roles/r{i}", {}) for i in range(10000)))
     s.measure("/v1/roles?page_size=1000")
+
+
+def uncached(s: Server) -> None:
+    for i in range(80):
+        s.ask("PUT", f"/v1/flags/f{i}", LARGE_FLAG)
+    s.measure("/ofrep/v1/evaluate/flags", dict(context={}))
 
 
 def discovery(s: Server) -> None:
@@ -233,7 +305,10 @@ def translated(s: Server) -> None:
                            params=dict(name="find_configs")))
     with grpc.insecure_channel(s.endpoint, UNLIMITED) as channel:
         call = channel.unary_unary("/confman.v1.Configs/List")
-        s.observe("gRPC List", lambda: (call.future(b"").code().value[0], b""))
+        s.observe("gRPC List, refused", lambda: (call.future(b"").code().value[0], b""))
+        for i in range(8, 15):
+            s.ask("DELETE", f"/v1/config/dense/k{i}")
+        s.observe("gRPC List", lambda: (0, call(b"")))
 
 
 def transit(s: Server) -> None:
@@ -251,10 +326,12 @@ def transit(s: Server) -> None:
 
 
 if __name__ == "__main__":
-    for group in files, changes, keys, services, others, discovery, translated, transit:
+    for group in (files, changes, keys, transactions, patterns, services, vips, others, uncached,
+                  discovery, translated, transit):
         if group.__name__ in sys.argv or len(sys.argv) == 1:
             server = Server(args=["--consul-config-prefix", "configs",
-                                  "--flag-cache-bytes", str(1 << 30)])
+                                  "--flag-cache-bytes",
+                                  str(1 << (20 if group is uncached else 30))])
             server.args += ["--seal-key-file", make_key(server.folder)]
             add_listeners(server)
             with server:
