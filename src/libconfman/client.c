@@ -128,8 +128,8 @@ static void finish(struct confman *c, struct rpc *call)
         rpc_free(call);
 }
 
-/* A request, login or stream that gets 429 is retried, so those who wait for it see only a timeout.
- * This keeps the response for those waits. NULL discards it. */
+/* A request, login or stream that a busy server refuses is retried, so a wait for it ends in a
+ * timeout. This keeps the refusal for the timeout's message. NULL discards it. */
 static void set_rate_limit(struct confman *c, const struct confman_error *error)
 {
     monitor_enter(c->monitor);
@@ -142,7 +142,7 @@ static void set_rate_limit(struct confman *c, const struct confman_error *error)
 void client_explain_timeout(const struct confman *c, struct confman_error *out)
 {
     if (loop_clock_us() < c->rate_limit_until_us)
-        *out = c->rate_limit;
+        error_set(out, CONFMAN_UNAVAILABLE, "the server was busy: %.200s", c->rate_limit.text);
     else
         error_set(out, CONFMAN_UNAVAILABLE, "no server has answered in time");
 }
@@ -151,7 +151,7 @@ static void give_up(struct confman *c, struct rpc *call)
 {
     if (call->error.code == CONFMAN_OK && !(call->doubt && call->writes) &&
         loop_clock_us() < c->rate_limit_until_us)
-        call->error = c->rate_limit;
+        client_explain_timeout(c, &call->error);
     struct confman_error was = call->error;
     if (call->doubt && call->writes)
         error_set(&call->error, CONFMAN_UNKNOWN, "the write was sent and no answer came: %.180s",
@@ -301,8 +301,8 @@ static void logged_in(struct confman *c, struct rpc *call)
         call->error.code = CONFMAN_LOGIN; /* etcd's code for a wrong password */
     enum confman_code code = call->error.code;
     bool later = code == CONFMAN_BUSY || code == CONFMAN_UNAVAILABLE || code == CONFMAN_UNKNOWN;
-    if (code == CONFMAN_BUSY)
-        set_rate_limit(c, &call->error);
+    if (code == CONFMAN_BUSY || code == CONFMAN_OK)
+        set_rate_limit(c, code == CONFMAN_BUSY ? &call->error : NULL);
     if (later)
         c->login_not_before_ms = client_now(c) + jitter(c, 4 * BACKOFF_MS);
     c->login_failed = !later && code != CONFMAN_OK;

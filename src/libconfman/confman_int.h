@@ -203,8 +203,8 @@ void rpc_start(struct confman *c, struct rpc *call);
 /* On a caller's thread: waits. The call stays the caller's when true; else the client's thread
  * has it, and error says so. */
 bool rpc_wait(struct confman *c, struct rpc *call, struct confman_error *error);
-/* Sets the error of a wait that has timed out: a recent 429 response, or else CONFMAN_UNAVAILABLE.
- * The caller holds the lock. */
+/* Sets CONFMAN_UNAVAILABLE for a wait that has timed out. The message quotes a busy server's recent
+ * refusal, if any. Threads other than the client's own must hold the lock. */
 void client_explain_timeout(const struct confman *c, struct confman_error *out);
 void rpc_over(struct confman *c, struct rpc *call, bool whole, uint32_t h2_code);
 /* Takes its stream away: nothing of it is heard any more, and on_done is not called. */
@@ -319,7 +319,7 @@ struct confman {
     bool moved;            /* it was another one: live copies have to be read again */
     char why[TCP_WHY_MAX]; /* the last thing that went wrong with a connection */
     /* under the lock: */
-    struct confman_error rate_limit; /* the last response with the status 429 */
+    struct confman_error rate_limit; /* the last refusal by a busy server */
     int64_t rate_limit_until_us;     /* it explains timeouts until then */
     struct rpc *incoming, **incoming_end;
     struct confman_copy *opening;

@@ -34,7 +34,7 @@ class RunSafetyTest(SecretsCase):
         self.assertEqual(self.once(*cache, script="exit 1")[0], 1)
         self.assertEqual(self.once(*cache, offline=True)[:2], (0, "good -"))
 
-    def test_a_throttled_login_is_reported_as_a_refusal(self):
+    def test_a_throttled_login_is_named_as_the_cause(self):
         with Node(args=["--login-failures-max", "1"]) as node:
             for words in "user add root:pw", "user grant-role root root", "auth enable":
                 subprocess.run([confman_bin(), *words.split(), "--endpoint", node.endpoint],
@@ -43,7 +43,7 @@ class RunSafetyTest(SecretsCase):
                                 for i in range(5)))
             process = self.start("--user", "root:pw", "--timeout", "2", endpoint=node.endpoint)
             self.assertIn("too many", process.communicate(timeout=60)[1])
-            self.assertEqual(process.returncode, 1)
+            self.assertEqual(process.returncode, 3)
 
     def test_a_null_field_is_missing(self):
         self.rotate(None)

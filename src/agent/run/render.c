@@ -172,8 +172,7 @@ static int refuse_disk(const char *path)
 
 /* Checks the file of a config that is marked as secret. In a list from an older server all configs
  * are marked, so the server is asked for this one alone. */
-static int check_file(const struct options *o, struct confman *c, const char *key, const char *path,
-                      struct rendered_output *r)
+static int check_file(const struct options *o, struct confman *c, const char *key, const char *path)
 {
     struct confman_answer *answer = NULL;
     struct confman_error e;
@@ -190,10 +189,8 @@ static int check_file(const struct options *o, struct confman *c, const char *ke
     buf_close(&url);
     bool secret = code != CONFMAN_OK || answer->no_store;
     confman_answer_free(answer);
-    r->unavailable = code == CONFMAN_UNAVAILABLE || code == CONFMAN_UNKNOWN || code == CONFMAN_BUSY;
-    if (r->unavailable)
-        return cli_error(code == CONFMAN_BUSY ? EXIT_REFUSED : EXIT_UNREACHABLE, "run: %s: %s", key,
-                         e.text);
+    if (code == CONFMAN_UNAVAILABLE || code == CONFMAN_UNKNOWN || code == CONFMAN_BUSY)
+        return cli_error(EXIT_UNREACHABLE, "run: %s: %s", key, e.text);
     return secret ? refuse_disk(path) : EXIT_DONE;
 }
 
@@ -296,7 +293,7 @@ static int add_config_file(const struct options *o, struct confman *c,
     add_file(r, path, in_memory ? KIND_SECRET : KIND_PLAIN, span_of(k->value, k->value_size));
     if (!k->secret || in_memory)
         return EXIT_DONE;
-    return k->template_hash ? refuse_disk(path) : check_file(o, c, k->key, path, r);
+    return k->template_hash ? refuse_disk(path) : check_file(o, c, k->key, path);
 }
 
 static int add_config_variable(const struct confman_config *k, const char *name,
