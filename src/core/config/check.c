@@ -622,17 +622,11 @@ static void report_reach(struct validator *c)
 
 /* ---- transactions ---- */
 
-static bool is_subject_to_rollouts(const struct validator *c)
-{
-    return c->world->rollouts && !c->consent->rollout && !c->consent->as_draft &&
-           !c->consent->batch_step;
-}
-
 /* True if the write needs a compare that fails when a rollout starts first. A transaction that has
  * no space for one is accepted without it, and then ends such a rollout. */
 static bool must_detect_rollout_start(const struct validator *c, size_t n_compares)
 {
-    return c->world->guards_11 && is_subject_to_rollouts(c) && n_compares < KV_OPS_MAX;
+    return c->world->guards_11 && c->conflicts_with_rollouts && n_compares < KV_OPS_MAX;
 }
 
 static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_txn *guards)
@@ -695,18 +689,27 @@ static bool check_change(struct validator *c, struct span key, struct span value
     return deletes || c->consent->batch_step || check_config(c, &config);
 }
 
+static bool can_be_rolled_out(struct span key)
+{
+    return span_starts(key, keys_prefix(KEYS_CONFIG)) || span_starts(key, keys_prefix(KEYS_FLAG));
+}
+
 /* Refuses a write to a key that is being rolled out, because it would end the rollout. It is
  * allowed if it switches a flag off, or if the caller sets now=true and may bypass the rollout. */
 static void check_active_rollout(struct validator *c, const struct kv_op *op, struct span key)
 {
     const struct config_write_options *meant = c->consent;
     struct config_error f = { .by = NULL };
-    if (!is_subject_to_rollouts(c))
+    if (!c->world->rollouts || meant->rollout || meant->as_draft || meant->batch_step)
         return;
     const struct rollout *r = rollout_find_active_by_changed_key(
         rollout_active_set_excluding_ended(c->world->rollouts), key);
-    if (!r || (op->type == KV_OP_PUT && span_starts(key, keys_prefix(KEYS_FLAG)) &&
-               flagset_is_flag_switched_off(op->put.value, c->scratch)))
+    if ((!r && (c->conflicts_with_rollouts || !can_be_rolled_out(key))) ||
+        (op->type == KV_OP_PUT && span_starts(key, keys_prefix(KEYS_FLAG)) &&
+         flagset_is_flag_switched_off(op->put.value, c->scratch)))
+        return;
+    c->conflicts_with_rollouts = true;
+    if (!r)
         return;
     if (meant->now && rollout_caller_may_write_key_immediately(r, key, c->world, c->kv, c->scratch))
         return;

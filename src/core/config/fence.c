@@ -13,7 +13,8 @@
  * rules. They carry the compares and the put in a struct request_fence.
  *
  * The start of a rollout always puts the key, so that a concurrent write to one of its keys is
- * refused instead of ending it. Writes therefore compare the key even without guards or schemas.
+ * refused instead of ending it. Writes therefore compare the key even without guards or schemas,
+ * unless they only switch flags off.
  *
  * Imports, rollbacks and undos also compare and put the key, even without guards or schemas. A
  * small one does so in its only transaction, and a large one (a batch) in the transaction that
