@@ -92,6 +92,42 @@ def test_a_higher_ttl_does_not_bring_back_an_expired_token():
 
 
 @pytest.mark.check
+class RenewedTokenTest(AuthenticatedCluster):
+    def test_a_member_that_has_missed_a_renewal_does_not_call_the_token_invalid(self):
+        def vault(action, **body):
+            return self.must("POST", "/v1/auth/token/" + action, body,
+                             port=self.leader.vault_port)["auth"]["client_token"]
+
+        def read(member, token):
+            return Request(member.port, "GET", "/v1/me", None, token).result()[0]
+
+        member, lock = self.follower, {"name": b64("lock")}
+        self.must("POST", "/v3/lock/lock", lock)
+        renewed, expired = vault("create", ttl="1h"), vault("create", ttl="1h")
+        requests = [Request(member.port, "GET", path, None, renewed)
+                    for path in ("/v1/watch?prefix=a", "/v1/subscribe?prefix=a")]
+        streams = [request.connection.getresponse() for request in requests]
+        self.assertEqual([stream.status for stream in streams], [200, 200])
+        waiter = Request(member.port, "POST", "/v3/lock/lock", lock, renewed)
+        keys = {"key": b64("lock/"), "range_end": b64("lock0")}
+        wait_until(lambda: len(self.must("POST", "/v3/kv/range", keys)["kvs"]) == 2, SECONDS,
+                   "the second contender waits")
+        for token in renewed, expired:
+            vault("renew", token=token, increment="6s")
+        self.must("POST", "/v3/kv/range", keys, port=member.port)
+        self.cluster.separate([member.number], self.cluster.members)
+        vault("renew", token=renewed, increment="30m")
+        wait_until(lambda: read(self.leader, expired) == 401, SECONDS, "the expiry")
+        self.assertEqual(waiter.result()[0], 503)
+        for stream in streams:
+            self.assertNotIn(b"denied", stream.read())
+        self.assertEqual(read(member, renewed), 503)
+        self.cluster.proxy.tell("heal")
+        wait_until(lambda: read(member, renewed) == 200, SECONDS, "the member catches up")
+        wait_until(lambda: read(member, expired) == 401, SECONDS, "the other token is refused")
+
+
+@pytest.mark.check
 class NewCredentialTest(AuthenticatedCluster):
     def test_a_member_that_cannot_catch_up_is_unavailable(self):
         member = self.follower

@@ -7,6 +7,7 @@ from hashlib import sha256
 
 from lib.node import confman_only, wait_until
 from lib.vault_servers import Client, Confman
+from lib.web import curl
 
 OPEN, HIDDEN = "secret/data/app/open", "secret/data/app/hidden"
 
@@ -125,15 +126,22 @@ class DenyTest(unittest.TestCase):
     def test_a_new_deny_ends_a_watch_before_its_next_event(self) -> None:
         token = self.user("wanda").token
         self.root.native("PUT", "roles/wanda",
-                         grants=[dict(environment="default", prefix="w/", verbs=["read"])])
+                         grants=[dict(environment="default", prefix="", verbs=["read"])])
         request = urllib.request.Request(self.root.node.url + "/v1/watch?prefix=w/",
                                          headers={"Authorization": "Bearer " + token})
+        flags = curl(self.root.node.url + "/ofrep/v1/evaluate/flags", "-H",
+                     "authorization: Bearer " + token, "-H", "content-type: application/json",
+                     body=b'{"context": {}}').json
+        ticket = self.root.node.url + flags["eventStreams"][0]["endpoint"]["requestUri"]
+        urllib.request.urlopen(ticket, timeout=60).close()
         with urllib.request.urlopen(request, timeout=60) as watch:
             self.root.write("sys/policy/wanda", policy=rule(HIDDEN, "deny"))
             self.root.native("PUT", "config/w/late", value=1)
             events = watch.read()
         self.assertIn(b"denied", events)
         self.assertNotIn(b"w/late", events)
+        with self.assertRaisesRegex(OSError, "401"):
+            urllib.request.urlopen(ticket, timeout=60)
 
     def test_a_policy_binds_a_role_in_any_letter_case(self):
         parent = self.user("Shop")

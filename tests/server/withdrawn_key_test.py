@@ -120,6 +120,20 @@ class WithdrawnKey(unittest.TestCase):
         self.assertEqual(curl(self.node.url + ticket).status, 401)
         events.read()  # returns when the server closes the stream
 
+    @pytest.mark.check
+    def test_only_the_issuers_tokens_get_time_for_clock_skew(self) -> None:
+        key = self.enterContext(tempfile.NamedTemporaryFile(buffering=0))
+        key.write(os.urandom(32).hex().encode())
+        self.start("--auth-token", "jwt,sign-method=HS256,ttl=5s,priv-key=" + key.name)
+        own = ask(self.node, "POST", "login", {"user": "root", "password": "root"}).json["token"]
+        issued = self.issuer.token(roles=["Admin"], exp=int(time.time()))
+        ended, kept = [self.open("/v1/watch?prefix=a", token) for token in (own, issued)]
+        wait_until(lambda: ask(self.node, "GET", "me", token=own).status == 401, SECONDS,
+                   "the token expires")
+        ask(self.node, "PUT", "config/a", {"value": "too-late"}, self.token, 201)
+        self.assertFalse(any(b"too-late" in line for line in ended))
+        self.assertTrue(any(b"too-late" in line for line in kept))
+
     def start_with_clock(self, *args: str) -> Callable[[int], None]:
         """Returns a function that sets the server's clock ahead by a number of days."""
         with fake_clock(Path(self.enterContext(tempfile.TemporaryDirectory()))) as set_clock:

@@ -71,8 +71,9 @@ static int report_cancel(const struct options *o, const struct pb_watch_response
                          "revision %lld is compacted; the oldest that can be watched is %lld",
                          (long long)next, (long long)r->compact_revision);
     if (!r->created && (has_reason(r, ERR_AUTH_TOKEN) || has_reason(r, ERR_USER_EMPTY)))
-        return cli_error(EXIT_REFUSED, "the watch has ended, because its credential was revoked "
-                                       "or authentication was enabled; log in again");
+        return cli_error(EXIT_REFUSED,
+                         "the watch has ended, because its credential was revoked "
+                         "or has expired, or authentication was enabled; log in again");
     return cli_print_grpc_error(o, EXIT_REFUSED, r->cancel_reason);
 }
 

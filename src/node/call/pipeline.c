@@ -67,7 +67,7 @@ static enum err identify(struct call_request *request, struct request *who)
      * would give the caller an empty list instead of an error. */
     if (again &&
         (login_credential_is_revoked(call, who->author) || (request->was_user && !is_user)))
-        return ERR_AUTH_TOKEN;
+        return login_error_for_lost_credential(call);
     if (again && !request->auth_enabled && !is_user)
         return ERR_USER_EMPTY;
     request->was_user = is_user;

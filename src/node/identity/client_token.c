@@ -148,21 +148,23 @@ int client_token_count_ancestors(struct node *n, const struct bearer_token *t)
     return find_first_ancestor(n, &first);
 }
 
+bool client_token_is_valid_in_all_apis(struct node *n, struct span key, struct bearer_token *out)
+{
+    /* Reject a token that is restricted by policies, source networks or a use count, because only
+     * the Vault API enforces these restrictions. Also reject it if a policy with a "deny" rule
+     * applies to its user. */
+    return key.len && client_token_load_if_valid(n, key, out) == ERR_OK && !out->chosen &&
+           !out->networks.len && !out->uses && !n->subsystems.hooks->vault_token_has_deny(n, out);
+}
+
 enum err client_token_authenticate(struct node *n, struct span text, struct span *user,
                                    uint64_t *index)
 {
     struct bearer_token t;
-    struct span key = client_token_to_store_key(n, text, index);
-    enum err e = key.len ? client_token_load_if_valid(n, key, &t) : ERR_AUTH_TOKEN;
-    /* Reject a token that is restricted by policies, source networks or a use count, because only
-     * the Vault API enforces these restrictions. Also reject it if a policy with a "deny" rule
-     * applies to its user. */
-    if (e == ERR_OK &&
-        (t.chosen || t.networks.len || t.uses || n->subsystems.hooks->vault_token_has_deny(n, &t)))
-        e = ERR_AUTH_TOKEN;
-    if (e == ERR_OK)
-        *user = t.user;
-    return e == ERR_OK ? ERR_OK : ERR_AUTH_TOKEN;
+    if (!client_token_is_valid_in_all_apis(n, client_token_to_store_key(n, text, index), &t))
+        return ERR_AUTH_TOKEN;
+    *user = t.user;
+    return ERR_OK;
 }
 
 /* Fills in the origin of an old Vault token. The origin is the credential with which the token was

@@ -33,6 +33,16 @@ uint64_t credential_password_fingerprint(const struct node *n, struct span user)
     return id | 1;
 }
 
+int64_t credential_verified_token_expiry_ms(struct call *call, struct span token)
+{
+    int64_t expiry_ms = login_token_expiry_ms(call->node, token);
+    /* login_token_expiry_ms adds OIDC_SKEW_S to any token that looks like an OIDC JWT, to allow for
+     * the issuer's clock. Subtract it again unless an issuer's key has verified the token. */
+    if (expiry_ms && !call->caller.signing_key && oidc_token_looks_like_jwt(call->node, token))
+        expiry_ms -= OIDC_SKEW_S * 1000;
+    return expiry_ms;
+}
+
 /* ---- recording ---- */
 
 struct bearer_origin credential_build_password_login_origin(struct node *n, struct span user,
@@ -51,15 +61,10 @@ static struct bearer_origin session_origin(struct call *call, struct span token)
     struct span letters;
     uint64_t index;
     bool simple = token_parse_simple(token, &letters, &index);
-    bool ours = simple || call->caller.revision || !oidc_token_looks_like_jwt(n, token);
     revoke_compute_token_hash(token, hash);
     o.kind = simple ? BEARER_ORIGIN_SESSION : BEARER_ORIGIN_JWT;
     o.id = span_of(hash, TOKEN_HASH);
-    o.ends_ms = login_token_expiry_ms(n, token);
-    /* login_token_expiry_ms adds OIDC_SKEW_S to any token that looks like an OIDC JWT, to allow for
-     * the issuer's clock. Subtract it again if confman issued the JWT itself. */
-    if (ours && !simple && oidc_token_looks_like_jwt(n, token))
-        o.ends_ms -= OIDC_SKEW_S * 1000;
+    o.ends_ms = credential_verified_token_expiry_ms(call, token);
     o.ends_ms = bearer_sooner(o.ends_ms, token_revocation_time_ms(n, hash));
     return o;
 }
@@ -157,6 +162,17 @@ int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t)
         return end_ms;
     return o->id.len == TOKEN_HASH ? bearer_sooner(end_ms, token_revocation_time_ms(n, o->id.data))
                                    : BEARER_ENDED;
+}
+
+bool credential_may_have_been_renewed(struct node *n, struct span token)
+{
+    uint64_t index;
+    int64_t now_ms = loop_wall_ms(n->loop);
+    int64_t expiry_ms = span_starts(token, SPAN(BEARER_PREFIX))
+                            ? client_token_expiry_ms(n, client_token_to_store_key(n, token, &index))
+                            : token_revoked_from_ms(n, token);
+    return expiry_ms > BEARER_ENDED && expiry_ms <= now_ms && !replica_members(n)->alone &&
+           now_ms - expiry_ms < replica_staleness_ms(n);
 }
 
 /* Parsing and verifying a certificate is slow, so a positive result is cached for

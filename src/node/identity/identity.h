@@ -130,6 +130,8 @@ struct caller {
     /* True if an earlier check of this stream accepted its credential. */
     bool was_authenticated;
     bool lost;      /* a stream's credential was revoked (login_credential_is_revoked) */
+    /* `lost` is due to an expiry, but this member lags and may have missed a renewal. */
+    bool maybe_renewed;
     bool confirmed; /* the credential was checked against up-to-date state */
     bool for_keys;  /* the call is waiting for the OIDC issuer's signing keys */
     /* Index of the OIDC issuer: 0 is --oidc-issuer, the others come from --oidc-issuers-file. */
@@ -187,6 +189,9 @@ enum err login_check_body_size(const struct call *call, size_t bytes) MUST_CHECK
  * password change invalidates both the password and the tokens obtained with it. An OIDC issuer
  * may have withdrawn the signing key. Once true, the result stays true. */
 bool login_credential_is_revoked(struct call *call, struct span user);
+/* Returns the error that ends a stream or wait whose credential is no longer valid. That is
+ * ERR_UNHEALTHY if this member may have missed a renewal, so that the client tries again. */
+enum err login_error_for_lost_credential(const struct call *call);
 /* True if the user must be refused even with a valid credential. Either the user is a disabled
  * service account, or this region's copy of the users and roles is too stale to be trusted. */
 bool login_user_is_blocked(struct node *n, struct span user);

@@ -327,8 +327,22 @@ static bool find_credential(const struct call *call, const struct http_request *
     return true;
 }
 
+/* Rejects a Vault token or OIDC session that has ended. If a renewal may be missing from this
+ * member's state, the member catches up first, and is unavailable if it cannot. Vault's API needs
+ * no such wait, because it checks the token again after a read index. */
+static enum err reject_unless_renewed(struct call *call, struct span token, bool may_wait)
+{
+    struct node *n = call->node;
+    uint64_t barrier = call->caller.fence;
+    if (!may_wait || call_vault(call) || (barrier && read_barrier_has_passed(n, barrier)) ||
+        !credential_may_have_been_renewed(n, token))
+        return ERR_AUTH_TOKEN;
+    catch_up(call, LOGIN_CATCH_UP_MS);
+    return ERR_UNHEALTHY;
+}
+
 /* A Vault token is never cached, so that a revocation takes effect at once. */
-static enum err authenticate_vault_token(struct call *call, struct span said)
+static enum err authenticate_vault_token(struct call *call, struct span said, bool may_wait)
 {
     struct node *n = call->node;
     struct span user;
@@ -337,7 +351,8 @@ static enum err authenticate_vault_token(struct call *call, struct span said)
         call->caller.who = principal_new(&n->alloc, user);
         return ERR_OK;
     }
-    return reject_unknown_token(call, index);
+    enum err e = reject_unless_renewed(call, said, may_wait);
+    return e == ERR_AUTH_TOKEN ? reject_unknown_token(call, index) : e;
 }
 
 /* True if this cluster is becoming a region, and has not received the service accounts yet. */
@@ -368,7 +383,7 @@ static enum err authenticate(struct call *call, struct span said, bool may_wait)
     struct caller *c = &call->caller;
     bool ours = call->node->state.identity->logins.key != NULL;
     if (!c->basic && span_starts(said, SPAN(BEARER_PREFIX)))
-        return authenticate_vault_token(call, said);
+        return authenticate_vault_token(call, said, may_wait);
     if (!c->exchanged && login_authenticate_from_conn_cache(call, said))
         return ERR_OK;
     if (c->basic)
@@ -376,7 +391,7 @@ static enum err authenticate(struct call *call, struct span said, bool may_wait)
     if (account_token_has_key_prefix(said))
         return authenticate_account_key(call, said, may_wait);
     if (token_is_revoked(call->node, said))
-        return ERR_AUTH_TOKEN;
+        return reject_unless_renewed(call, said, may_wait);
     if (!oidc_token_looks_like_jwt(call->node, said))
         return ours ? authenticate_jwt(call, said, may_wait) : authenticate_simple(call, said);
     if (ours && !c->exchanged && authenticate_jwt(call, said, may_wait) == ERR_OK)
@@ -513,6 +528,10 @@ static void reauthenticate(struct call *call)
     /* Watches can outlive an expired token, and need its revision to notice a later revocation. */
     if (c->err != ERR_OK)
         c->revision = valid_revision;
+    if (c->err == ERR_AUTH_TOKEN && c->was_authenticated &&
+        credential_may_have_been_renewed(call->node, c->said) &&
+        login_credential_is_revoked(call, SPAN_NONE))
+        c->err = login_error_for_lost_credential(call);
 }
 
 struct span login_connection_user(const struct call *call)

@@ -139,6 +139,8 @@ void login_record_when_replica_was_caught_up(struct node *n);
 void token_record_use(struct node *n, struct proof *p);
 bool token_extend_ttl_when_used_on_peer(struct node *n, uint64_t from, const struct peer_frame *f);
 
+/* Reads the Vault token stored at `key`. True if it is valid, also outside Vault's API. */
+bool client_token_is_valid_in_all_apis(struct node *n, struct span key, struct bearer_token *out);
 /* Returns in *user the owner of the Vault token string, or ERR_AUTH_TOKEN if the token is not
  * valid. */
 enum err client_token_authenticate(struct node *n, struct span text, struct span *user,
@@ -152,6 +154,12 @@ struct span credential_get_account_key_id(struct node *n, const struct bearer_to
  * expiry of the token, of its ancestors, and of the credential with which the first ancestor was
  * obtained. Returns 0 if none of them expires. */
 int64_t client_token_expiry_ms(struct node *n, struct span key);
+/* Returns the expiry of a simple or signed token that has authenticated the call, in Unix
+ * milliseconds. */
+int64_t credential_verified_token_expiry_ms(struct call *call, struct span token);
+/* True if a Vault token or OIDC session has expired in this member's state, but that state is older
+ * than the expiry. The member may then have missed a renewal. */
+bool credential_may_have_been_renewed(struct node *n, struct span token);
 /* False if the recorded credential is a client certificate that this member no longer accepts. */
 bool credential_is_trusted(struct node *n, const struct bearer_origin *o);
 

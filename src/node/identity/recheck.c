@@ -8,6 +8,8 @@
 /* Rechecking the credentials of open streams may use at most 1/RECHECK_TIME_DIVISOR of the event
  * loop's time. */
 enum { RECHECK_TIME_DIVISOR = 20 };
+/* The state of a healthy follower is less stale than this. */
+enum { HEALTHY_STALENESS_MS = 500 };
 
 /* etcd's API is exempt: in etcd, watches and lock waits outlive their token, and its clients treat
  * a canceled watch as final. */
@@ -19,7 +21,7 @@ static int64_t signed_token_expiry_ms(struct call *call)
      * caller has no service account key, so the field for a key's expiry is free. */
     int64_t *end_ms = &call->caller.verified.expires_ms;
     if (!*end_ms)
-        *end_ms = login_token_expiry_ms(call->node, call->caller.said);
+        *end_ms = credential_verified_token_expiry_ms(call, call->caller.said);
     return *end_ms;
 }
 
@@ -81,6 +83,9 @@ bool login_credential_is_revoked(struct call *call, struct span user)
         return c->lost;
     int64_t expiry_ms = stream_credential_expiry_ms(call, user);
     c->lost = bearer_has_ended(expiry_ms, loop_wall_ms(n->loop));
+    c->maybe_renewed = c->lost && !c->basic && !c->ticket &&
+                       replica_staleness_ms(n) >= HEALTHY_STALENESS_MS &&
+                       credential_may_have_been_renewed(n, c->said);
     /* Without a user, the expiry of a signed token has not been considered. */
     if (user.len || c->lost)
         c->recheck_at_ms = expiry_ms ? expiry_ms : INT64_MAX;
@@ -89,11 +94,16 @@ bool login_credential_is_revoked(struct call *call, struct span user)
     return c->lost;
 }
 
+enum err login_error_for_lost_credential(const struct call *call)
+{
+    return call->caller.maybe_renewed ? ERR_UNHEALTHY : ERR_AUTH_TOKEN;
+}
+
 void login_recheck_before_first_message(struct call *call)
 {
     struct caller *c = &call->caller;
     if (c->who && login_credential_is_revoked(call, principal_name(c->who)))
-        c->err = ERR_AUTH_TOKEN;
+        c->err = login_error_for_lost_credential(call);
 }
 
 /* True if a Vault token was renewed for less than its remaining lifetime. A token with a use count

@@ -98,8 +98,8 @@ static int64_t origin_expiry_ms(struct call *call, struct span user, struct span
         return BEARER_ENDED;
     struct span id = t.origin.id;
     if (t.origin.kind == BEARER_ORIGIN_TOKEN)
-        return client_token_load_if_valid(n, id, &t) == ERR_OK ? client_token_expiry_ms(n, id)
-                                                               : BEARER_ENDED;
+        return client_token_is_valid_in_all_apis(n, id, &t) ? client_token_expiry_ms(n, id)
+                                                            : BEARER_ENDED;
     int64_t end_ms = credential_expiry_ms(n, &t);
     if (bearer_has_ended(end_ms, loop_wall_ms(n->loop)) || !credential_is_trusted(n, &t.origin))
         return BEARER_ENDED;

@@ -273,7 +273,9 @@ static enum err recheck_caller(struct call *call)
 {
     struct request who = { .type = REQUEST_TXN };
     enum err e = login_set_request_author(call, &who);
-    return e == ERR_OK && login_credential_is_revoked(call, who.author) ? ERR_AUTH_TOKEN : e;
+    return e == ERR_OK && login_credential_is_revoked(call, who.author)
+               ? login_error_for_lost_credential(call)
+               : e;
 }
 
 void forward_reauthorize_blocking_queries(struct node *n)

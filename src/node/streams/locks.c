@@ -371,8 +371,9 @@ static void on_acquired(struct contender *l)
 /* Returns why the caller may no longer get the lock or observe the leader, or ERR_OK. */
 static enum err denial_of(const struct contender *l)
 {
-    return l->denied == ERR_OK && login_stream_must_pause(l->call, l->user) ? ERR_AUTH_TOKEN
-                                                                            : l->denied;
+    return l->denied == ERR_OK && login_stream_must_pause(l->call, l->user)
+               ? login_error_for_lost_credential(l->call)
+               : l->denied;
 }
 
 /* Returns false if no key precedes the caller's. */
@@ -622,7 +623,8 @@ void locks_reauthorize(struct node *n)
         prefix_range(buf_all(&l->name), &n->apply, &all.range);
         struct span user = stream_get_user(l->call, &l->user);
         bool revoked = l->user.len && !user.len;
-        l->denied = revoked ? ERR_AUTH_TOKEN : authorize_user_kv_request(n, user, &all);
+        l->denied = revoked ? login_error_for_lost_credential(l->call)
+                            : authorize_user_kv_request(n, user, &all);
         if (l->denied == ERR_OK && l->step == STEP_WAIT)
             l->denied = authorize_user_for_resource(
                 n, user, call_acl_resource_for_key(CALL_PUT, buf_all(&l->key)));

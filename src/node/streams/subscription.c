@@ -840,6 +840,11 @@ void subscription_reauthorize(struct node *n)
             stream_end_if_auth_is_required(s->call);
             continue;
         }
+        bool has_user = stream_get_user(s->call, &s->user).len > 0;
+        if (s->call->caller.maybe_renewed) { /* Clients treat a denial as final. */
+            call_end(s->call, ERR_UNHEALTHY);
+            continue;
+        }
         push_reauthorize_delivery_stats(s);
         n->state.streams->subscriptions->services->reauthorize(s);
         for (struct subscription *u = s->first, *next; u; u = next) {
@@ -853,7 +858,7 @@ void subscription_reauthorize(struct node *n)
             push_send_error(s, PUSH_DENIED, &id, e, NULL);
         }
         /* The credential was revoked, or the stream is older than authentication. */
-        if (!stream_get_user(s->call, &s->user).len)
+        if (!has_user)
             call_end(s->call, ERR_AUTH_TOKEN);
     }
 }

@@ -678,6 +678,10 @@ static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
 static void reauthorize_stream(struct watch_stream *s)
 {
     struct span user = stream_get_user(s->call, &s->user), key, range_end;
+    if (s->call->caller.maybe_renewed) { /* Clients treat a denial as final. */
+        call_end(s->call, ERR_UNHEALTHY);
+        return;
+    }
     for (struct watcher *w = s->first, *next; w; w = next) {
         next = w->link[1];
         watch_range(w, &key, &range_end);
