@@ -160,12 +160,12 @@ static bool respond_from_cache(struct dns_query *q)
 
 /* ---- forwarding queries to the members ---- */
 
-/* Sends future DNS queries to the host of the member `server_index`, which has reported a quorum in
- * its response to a heartbeat. The agent relies on heartbeats for this choice, because a DNS reply
- * does not show whether a member has a quorum.
+/* Directs future DNS queries to the member `server_index`, whose heartbeat response has reported a
+ * quorum. DNS replies cannot guide this choice, because they do not report a quorum.
  *
- * Several entries of --dns-servers may be on that host. The search starts at index `server_index`,
- * which finds the right entry if the HTTP and DNS servers are listed in the same order. */
+ * The member's DNS address is found by searching --dns-servers for its host. Several addresses may
+ * match. The search starts at `server_index`, so it finds the right one if the HTTP and DNS
+ * addresses are listed in the same order. */
 void agent_dns_prefer_server(struct agent *a, size_t server_index)
 {
     struct agent_servers *dns = &a->dns_servers;
@@ -261,8 +261,8 @@ static void attempt(struct dns_query *q)
     agent_set_timer(a, &q->timer, last ? DNS_LAST_ATTEMPT_MS : DNS_ATTEMPT_MS, on_timeout, q);
 }
 
-/* Returns the cache key. It holds everything that a member's reply depends on, except what
- * adapt_reply adjusts. */
+/* Returns the cache key of a DNS query. It covers everything that affects the reply, except the
+ * client's size limit and OPT record. A cached reply is adjusted to those when it is served. */
 static struct span key_of(struct dns_query *q, bool truncated)
 {
     const struct dns_question *d = &q->question;

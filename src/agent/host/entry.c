@@ -118,10 +118,9 @@ struct agent_registration *agent_registration_put(struct agent *a,
     e->sent_ms = e->critical_ms = loop_now_ms(a->loop);
     inherit_results(e, old);
     e->status_unsent = old && d->kind == CONSUL_IS_CHECK;
-    /* If the service was renamed, queue its checks and its maintenance mode to be sent again,
-     * because members of earlier releases drop them on a rename. If the rename comes from a
-     * definition file, queue only the checks. The maintenance mode is then handled when the agent
-     * next compares its state with the catalog. */
+    /* Members of earlier releases drop a service's checks and maintenance mode when the service is
+     * renamed, so queue them to be sent again. If a definition file made the rename, the
+     * maintenance mode is left to the agent's next anti-entropy sync. */
     bool renamed = old && !span_equal(old->is.service.name, e->is.service.name);
     for (size_t i = 0; renamed && i < a->entries.n; i++)
         if (agent_registration_belongs_to_service(a->entries.items[i], e->is.id) &&
@@ -142,8 +141,8 @@ void agent_registration_remove(struct agent_registration *e)
 {
     struct agent *a = e->agent;
     agent_check_stop(e);
-    /* `complained` means that a refusal of this entry has been logged. Clear it when the removal
-     * begins, so that a refused deregistration is logged too. */
+    /* Only the first refusal by the cluster is logged for each entry. Reset that flag when the
+     * deregistration begins, so that a refused deregistration is still logged. */
     e->complained = e->complained && e->gone;
     e->gone = true;
     e->refused = false;

@@ -137,11 +137,10 @@ static void move_to_current(void *context)
     attempt(x);
 }
 
-/* Called when the member `server_index` reports that it has a quorum. Reads that are waiting at
- * other members are restarted at this one. The agent sends heartbeats only to this member, so it
- * would not notice if the others lost contact with the cluster.
- *
- * The agent's own writes are not restarted, because they could then be applied out of order. */
+/* Restarts the reads that are waiting at other members, and sends them to the member
+ * `server_index`, which has just reported a quorum. Heartbeats now go only to this member, so the
+ * agent would not notice if another member lost contact with the cluster. Writes are not restarted,
+ * because they could be applied out of order. */
 void agent_move_reads_to_server_with_quorum(struct agent *a, size_t server_index)
 {
     char name[TCP_ADDRESS_MAX];

@@ -107,9 +107,9 @@ void agent_upstream_close_all(struct agent *a);
 /* True if the member has accepted a write provisionally, that is, without a quorum to commit it.
  * `r` may be NULL. */
 bool agent_response_is_accepted_without_quorum(const struct http1_response *r);
-/* Call one of these functions when a member's response to a heartbeat says whether the member has a
- * quorum. agent_move_reads_to_server_with_quorum moves the client reads that are waiting at other
- * members to this member. */
+/* These two functions handle a member's heartbeat response. Call the first if the member reports a
+ * quorum; it moves waiting reads from other members to this one. Call the second if the member
+ * reports no quorum. */
 void agent_move_reads_to_server_with_quorum(struct agent *a, size_t server_index);
 void agent_record_that_server_lacks_quorum(struct agent *a, size_t server_index);
 /* Returns the connect timeout, after which the next member is tried. */
@@ -165,8 +165,8 @@ bool agent_dns_handle_next_query(struct agent_client *c);
 void agent_respond_text(struct agent_client *c, int status, struct span text);
 void agent_relay_response(struct agent_client *c, const struct http1_response *r);
 void agent_respond_unreachable(struct agent_client *c, const struct upstream_request *request);
-/* If `r` is the error "ACL not found", drops all responses that were cached for `credential`, and
- * calls agent_deny_offline_writes_for_token. */
+/* Stops trusting the ACL token `credential` if `r` is the error "ACL not found". The agent drops
+ * the token's cached responses, and will refuse its writes while the cluster is unreachable. */
 void agent_evict_cache_if_token_invalid(struct agent *a, struct span credential,
                                         const struct http1_response *r);
 void agent_dns_on_udp_readable(void *agent, int fd, int events);
@@ -176,15 +176,15 @@ void agent_dns_close(struct agent *a);
 
 /* ---- local.c: reads of this host's services and checks ---- */
 
-/* Answers a request for this host's services or checks from the agent's own registrations.
+/* Answers a read of this host's services or checks from the agent's own registrations.
  *
- * The agent cannot check permissions, so the request was first sent to a member, without its
- * filter. `server_response` is the member's JSON response and `acl_check_header` its
- * CONSUL_READABLE_HEADER; together they show what the caller may read. `server_response` may be
- * empty if everything was registered with the caller's `token`.
- *
- * If `use_server_maintenance` is set, the maintenance state is taken from the member's response
- * instead of from the agent's copy. */
+ * The agent cannot check permissions, so it has first sent the unfiltered request to a member. The
+ * member's response shows what the caller may read.
+ * - `server_response` is the JSON body. It may be empty if the caller's `token` made all of the
+ *   registrations.
+ * - `acl_check_header` is the value of the response's CONSUL_READABLE_HEADER.
+ * - `use_server_maintenance` reports maintenance mode as the member sees it, not as the agent
+ *   does. */
 void agent_respond_from_local_state(struct agent *a, const struct consul_call *c, struct span token,
                                     struct span server_response, struct span acl_check_header,
                                     bool use_server_maintenance, struct arena *arena,
@@ -207,13 +207,14 @@ struct agent_registration {
      * cluster accepts the new name, because the new token may not be allowed to deregister the
      * service under its old name. */
     struct span former_token;
-    /* What the agent has yet to send to the cluster: the entry's removal (`gone`), its definition
-     * (`unsent`) or its check status (`status_unsent`). A `gone` entry is freed once its removal is
-     * sent.
+    /* What the agent still has to send to the cluster:
+     * - `gone`: the entry's removal, after which the entry is freed;
+     * - `unsent`: its definition;
+     * - `status_unsent`: its check status.
      *
-     * The exception is a maintenance entry that was turned off without a quorum (is.provisional).
-     * That entry is kept until a member with a quorum also shows the maintenance as off. Its
-     * removal is sent again only if `unsent` is set too. */
+     * A maintenance entry whose removal was accepted without a quorum is not freed at once. It
+     * stays `gone` until a member with a quorum confirms the removal. Meanwhile, `unsent` means
+     * that the removal must be sent again. */
     bool gone, unsent, status_unsent;
     /* A member has refused this entry since the agent last compared its entries with the
      * catalog. */
@@ -223,27 +224,25 @@ struct agent_registration {
     /* The service's tags as overridden in the catalog, in JSON. The agent keeps them when it
      * registers the service again to repair a difference. */
     struct buf kept_tags;
-    /* `seen` is true if the service was listed when the agent last read the catalog with the
-     * agent's ACL token. A service that was not listed may exist but be hidden from that token. The
-     * agent then makes two more reads with the service's own token: first the service, then its
-     * checks. `list_due` says which of those reads comes next. */
+    /* The next read to make with this service's own ACL token: first the service, then its checks.
+     * These reads are needed if the catalog did not list the service (`seen` is false), because the
+     * service may merely be hidden from the agent's token. */
     enum { LIST_NOTHING, LIST_SERVICE, LIST_CHECKS } list_due;
     bool seen;
-    /* True if this is a maintenance entry, and the cluster's last list of the node's checks did not
-     * include it. */
+    /* For a maintenance entry: true if the catalog did not show this maintenance mode when the
+     * agent last read the node's checks. */
     bool unlisted;
-    /* True if this entry must be removed with /v1/catalog/deregister instead of a /v1/agent
-     * endpoint. That applies to an entry that exists only in the catalog, and to the retry of a
-     * failed removal. The retry changes endpoints because /v1/agent can hide a missing permission
-     * behind a 404, whereas /v1/catalog reports it. */
+    /* True to deregister this entry through /v1/catalog instead of /v1/agent. It is set for an
+     * entry that only the catalog has. It is also set after a failed deregistration, because
+     * /v1/catalog reports a missing permission, whereas /v1/agent may just answer 404. */
     bool foreign;
 
     enum catalog_status status;
     struct buf output;
     struct buf reporter; /* the ACL token of the last check update that a member accepted */
     bool has_reporter;
-    /* Hash of the entry's ACL token if a member has refused that token, or else 0. The refusal no
-     * longer counts once a member accepts a client's write with the same token. */
+    /* A hash of the entry's ACL token, set when a member refuses the token. It is reset to 0 when a
+     * member accepts a client's write with the token. */
     uint64_t refused_token;
     int64_t critical_ms; /* when the check became critical */
     unsigned successes, failures;
@@ -293,9 +292,9 @@ struct agent_registration *maintenance_mode_find_entry(const struct agent *a,
 /* True if the agent knows that a member has this node, or one of its services, in
  * maintenance. */
 bool maintenance_mode_is_on_for_node_or_any_service(const struct agent *a);
-/* Compares the agent's copy of the maintenance mode of its node and services with the cluster's, as
- * reported by GET /v1/health/node. Call agent_reconcile_maintenance_with_catalog
- * afterwards. */
+/* Updates the agent's copy of the maintenance mode of its node and services from a response to GET
+ * /v1/health/node. Services whose maintenance is missing from the response need a second step: call
+ * agent_reconcile_maintenance_with_catalog afterwards. */
 void maintenance_mode_reconcile_with_catalog(struct agent *a,
                                              const struct http1_response *node_health_response,
                                              const struct jdoc *checks);
@@ -303,13 +302,12 @@ void maintenance_mode_reconcile_with_catalog(struct agent *a,
  * compared its entries with the catalog. */
 bool agent_detect_cluster_restored_from_backup(const struct agent *a,
                                                const struct http1_response *response);
-/* Reconciles each service whose maintenance mode is on at the agent but off in the catalog. If the
- * catalog still has the service, the agent treats the maintenance as ended. If the catalog has lost
- * the service, the agent turns maintenance on again.
+/* Handles each service whose maintenance mode is on at the agent but off in the catalog:
+ * - If the catalog has the service, the agent treats the maintenance as ended.
+ * - If the catalog has lost the service, the agent sends the maintenance mode again.
+ * - If the service must still be looked up with its own ACL token, nothing happens yet.
  *
- * `catalog_services` is the catalog's list of this node's services; pass NULL if the catalog has
- * lost none. A service is skipped if the agent has yet to read it from the catalog with the
- * service's own ACL token. */
+ * `catalog_services` lists this node's services in the catalog. NULL means that none was lost. */
 void agent_reconcile_maintenance_with_catalog(struct agent *a, const struct jdoc *catalog_services);
 /* Reconciles the agent's copy of one service's maintenance mode with the cluster's. `checks` is a
  * member's response to /v1/agent/checks, requested with that service's own ACL token. */
@@ -320,8 +318,9 @@ void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,
  * still apply it. Both are true if one member timed out and the next accepted the retry. */
 void maintenance_mode_record_request_outcome(struct agent *a, const struct consul_definition *d,
                                              bool enable, bool accepted, bool outcome_unknown);
-/* Records that the service's maintenance, if any, was turned off by a provisional write (one
- * accepted without a quorum). The agent repeats the change with that write's `token`. */
+/* Records that a member without a quorum has accepted a request to end the service's maintenance
+ * mode. The request's ACL `token` is saved, in case the agent must send it again. Does nothing if
+ * the service is not in maintenance. */
 void maintenance_mode_record_disabled_without_quorum(struct agent *a, struct span service_id,
                                                      struct span token);
 /* Handles the response after the agent has resent a maintenance change that a member had accepted
@@ -390,11 +389,10 @@ struct late_write {
     int64_t until_ms;
     bool on;
     bool reversed; /* A later write through this agent has made the opposite change. */
-    /* True if the agent needs to repeat this write only if the service is renamed. This applies to
-     * a write that turned maintenance mode off while the cluster had no quorum. Until that write is
-     * committed, the catalog may show maintenance as on again, and the agent normally just waits.
-     * But a rename stores the service's maintenance mode again, so the agent must then turn it off
-     * once more. */
+    /* Set when maintenance mode was turned off without a quorum. Until that change commits, the
+     * catalog may still show maintenance as on, and the agent just waits. The agent turns
+     * maintenance off a second time only if the service is renamed, because a rename stores the old
+     * maintenance mode again. */
     bool only_if_renamed;
 };
 
@@ -410,9 +408,9 @@ struct agent_sync {
     /* The node's address and metadata have yet to be sent. They are written with catalog/register,
      * which needs a quorum. */
     bool record_unsent;
-    /* Hash of this node's address in the catalog, taken when the catalog last showed the node as
-     * dead. That address is a leftover, not another live host with the same node name. The agent
-     * may therefore overwrite it without reporting a name conflict. */
+    /* A hash of the address that the catalog had for this node when it last showed the node as
+     * dead. The agent may overwrite this leftover address, and does not mistake it for another host
+     * with the same node name. */
     uint64_t old_address;
     /* Index of the member that gets the next heartbeat while the agent searches for a member with a
      * quorum. */
@@ -502,8 +500,8 @@ void agent_queue_client_write(struct agent_client *c, const struct http_request 
 void agent_process_next_client_write(struct agent *a);
 /* True if the response says that the member does not know the service or check. */
 bool agent_is_not_found_response(const struct http1_response *r);
-/* Marks the token as refused. The agent then no longer accepts writes with it locally, as it
- * otherwise may while no member is reachable. */
+/* Records that the cluster has refused this ACL token, so that the agent also refuses the token's
+ * writes while no member is reachable. */
 void agent_deny_offline_writes_for_token(struct agent *a, struct span token);
 void agent_free_queued_client_writes(struct agent *a);
 
@@ -530,8 +528,8 @@ struct agent {
     /* Index in `servers` of the member whose host is preferred for DNS queries, because it has a
      * quorum; see agent_dns_prefer_server. */
     size_t dns_followed;
-    /* If DNS queries have failed over from the preferred member (`dns_followed`) to another host,
-     * they do not switch back before this time. */
+    /* After a DNS failover, the earliest time at which queries may return to the preferred
+     * member. */
     int64_t dns_follow_ms;
     struct tls_context *tls, *check_tls[2][2];
     struct worker *lookups[2];

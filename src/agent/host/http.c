@@ -211,10 +211,9 @@ static void end_hold(void *context)
         send_to_member(q);
 }
 
-/* Adjusts the X-Consul-Index of a cached response for a client that has sent ?index=N. For a
- * catalog read, an index below N is raised with consul_keep_index_monotonic, as a member would
- * raise it. Returns false if the client has already seen newer data, in which case the cached
- * response must not be used. */
+/* Keeps the X-Consul-Index of a cached catalog response from going backward, by raising it to at
+ * least the request's ?index, as a member would. Returns false if the cached response must not be
+ * used, because the client has already seen newer data. */
 static bool adapt_index(struct api_request *q, struct span *text, uint64_t *index)
 {
     (void)number_digits(*text, index);
@@ -354,10 +353,11 @@ static enum err add_unless_local(void *query, struct span name, struct span valu
     return ERR_OK;
 }
 
-/* Returns true if the agent answers this read from its own registrations. The request is still sent
- * to a member, to learn what the caller may read, so its filter and format parameters are removed
- * here. For an invalid request it returns false, so that a member gets it unchanged and rejects
- * it. */
+/* Returns true if the agent can answer this read from its own registrations. A member still gets
+ * the request, but only to show what the caller may read, so this function removes the filter and
+ * format parameters.
+ *
+ * Returns false for an invalid request, which is forwarded unchanged for the member to reject. */
 static bool make_local(struct api_request *q)
 {
     struct http_answer refusal;

@@ -49,10 +49,9 @@ static struct span item_of(const struct agent_registration *service, struct aren
     return arena_take(arena, &b);
 }
 
-/* Returns a service's priority in CONSUL_READABLE_HEADER; 0 is the highest. The agent lists its
- * services in that header to ask a member which of them the caller may read, but not all of them
- * may fit. The service that the request names comes first. Next come the services that may be
- * missing from the catalog. */
+/* Ranks a service for the header that asks a member which services the caller may read. The header
+ * has a size limit, so the lowest ranks are listed first. Rank 0 is the service that the request
+ * names. Next come the services that may be missing from the catalog. */
 static int rank_of(const struct agent_registration *e, const struct consul_call *c)
 {
     if (span_equal(c->name, e->is.id) || span_equal(c->name, e->is.service.name))
@@ -122,9 +121,10 @@ static struct consul_host_item *find(struct local_read *l, enum consul_definitio
 
 /* ---- merging in the member's response ---- */
 
-/* Handles one service in a member's response. Marks the agent's copy of it as visible to the caller
- * and, with EnableTagOverride, adopts the catalog's tags. `id_field` and `tags_field` name the JSON
- * fields to read in `listed`. Returns the agent's copy, or NULL if there is none. */
+/* Marks one of the agent's services as visible to the caller, because a member's response lists it.
+ * With EnableTagOverride, also copies the tags from the response. `listed` is the service's JSON
+ * object, with the fields `id_field` and `tags_field`. Returns the agent's service, or NULL if the
+ * ID is unknown. */
 static struct consul_host_item *take_service(struct local_read *l, const struct jdoc *listed,
                                              const char *id_field, const char *tags_field)
 {

@@ -94,11 +94,13 @@ void maintenance_mode_record_disabled_without_quorum(struct agent *a, struct spa
     mark->unsent = mark->unlisted = false;
 }
 
-/* True if a 404 response to a request to enable maintenance is permanent, so that retrying is
- * useless. A 404 means either that the member does not know the service, which the next sync with
- * the catalog repairs, or that the token is not allowed to read it. To rule out the first cause,
- * three conditions must hold: the request was refused before, the agent has since synced with a
- * member that has a quorum, and the service's registration has been sent. */
+/* True if the agent should stop retrying an "enable maintenance" request that got 404.
+ *
+ * The 404 is permanent if the ACL token may not read the service. It is temporary if the member
+ * just does not know the service yet. The agent blames the token once all of these hold:
+ * - the request was refused before;
+ * - the agent has synced with a member that has a quorum;
+ * - the service's registration has been sent. */
 static bool is_not_found_final(const struct agent_registration *mark)
 {
     const struct agent *a = mark->agent;
@@ -137,12 +139,12 @@ void maintenance_mode_on_service_reregistration(struct agent *a, struct span ser
             a->sync.late_writes[i].only_if_renamed = false;
 }
 
-/* Detects a write that was applied late. For example, a client's "enable maintenance" times out,
- * the client then disables maintenance, and only then does the cluster apply the first request.
- * Returns true if the given change matches such a write, and the caller then undoes it.
+/* True if a maintenance change in the catalog looks like a delayed write, which the caller must
+ * undo. For example: "enable" times out, the client sends "disable", and then the cluster applies
+ * "enable".
  *
- * Each write matches only once, so that the agent does not keep undoing an operator's deliberate
- * change, which looks the same. */
+ * A deliberate change by an operator looks the same. Each timed-out write therefore matches only
+ * once, so that the agent does not keep undoing the operator's change. */
 static bool take_late_write(struct agent *a, struct span service_id, bool on, struct span reason,
                             bool renamed)
 {
@@ -192,13 +194,11 @@ static bool remember_mark(struct agent_sync *s, uint64_t hash)
     return false;
 }
 
-/* Detects an outdated maintenance mode that a restore from a backup has brought back. `check` is
- * the catalog's health check that represents the maintenance mode. The agent remembers every such
- * check, so that it can recognize an old one after a restore.
+/* True if restoring the cluster from a backup has brought back an outdated maintenance mode. The
+ * agent then sends its own state again: either "off", or "on" with the newer reason.
  *
- * Returns true if `check` is outdated. The agent will then turn maintenance off again. If
- * maintenance should stay on and only its reason is outdated, the agent sends the newer reason
- * instead. */
+ * `check` is the maintenance check that the catalog lists. Each call remembers it, so that it can
+ * be recognized as old after a later restore. */
 static bool replace_restored_mark(struct agent *a, const struct jdoc *check, struct span token)
 {
     struct span id = jdoc_get_text(check, "CheckID"), reason = jdoc_get_text(check, "Notes");
@@ -219,11 +219,10 @@ static bool replace_restored_mark(struct agent *a, const struct jdoc *check, str
     return mark->gone || (mark->unsent && !span_equal(mark->is.check.notes, reason));
 }
 
-/* Turns maintenance mode off again if a request to enable it took effect too late. For example,
- * that request times out, a client then disables maintenance, and only then does the cluster apply
- * the first request. If the catalog's maintenance check `check` was created that way, this function
- * queues a request to disable maintenance and returns true. It does the same if the catalog still
- * shows maintenance after it was turned off without a quorum. */
+/* If the catalog shows a maintenance check that a client has already turned off, queues another
+ * "disable" request and returns true. This happens in two cases:
+ * - An "enable" request timed out, and the cluster applied it after the client's "disable".
+ * - The client's "disable" was accepted without a quorum, and the catalog does not show it yet. */
 static bool end_late_mark(struct agent *a, const struct jdoc *check, struct span token,
                           bool renamed)
 {
@@ -260,13 +259,12 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
         service && !span_equal(jdoc_get_text(check, "ServiceName"), service->is.service.name);
     if (replace_restored_mark(a, check, token) || end_late_mark(a, check, token, renamed))
         return;
-    /* `renamed` means that the catalog still shows the service under its old name. If a definition
-     * file renamed the service, the agent has yet to send the new name. The maintenance mode must
-     * then be sent again too, because members of earlier releases drop it on a rename.
+    /* Resend the maintenance mode if a definition file has renamed the service and the catalog
+     * still has the old name. The agent is about to send the new name, and members of earlier
+     * releases drop the maintenance mode on a rename.
      *
-     * If a client renamed the service through the API, do not send the maintenance mode again. The
-     * cluster has already accepted that rename, so this response is outdated, and the maintenance
-     * may have ended since. */
+     * A rename through the API causes no resend, because the cluster has already accepted it. The
+     * old name then shows that this response is stale, and the maintenance may have ended since. */
     bool resend = renamed && (service->from_file || (mark && mark->unsent));
     bool provisional = mark && mark->is.provisional && a->sync.unconfirmed;
     if (!mark || !span_equal(mark->is.check.notes, reason)) {
@@ -372,17 +370,18 @@ static void save_history(struct agent *a)
         AGENT_LOG("cannot write %s: %s", path, strerror(errno));
 }
 
-/* Calls free_or_resend for maintenance entries that were missing from the list of checks that the
- * catalog last returned. This applies to the node's own maintenance if it has already been sent to
- * the cluster. It also applies to any maintenance that the agent was about to turn off, since no
- * request is needed any more. */
+/* Handles two kinds of maintenance entry that the catalog no longer lists:
+ * - the node's own maintenance, if the agent has already sent it;
+ * - any maintenance that the agent was about to turn off.
+ *
+ * Such an entry is freed, unless a provisional or delayed write may explain its absence. */
 static void free_ended_marks(struct agent *a)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];
-        /* Skip a service's maintenance if its last change is provisional (perhaps not committed).
-         * The agent's token may not be allowed to see the service, so a missing entry in the list
-         * proves nothing until the service itself has been read. */
+        /* Keep a service's maintenance entry if its last change was accepted without a quorum. Its
+         * absence from the catalog's response proves nothing, because the service may be hidden
+         * from the agent's ACL token. */
         if (e->is.provisional && agent_registration_get(a, CONSUL_IS_SERVICE, e->is.service_id))
             continue;
         if (e->unlisted && (e->gone || (!e->is.service_id.len && !e->unsent)))

@@ -173,9 +173,9 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
             agent_set_timer(a, &a->sync.beat, 0, beat, a);
         agent_record_that_server_lacks_quorum(a, x->server);
     }
-    /* While the agent knows no member with a quorum, it sends heartbeats to each member in turn
-     * (`next_to_ask`) to find one. All other requests go to the member that has just answered,
-     * because the next member in the list may be unresponsive. */
+    /* While no member is known to have a quorum, heartbeats rotate through the members to find one.
+     * Other requests do not rotate, because the next member may be unresponsive. They go to the
+     * member that has just answered. */
     bool follows = a->no_quorum && (r->status == 200 || agent_is_not_found_response(r));
     a->sync.next_to_ask = (x->server + 1) % a->servers.n;
     if (follows)
@@ -252,9 +252,9 @@ static const char *read_address(struct agent *a, const struct jdoc *self)
     return NULL;
 }
 
-/* True if the node that `self` (a response of /v1/agent/self) describes may hold services that are
- * not this agent's. That applies to a cluster member's node, and to a node with a generated name
- * such as "ip-10-0-0-5". Services that a host registers without an agent are put on such nodes. */
+/* True if this catalog node may hold services that were registered without an agent. Such services
+ * are put on a cluster member's node, or on a node with a generated name such as "ip-10-0-0-5".
+ * `self` is the response of /v1/agent/self. */
 static bool is_shared_node(struct agent *a, const struct jdoc *self)
 {
     const struct jdoc *config = jdoc_get(self, "Config");
@@ -358,9 +358,9 @@ static void remove_foreign_check(struct agent *a, const struct jdoc *listed)
                                                 service ? service->is.token : SPAN_NONE);
 }
 
-/* Returns true if comparing `e` with the catalog must wait for another read. A service that the
- * catalog did not list (`listed` is NULL) may exist but be hidden from the agent's ACL token. If
- * the service has its own token, it and its checks are first read again with that token. */
+/* Returns true if the service or check `e` cannot be compared with the catalog yet. A service that
+ * the catalog did not list (`listed` is NULL) may just be hidden from the agent's ACL token. If the
+ * service has its own token, the agent first repeats the read with that token. */
 static bool defer_comparison(struct agent_registration *e, const struct jdoc *listed)
 {
     if (e->is.kind == CONSUL_IS_SERVICE) {
@@ -500,12 +500,14 @@ static void send_step(struct agent *a)
 
 /* ---- sending entries ---- */
 
-/* Returns true if a failed deregistration should be retried, and switches `e` to the next ACL
- * token: first `former_token`, then the agent's. The service's own token may have been revoked, or
- * may not cover the name that the service had before a rename.
+/* Prepares to retry a refused deregistration with another ACL token. Returns false if there is no
+ * retry.
  *
- * A 403 is retried, and so is a service's first 404, because the /v1/agent endpoints answer 404 if
- * the token cannot read the service. */
+ * The service's own token may be revoked, or may not cover the service's name from before a rename.
+ * So the agent next tries the token from before the rename, and finally its own token.
+ *
+ * A refusal is a 403, or the first 404 for a service: /v1/agent answers 404 if the token cannot
+ * read the service. */
 static bool retries_removal(struct agent_registration *e, const struct http1_response *r)
 {
     if (!r || !e->agent->sync.removes || !e->gone)
@@ -530,9 +532,12 @@ static bool postpones_removal(struct agent_registration *e, const struct http1_r
     return true;
 }
 
-/* Handles the special cases of a member's response to sending `e`: an invalid token, a maintenance
- * change that was resent after a loss of quorum, and a failed deregistration. Returns true if the
- * response needs no further handling, in which case `e` may have been freed. */
+/* Handles these special responses after the agent has sent the entry `e` to a member:
+ * - the ACL token is invalid;
+ * - any response to a resent provisional maintenance change;
+ * - a deregistration has failed.
+ *
+ * Returns true if the response is fully handled. `e` may then have been freed. */
 static bool handle_special_response(struct agent_registration *e, const struct http1_response *r)
 {
     agent_evict_cache_if_token_invalid(e->agent, agent_registration_effective_acl_token(e), r);
@@ -810,16 +815,14 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
     agent_schedule_catalog_sync(a);
 }
 
-/* Returns the next registration for which the agent must send a request during shutdown, or NULL.
+/* Returns the next entry that needs a request during shutdown, or NULL. The order is:
+ * - Services that must still be read from the cluster. They go before any deregistration, because
+ *   each read saves the agent's registrations to disk.
+ * - Provisional maintenance changes that must be sent again.
+ * - Services to deregister. A service in maintenance mode is never deregistered.
  *
- * Services whose state has yet to be read from the cluster come first, because each such read
- * causes the agent's registrations to be saved to disk. Next come maintenance changes that were
- * accepted without a quorum and must be sent again.
- *
- * Services to deregister come last, except that a service in maintenance mode is never
- * deregistered. If the node stays registered (`node_stays`), each service needs its own request.
- * Otherwise deregistering the node removes its services, and only a service with its own ACL token
- * needs a request, because the agent's token may not be allowed to remove it. */
+ * Unless `node_stays` is set, deregistering the node will remove its services. Only services with
+ * their own ACL token then need a request, because the agent's token may not cover them. */
 static struct agent_registration *next_to_leave(const struct agent *a, bool node_stays)
 {
     for (size_t i = 0; i < a->entries.n; i++)
@@ -868,10 +871,9 @@ static void leave(struct agent *a)
     }
 }
 
-/* Decides what the agent sends to the cluster next: true for a local client's write, false for one
- * of its own anti-entropy requests. The two normally alternate. While s->holds_writes is set,
- * clients wait until the agent has repaired the catalog. `next` is the registration that the agent
- * would send, or NULL. */
+/* Returns true if the agent should send a client's write next, and false for one of its own sync
+ * requests. The two kinds alternate, except that s->holds_writes makes clients wait until the
+ * catalog is repaired. `next` is the next entry to sync, or NULL. */
 static bool take_clients_turn(struct agent_sync *s, const struct agent_registration *next)
 {
     bool compares = s->step != STEP_NONE;

@@ -115,9 +115,9 @@ static void apply_maintenance(struct client_write *w, bool provisional)
 {
     struct consul_definition d;
     consul_build_maintenance_definition(w->call.name, w->call.reason, w->token, &w->arena, &d);
-    /* Cached responses still show the old maintenance state. Incrementing `marks_version` makes
-     * reads use the agent's own copy of that state instead. Also refresh that copy from the cluster
-     * at once, because it may be outdated for other services. */
+    /* Mark the maintenance state in cached responses as outdated, so that reads use the agent's own
+     * state instead. Then sync with the cluster at once, because the agent's state may be outdated
+     * for other services. */
     w->agent->sync.marks_version++;
     agent_schedule_anti_entropy(w->agent, 0);
     if (!w->call.enable && !provisional) {
@@ -179,8 +179,7 @@ static bool is_by_owner(const struct client_write *w)
     if (!e || is_registration(w->call.op) || is_maintenance(w->call.op))
         return false;
     if (is_update(w->call.op) && e->complained)
-        /* Do not accept a check update locally if the cluster refused this check's last update,
-         * because it would refuse the new one too. */
+        /* The cluster refused this check's previous update, and would also refuse this one. */
         return false;
     return span_equal(w->token, agent_registration_effective_acl_token(e)) ||
            (e->has_reporter && span_equal(w->token, buf_all(&e->reporter)));
@@ -236,12 +235,11 @@ bool agent_is_not_found_response(const struct http1_response *r)
                                 memmem(r->body.data, r->body.len, text.data, text.len));
 }
 
-/* Stops trusting this write's ACL token for updates of the check. Called when a member refuses the
- * update with 403 or "unknown check", which suggests that the token has lost its permission.
+/* Stops trusting this write's ACL token, after a member has refused its check update with 403 or
+ * "unknown check". The token has probably lost its permission.
  *
- * The agent accepts updates from a trusted token (`reporter`) without asking a member, and later
- * sends them with the check's own token. If the refused token stayed trusted, it could therefore
- * keep updating the check. */
+ * Otherwise the token could keep updating the check. The agent accepts updates from a trusted token
+ * (`reporter`) by itself, and later sends them to the cluster under the check's own token. */
 static void forget_reporter(const struct client_write *w)
 {
     struct agent_registration *e = target_of(w);

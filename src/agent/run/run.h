@@ -90,10 +90,10 @@ struct service_registration *service_registration_open(const struct options *o,
                                                        struct confman *client, struct loop *loop);
 void service_registration_start(
     struct service_registration *s); /* call when the program has started */
-/* A callback that reports whether the child process has become healthy. It gets well = true when
- * the health check next passes. If a restarted process takes too long to pass, the callback first
- * gets well = false, once. The first start has no such timeout, because the normal startup time is
- * not known yet. To cancel the callback, set it to NULL. */
+/* Reports the outcome of starting the child process. `well` is true when the health check passes.
+ * If a restart takes too long, there is first one call with `well` false. The first start never
+ * times out, because the normal startup time is not known yet. Set the callback to NULL to cancel
+ * it. */
 typedef void served_ready(void *context, bool well);
 void service_registration_set_ready_callback(struct service_registration *s, served_ready *ready,
                                              void *context);

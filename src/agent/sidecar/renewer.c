@@ -170,12 +170,11 @@ static int request_certificate(struct cert_renewer *k, bool as_service, const ch
     return request_any_member(k, as_service, "/v1/mesh/certificate", body, answer);
 }
 
-/* Renews the certificate, and proves the service's identity by signing the request with the old
- * key.
+/* Renews the certificate. The service proves its identity by signing the request with its old key.
  *
- * The request is first sent with the old certificate as the TLS client certificate, if it is still
- * valid, because a server may require one. If that connection fails, it is sent without, because
- * the certificate may have been revoked. */
+ * The first attempt presents the old certificate for TLS, if it has not expired, because the server
+ * may require a client certificate. If the connection fails, the certificate may be revoked, so a
+ * second attempt presents none. */
 static int renew_with_old_cert(struct cert_renewer *k, json_t **answer)
 {
     struct buf signature;

@@ -26,9 +26,8 @@ enum {
     RESTART_MAX_MS = 10000,
     PROPAGATE_MS = 1000, /* time for the deregistration to reach callers */
     DRAIN_MS = 2000,     /* time for callers to close their connections */
-    /* The interval at which a new Envoy imports the old Envoy's statistics during a hot restart.
-     * The count of active requests can be outdated by this much, so a shutdown during a hot restart
-     * waits this much longer before it reads that count. */
+    /* Extra wait at shutdown if an Envoy hot restart is in progress. The new Envoy imports the old
+     * Envoy's statistics only at this interval, so its count of active requests lags behind. */
     STATS_MS = 5000,
     /* At shutdown, how long to wait for requests in flight, and then for each process to exit. */
     STOP_MS = 30000,

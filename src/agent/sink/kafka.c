@@ -17,9 +17,9 @@ struct position_search {
     bool reached, foreign;
 };
 
-/* Called for each record that is read from the position topic, where the sink stores its feed
- * position. The topic also has barrier records (see read_position). A position record has the key
- * "position:" followed by the sink's name. */
+/* Handles one record of the Kafka topic that stores the sink's feed position. A record with the key
+ * "position:SINK_NAME" holds a position. A barrier record, which the sink wrote just before
+ * reading, shows that the read has caught up. */
 static void on_position_record(void *context, const struct kafka_record *record)
 {
     const struct span prefix = SPAN("position:"), key = record->key, value = record->value;
@@ -31,10 +31,9 @@ static void on_position_record(void *context, const struct kafka_record *record)
     s->reached = s->reached || span_equal(value, s->barrier);
 }
 
-/* Searches the whole position topic for the sink's change feed position, unless it was already
- * found in the topic's last records. The position can be further back if the sink has been idle. An
- * idle sink saves no new position, but still appends a marker record (see read_position) each time
- * it compares Kafka's data with the cluster's. */
+/* Searches the whole position topic if its last records did not contain the sink's feed position.
+ * This can happen to an idle sink. It writes no new position, but each comparison of Kafka with the
+ * cluster appends a barrier record to the topic. */
 static bool search_whole_topic(struct sink_target *t, struct position_search *s)
 {
     return t->position[0] ||
@@ -165,9 +164,9 @@ static void on_data_record(void *context, const struct kafka_record *record)
 
 /* Reads all records of the data topic into t->content.
  *
- * The list must include the sink's previous write, which may not be visible in all partitions yet.
- * Kafka does not begin a new transaction until that write is visible. This function therefore first
- * calls read_position, which runs a transaction. A read-only target skips that step. */
+ * The sink's previous write may not be visible in all partitions yet. To wait for it, first reread
+ * the feed position. Doing so starts a transaction, which Kafka delays until the previous one is
+ * visible. A read-only target does not wait. */
 static bool list_kafka(struct sink_target *t)
 {
     char expected[POSITION_MAX];

@@ -48,9 +48,9 @@ static bool run_sql(struct sink_target *t, const char *sql)
     return postgres_run_query(t->connection, &(struct postgres_query){ .sql = sql });
 }
 
-/* Begins a transaction. The planner settings make deletions use the index, even if the statistics
- * say that a table is empty. The timeouts release the locks of a hung sink process, so that another
- * process can take over. */
+/* Begins a transaction. Sequential scans and hash and merge joins are disabled, so that deletions
+ * use the index even if PostgreSQL's statistics say that a table is empty. The timeouts release the
+ * locks of a hung sink process, so that another process can take over. */
 static bool begin_txn(struct sink_target *t)
 {
     long long ms = (long long)t->settings->timeout_s * 1000;

@@ -39,7 +39,8 @@ enum {
     REPORT_MS = 1000,
     /* Interval for checking that the target still stores the expected feed position. */
     CHECK_MS = 1000,
-    /* After a check or a comparison, the sink pauses for at least this many times its duration. */
+    /* These factors limit the load on the target. If a position check or a full comparison takes
+     * time T, the next one waits at least the factor times T. */
     CHECK_PAUSE_FACTOR = 20,
     COMPARE_PAUSE_FACTOR = 100,
     /* Maximum number of retries of one write when the target keeps asking for a pause. */
@@ -200,9 +201,10 @@ static void set_state(struct runner *r, const char *state, const char *error)
     fflush(stdout);
 }
 
-/* Writes the sink's status key. A server that is out of space may reject the write. The sink
- * continues anyway, because automatic compaction waits for a sink that is behind, so catching up
- * lets the server compact its history. Only the first of several failures in a row is logged. */
+/* Writes the sink's status key. Only the first of several consecutive failures is logged.
+ *
+ * A failure does not stop the sink, because the server may be out of space. Automatic compaction
+ * waits for lagging sinks, so the sink must catch up before the server can free space. */
 static void report(struct runner *r, bool now)
 {
     if (!r->session.holds || !r->unreported ||
@@ -276,9 +278,9 @@ static int write_batch(struct runner *r, enum sink_phase phase, const struct fee
     return EXIT_DONE;
 }
 
-/* Advances past the first n changes of a page; changes[n] must exist. The cursor moves to the last
- * revision whose changes have all been written. r->written counts the changes of the following
- * revision that have been written so far. */
+/* Records that the first n changes of a page have been written; changes[n] must exist. r->cursor
+ * moves to the last completely written revision. If the next revision is partly written, r->written
+ * counts its written changes. */
 static void advance_within_page(struct runner *r, const struct feed_change *changes, size_t n)
 {
     size_t whole = n;
@@ -354,12 +356,12 @@ static int fail_permanently(struct runner *r, const char *why)
     return TARGET_FAILED;
 }
 
-/* True if the target's data came from an earlier cluster with the same ID. A cluster that is
- * recreated with the same members gets the same ID.
+/* True if the target's data came from an earlier cluster with the same ID. Recreating a cluster
+ * with the same members reuses the ID.
  *
- * This case is assumed if the cluster has no stored position for the sink, and the cluster's
- * revision is below the one stored at the target. That evidence disappears once the cluster's
- * revision catches up, so the result is saved in the sink's status key. */
+ * Two signs together reveal this: the cluster has no saved position for the sink, and the target's
+ * revision is ahead of the cluster's. The cluster's revision will eventually catch up, so the
+ * result is saved in the sink's status key. */
 static bool is_from_earlier_cluster(struct runner *r)
 {
     char *recorded = r->session.report.position;
@@ -432,10 +434,9 @@ static int snapshot_page(struct runner *r, struct feed_page *page)
     return status;
 }
 
-/* Compares the entries in the sink's target, such as a Redis database, with the cluster's configs
- * and flags at r->cursor's revision (0 means the newest). Sets an entry's `verified` field if a
- * sink wrote it from the version that the cluster has. With `any_version`, a matching name is
- * enough. Sets *gaps if the target lacks a config or flag. */
+/* Finds the target's entries that came from this cluster, and marks them `verified`. An entry must
+ * match the cluster's config or flag at r->cursor's revision (0 means the newest). With
+ * `any_version`, only the name must match. Sets *gaps if the target lacks a config or flag. */
 static int compare(struct runner *r, bool any_version, bool *gaps)
 {
     const struct sink_entries *content = &r->target.content;
@@ -461,14 +462,15 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
     return EXIT_DONE;
 }
 
-/* Before a full copy to the sink's target, finds the entries that the copy may delete there, and
- * sets their `verified` field. These are the entries that the cluster has deleted since `position`
- * in the change feed. The sink would have deleted them anyway if it had followed the feed.
+/* Marks as `verified` the target's entries that the cluster has deleted since the feed position
+ * `position`. A snapshot may delete them, because following the feed would have done the same.
  *
- * The cluster may be unable to list its deletions, for example if its data directory was replaced
- * by an older copy. Then every entry that has a version and is not newer than `position` is assumed
- * to come from this sink, and is marked. This fallback is not used if the last comparison found
- * entries that only the target had, because another application may own them. */
+ * The cluster may be unable to list its deletions, for example after its data directory was rolled
+ * back. The fallback marks every entry that has a version and is not newer than `position`,
+ * assuming that this sink wrote it.
+ *
+ * There is no fallback if the last comparison found entries that only the target had, because
+ * another application may own them. */
 static int mark_deleted(struct runner *r, const struct feed_cursor *position)
 {
     struct feed_page page = { .more = true };
@@ -540,8 +542,9 @@ static int list_target(struct runner *r)
     return run_target_op(r, r->ops->list);
 }
 
-/* Starts copying a snapshot of the cursor's revision (0 means the newest) to the target. This fails
- * if another sink process has written to the target since its content was listed. */
+/* Starts a full copy of the cluster's data to the target, at the revision r->cursor (0 means the
+ * newest). Fails if another sink process has written to the target since this process listed the
+ * target's entries. */
 static int start_copying(struct runner *r)
 {
     r->refresh_ms =
@@ -651,10 +654,9 @@ static int delete_orphans(struct runner *r)
 
 /* ---- comparing the target with the cluster ---- */
 
-/* True if it is time to compare the target with the cluster. A target that is marked
- * `incomparable`, for example because it is too large to list, is normally skipped. The exception
- * is an interrupted repair, which must be finished even if its own writes have pushed the target
- * over the size limit. */
+/* True if it is time to compare the target with the cluster. An `incomparable` target, such as one
+ * that is too large to list, is compared only to finish an interrupted repair. The repair's own
+ * writes may be what made the target too large. */
 static bool comparison_due(const struct runner *r)
 {
     return r->ops->list && (!r->target.incomparable || r->session.report.repairing) &&
@@ -671,9 +673,8 @@ static int repair_page(struct runner *r, struct feed_page *page, bool *repaired)
         if (!sink_entry_is_up_to_date(&r->target, e, &page->changes[i]))
             page->changes[n++] = page->changes[i];
         if (e)
-            /* Clear `present` on each entry that the cluster also has. After the last page, the
-             * flag then remains set only on entries that exist at the target but not in the
-             * cluster. */
+            /* The cluster has this entry. Entries that are still marked `present` after the last
+             * page exist only at the target. */
             e->present = false;
     }
     if (n && r->confirming)
@@ -696,10 +697,11 @@ static int repair_page(struct runner *r, struct feed_page *page, bool *repaired)
     return status;
 }
 
-/* Rewrites the entries that are missing or wrong at the target. It uses the values at the cursor's
- * revision, not the newest, so that the target still gets each later change in turn. The feed
- * position stays the same, so an interrupted repair can simply be repeated. Entries that only the
- * target has are counted but not deleted, because another application may own them. */
+/* Rewrites the entries that are missing or wrong at the target. Entries that only the target has
+ * are counted but not deleted, because another application may own them.
+ *
+ * The values are read at the sink's current feed position, so that later changes still arrive in
+ * order. The position does not move, so an interrupted repair can simply be repeated. */
 static int repair(struct runner *r)
 {
     struct feed_page page = { .more = true };

@@ -46,12 +46,12 @@ struct runner {
     bool resync, waiting, unsaved, unreported, report_failed;
     int64_t stop_ms, saved_ms, reported_ms, failing_ms, delay_ms;
     struct sink_schedule checks, comparisons;
-    /* Set while the target is compared with the cluster again to confirm a repair. That comparison
-     * writes nothing. */
+    /* True during the read-only comparison that checks whether a repair of the target has
+     * worked. */
     bool confirming;
-    /* `unconfirmed` is true if writes must still be read back from the target, to see whether an
-     * SQL trigger altered them. `finishing` is true once a sink with --until-caught-up has caught
-     * up; it exits after reading those writes back. */
+    /* `unconfirmed` is true until the sink has read its writes back, to check that no SQL trigger
+     * altered them. `finishing` is true if a sink with --until-caught-up waits only for that check
+     * before it exits. */
     bool unconfirmed, finishing;
     /* The error message if the target still differed from the cluster after a repair. */
     char unrepaired[SINK_WHY_MAX];

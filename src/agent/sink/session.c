@@ -227,10 +227,11 @@ static void load_report(struct sink_session *s, struct span text)
         for (size_t i = 0; i < NUMBERS; i++)
             *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
     }
-    /* For a webhook sink, keep a saved feed position that has another cluster's ID. It is the
-     * sink's only evidence that this cluster was restored from a backup. Keep it even if the
-     * webhook's URL has changed, because the new URL may lead to the same receiver. A sink that has
-     * sent nothing has no position, so the saved `prefix` supplies the cluster ID. */
+    /* For a webhook sink, keep a saved feed position with a different cluster ID. Only that ID
+     * tells the sink that this cluster was restored from a backup. Keep the position even if the
+     * URL has changed, because the receiver may be the same.
+     *
+     * If the sink never sent anything, the status has no position, and the ID is in `prefix`. */
     const char *origin = position[0] ? position : prefix;
     if (s->settings->type == SINK_WEBHOOK && strchr(origin, ':') &&
         !span_starts(span_text(origin), span_text(position_prefix(s))))

@@ -43,18 +43,20 @@ struct sink_target {
     /* True if the target must not be compared with the cluster, because listing its content would
      * cost too much or could not show whether data was lost. */
     bool incomparable;
-    /* The target must be compared with the cluster at once. Either the connection is new, or the
-     * check operation found that a table or topic was recreated or emptied. */
+    /* True if the target may have lost data, and must be compared with the cluster at once. Set
+     * after connecting, and when a table or topic turns out to be recreated or emptied. */
     bool replaced;
     /* Set by an operation that failed: the target asked for a pause of this length. */
     int64_t retry_after_ms;
     /* Set if the target rejected a batch as too large, and the batch size limit has been lowered.
      * The write can be retried with fewer changes. */
     bool shrunk;
-    /* For PostgreSQL only. `has_configs` and `has_flags` say which tables exist. `definitions` is
-     * true if the table feature_flags has the column "definition", and `verbatim` if that column
-     * returns text exactly as written. `tables` is a hash of the tables' OIDs and files, which
-     * changes when one is recreated or truncated. */
+    /* For PostgreSQL only:
+     * - `has_configs`, `has_flags`: the table for configs, or for flags, exists.
+     * - `definitions`: the table feature_flags has the column "definition".
+     * - `verbatim`: that column returns text exactly as written.
+     * - `tables`: a hash of the tables' OIDs and files. Recreating or truncating a table changes
+     *   it. */
     bool has_configs, has_flags, definitions, verbatim;
     uint64_t tables;
     /* For Kafka: a lower bound on the data topic's end offset. If the actual end offset is smaller,
@@ -111,9 +113,9 @@ bool sink_target_read_password(struct sink_target *t);
 /* True if e, an entry read from the target, has the change's version and value. e may be NULL. */
 bool sink_entry_is_up_to_date(struct sink_target *t, const struct sink_entry *e,
                               const struct feed_change *c);
-/* True if a sink wrote the target's entry `e` from the change `c`. The versions must be equal, and
- * so must the timestamp or the value. Requiring both would be too strict: a user may have edited
- * the value, or an SQL trigger may have changed the timestamp. */
+/* True if the target's entry `e` was written from the change `c`. The version must match. In
+ * addition, either the timestamp or the value must match. One is enough, because a user may have
+ * edited the value, or an SQL trigger may have changed the timestamp. */
 bool sink_target_entry_matches_change(struct sink_target *t, const struct sink_entry *e,
                                       const struct feed_change *c);
 /* True if the entry exists at the target and matches this sink's settings for what to copy. */
@@ -132,8 +134,8 @@ struct sink_entry *sink_record_message_read_back_from_target(struct sink_target 
 uint64_t sink_hash_feed_change(struct sink_target *t, const struct feed_change *c);
 void sink_copy_feed_position(char out[POSITION_MAX], struct span text);
 /* Opens the buffer `out` and writes the start of a feed position, "CLUSTER:SCOPE:". SCOPE is a
- * checksum of the settings that select the data (prefix, environments, flags), because changing
- * them requires a snapshot. */
+ * checksum of the settings that select the data (prefix, environments, flags). Changing those
+ * settings thus invalidates the stored position, and forces a full copy. */
 void sink_format_cluster_and_scope_of_feed_cursor(const struct sink_target *t, struct buf *out);
 /* Records the error that the feed position stored at the target is not the expected one. Returns
  * false. */
@@ -198,8 +200,9 @@ int sink_session_acquire_lease(struct sink_session *s);
 int sink_session_renew_lease(struct sink_session *s); /* renews the lease if a renewal is due */
 int sink_session_publish_status_to_cluster(struct sink_session *s);
 void sink_session_release_lease(struct sink_session *s);
-/* Reads the next page of changes after the cursor. If `from` is not NULL, reads a page of the
- * snapshot at the cursor's revision instead (0 means the newest), starting at that page token. */
+/* Reads one page from the cluster. If `from` is NULL, the page has the changes after `cursor`.
+ * Otherwise `from` is a page token, and the page is part of a full snapshot at the cursor's
+ * revision (0 means the newest). */
 int sink_session_read_feed_page(struct sink_session *s, const struct feed_cursor *cursor,
                                 const struct span *from, struct arena *arena,
                                 struct feed_page *out);
