@@ -335,10 +335,12 @@ static void add_catalog_region(struct regions *out, struct span rest, bool prefi
                    prefix, level == READ && roots[i] != KEYS_SERVICE ? NONE : level);
 }
 
-/* Translates Consul's node rules into permissions. confman stores nodes as if they belonged to a
- * service with an empty name. Only access to all nodes, or write access to one named node, can be
- * expressed. A rule such as node_prefix "web-" cannot, because the key of a host that registers
- * itself contains its IP address, not its node name. */
+/* Translates Consul's node rules into permissions on the keys of nodes, which are stored like a
+ * service with an empty name.
+ *
+ * Two kinds of rule can be translated: access to all nodes, and write access to one named node. A
+ * rule such as node_prefix "web-" cannot, because a host that registers itself is stored under its
+ * IP address, not its name. */
 static void add_nodes(struct regions *out)
 {
     struct consul_acl *a = out->acl;
@@ -355,12 +357,12 @@ static void add_nodes(struct regions *out)
     }
 }
 
-/* Translates a Consul service rule into permissions. In Consul, a token that cannot read nodes
- * (`reads_nodes` is false) cannot look up services, but a write rule still lets it register.
+/* Translates a Consul service rule into permissions.
  *
- * confman gives such a token the service's whole key range except the first key, "NAME/".
- * Registering works, because no instance is stored at that key. A lookup is denied, because it
- * needs permission on the whole range. */
+ * In Consul, a token that may write a service but not read nodes can register the service, but
+ * cannot look it up. To get the same effect, grant the service's key range without its first key,
+ * "NAME/". A lookup is then denied, because it needs the whole range. Registering works, because no
+ * instance uses the first key. */
 static void add_service_rule(struct regions *out, const struct acl_rule *r, bool reads_nodes)
 {
     struct consul_acl *a = out->acl;

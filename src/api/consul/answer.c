@@ -832,12 +832,12 @@ uint64_t consul_compute_response_index(const struct consul_call *c, const struct
     return catalog_blocking_query_index(catalog, c->name_space, service ? c->name : SPAN_NONE, r);
 }
 
-/* Keeps X-Consul-Index from going backward, because some clients ignore a response unless its index
- * rises. A client's ?index can be above this member's index. It may come from a member that is
- * further ahead or has provisional writes, or from the cluster before a restore.
+/* A member adds a multiple of this value to X-Consul-Index if the client's ?index is ahead of the
+ * member's own index. Some clients would ignore a response whose index has not risen. The real
+ * index is the reported one modulo INDEX_STEP, so no state is kept per client.
  *
- * This member then adds a multiple of INDEX_STEP to the index that it reports. Any member can
- * recover the real index as the value modulo INDEX_STEP, so no state is kept per client. */
+ * A client can be ahead after a restore, or if its previous member had newer or provisional
+ * writes. */
 #define INDEX_STEP UINT64_C(1000000000000)
 
 uint64_t consul_keep_index_monotonic(uint64_t member_index, uint64_t client_index)

@@ -79,10 +79,10 @@ struct consul_entry {
 /* A response header for `confman agent`, with the value "CLUSTER_ID/REVISION". The revision is 0 if
  * the member's state may be stale. */
 #define CONSUL_HISTORY_HEADER "x-confman-history"
-/* `confman agent` uses this header to ask a member which of the agent's instances a caller may
- * read. The request lists each instance as "SERVICE/ID,", with both parts percent-encoded, and the
- * agent's node as "/,". The same header in the response lists those that the caller may read,
- * whether or not they are registered, or is "*" for all. */
+/* With this header, `confman agent` asks a member which instances a caller may read.
+ * - The request has "SERVICE/ID," for each instance, with both parts percent-encoded. "/," stands
+ *   for the agent's node.
+ * - The response repeats the readable ones, even if they are not registered. "*" means all. */
 #define CONSUL_READABLE_HEADER "x-confman-readable"
 enum { CONSUL_READABLE_BYTES_MAX = 3000 };
 /* The node check that the heartbeats of `confman agent` keep passing. On a host without an agent it
@@ -102,7 +102,7 @@ struct consul_call {
     uint64_t index;
     int64_t wait_ms;
     enum consul_consistency consistency;
-    /* True if the read is linearizable only because the request has the parameter ?leader. */
+    /* True if the parameter ?leader, rather than ?consistent, made this read linearizable. */
     bool leader;
     int64_t max_stale_ms;    /* the maximum staleness of a stale read; 0 for no limit */
     const struct span *tags; /* instances must have all these tags, ignoring case */
@@ -175,7 +175,8 @@ struct consul_view {
     const struct catalog_regions *regions; /* the other datacenters; may be NULL */
     const struct consul_member *members;
     size_t n_members, self;
-    /* True if a filter gets only the smaller budget FILTER_FIRST_ATTEMPT_STEPS. */
+    /* True for the first attempt to build the response. It runs on the core thread, so ?filter=
+     * gets a smaller CPU budget. */
     bool first_attempt;
     /* True if the caller is allowed to read the service. `service` is the name as escaped in keys;
      * "" stands for node checks. If the callback is NULL, everything is allowed. */
@@ -220,8 +221,8 @@ void consul_build_json_response(struct span body,
                                 struct http_answer *out); /* a 200 response with a JSON body */
 /* Encodes a user event. The same JSON is stored and returned to clients. */
 void consul_encode_event(struct span id, struct span name, struct span payload, struct buf *out);
-/* True if a stored value is a well-formed user event with this name. It may not be if it was
- * written through another API than event/fire. */
+/* True if a stored value is a well-formed user event with this name. The value can be malformed if
+ * a client wrote the key directly instead of calling /v1/event/fire. */
 bool consul_user_event_is_valid_and_has_name(struct span event, struct span name,
                                              struct alloc *alloc);
 /* Returns the X-Consul-Index of an event list whose newest event is the given event. */
@@ -248,8 +249,7 @@ __attribute__((format(printf, 4, 5))) void consul_format_response(struct arena *
  * equivalent. */
 void consul_build_error_response(enum err e, const char *detail, struct arena *arena,
                                  struct http_answer *out);
-/* The error detail for a write that fails with ERR_TIMEOUT. The message of ERR_LEADER_FAILED always
- * includes this text, because only writes fail with that error. */
+/* Added to the error message of a write that fails with ERR_TIMEOUT or ERR_LEADER_FAILED. */
 #define CONSUL_OUTCOME_UNKNOWN "the write may still have been applied"
 void consul_build_empty_response(struct http_answer *out); /* an empty 200 response */
 

@@ -209,10 +209,11 @@ static void add_default_weights(struct jdoc *weights, struct arena *arena)
     *weights = all;
 }
 
-/* Appends the JSON object `v` to s->out as a service or check definition. It works on a copy, to
- * which the `n` fields in `extras` are added. A service's "Check" and "Checks" are left out,
- * because they become separate definitions. The copy has no index of field names, so it can be
- * iterated but not searched. */
+/* Decodes the JSON object `v`, plus the `n` fields in `extras`, and appends the result to s->out as
+ * a service or check definition. A service's "Check" and "Checks" are left out, because they become
+ * separate definitions.
+ *
+ * The decoder gets a copy of `v` without a field index, so it cannot look fields up by name. */
 static bool add(struct source *s, enum consul_definition_kind kind, const struct jdoc *v,
                 const struct extra *extras, size_t n)
 {

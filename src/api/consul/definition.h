@@ -30,7 +30,8 @@ struct consul_definition {
     struct catalog_check check;    /* for maintenance, check.notes is the reason */
     const struct span *args; /* a script's arguments; none if check.target is a shell command */
     size_t n_args;
-    /* For maintenance: a member has accepted the last change, but may not have committed it. */
+    /* True if this maintenance mode was last turned on or off without a quorum, so that the change
+     * may not be committed yet. */
     bool provisional;
 };
 
@@ -80,8 +81,9 @@ void consul_write_check_registration_json(struct jsonw *w, const struct consul_d
 
 struct consul_host_item {
     const struct consul_definition *is;
-    /* For a check, this is its last result. For a service, it is a base status such as maintenance;
-     * the service's health is the worst of this and the statuses of its checks. */
+    /* For a check, its last result. For a service, its status before its checks are considered,
+     * such as maintenance. A service's health is the worst of its own status and those of its
+     * checks. */
     enum catalog_status status;
     struct span output;
     /* True if the caller may see this item. Hidden items still affect the health of their

@@ -49,9 +49,9 @@ static const struct catalog_record *node_record(struct consul_response_writer *t
     if (t->node == a)
         return &t->node_record;
     size_t stored = a->itself ? stored_bytes(a->itself) : 0;
-    /* Each record that is read normally increases the CPU budget for evaluating ?filter= by its
-     * size. Node records must not do so in /v1/catalog/services, because that route reads a node
-     * once for each of its services and would count the same record many times. */
+    /* The CPU budget for ?filter= normally grows by the size of each record that is read.
+     * /v1/catalog/services rereads a node for each of its services, which would inflate the budget.
+     * On that route, node records therefore add nothing. */
     bool repeats = t->call->op == CONSUL_CATALOG_SERVICES;
     grant_steps(t, repeats ? 0 : stored);
     (void)consul_filter_consume_cpu_budget(&t->run, stored);

@@ -65,8 +65,8 @@ void consul_write_empty_json_object(struct consul_response_writer *t, const char
 bool consul_node_meta_matches(struct consul_response_writer *t, const struct catalog_agent *a);
 void consul_write_node_fields_json(struct consul_response_writer *t, const struct catalog_agent *a,
                                    const char *meta_field);
-/* Updates the CPU budget for ?filter= as if consul_write_node_fields_json had written this node.
- * Writes nothing. */
+/* Accounts for reading this node's record in the CPU budget for ?filter=, without writing the node
+ * to the response. */
 void consul_filter_charge_cpu_budget_for_node(struct consul_response_writer *t,
                                               const struct catalog_agent *a);
 void consul_write_node_json(struct consul_response_writer *t, const struct catalog_agent *a);

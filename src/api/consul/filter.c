@@ -33,9 +33,9 @@ struct filter {
     int64_t number; /* the parsed value for a NUMBER field */
     bool truth;     /* the parsed value for a BOOL field */
     const pcre2_code *pattern;
-    /* A multiplier for the estimated CPU cost of matching. It grows with the number of non-ASCII
-     * characters and properties in the pattern, because PCRE2 searches a class linearly for
-     * those. */
+    /* A multiplier for the estimated CPU cost of a regex match. It grows with the pattern's
+     * non-ASCII characters and Unicode properties, because PCRE2 tests those one by one in a
+     * character class. */
     size_t class_weight;
     /* CPU budget charged for trying one literal or character class of the regex. */
     size_t item_steps;
@@ -550,11 +550,12 @@ static bool read_number(struct span s, int64_t *out)
     return true;
 }
 
-/* Estimates the CPU cost of trying one item (such as a literal or a character class) of the regular
- * expression, and sets two fields. `item_steps` is the cost of the backtracking frame that PCRE2
- * copies for each item. `item_reach` is the maximum number of bytes that an item reads before it
- * fails; it must be estimated, because PCRE2 does not report it. Only a counted repetition such as
- * a{500} or a back reference can read many bytes. */
+/* Estimates the cost of trying one regex item, such as a literal or a character class. Sets:
+ * - f->item_steps, the cost of copying PCRE2's backtracking frame, which happens for each item;
+ * - f->item_reach, the most bytes that an item can read before it fails.
+ *
+ * PCRE2 does not report the reach, so it is estimated from the pattern. Only back references and
+ * counted repetitions such as a{500} can read many bytes. */
 static void estimate_cost(struct filter *f)
 {
     size_t frame_bytes = 0, count = 0;
@@ -828,7 +829,8 @@ static bool matches_pattern(const struct filter *f, struct span text,
     m->item_steps = f->item_steps + reach / SCAN_BYTES_PER_STEP;
     m->class_weight = f->class_weight;
     m->position = 0;
-    /* One item can read the whole text before count_item has a chance to stop it. */
+    /* Require enough CPU budget for one scan of the whole text. PCRE2 can be stopped only between
+     * the elements of a pattern, and a single element may scan that far. */
     if ((int64_t)(text.len / SCAN_BYTES_PER_STEP * f->class_weight) > run->steps_left)
         run->exhausted = true;
     if (!consul_filter_consume_cpu_budget(run, MATCH_STEPS))

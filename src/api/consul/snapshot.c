@@ -248,9 +248,9 @@ struct snapshot_writer {
     bool may_read_node;
 };
 
-/* Permission callback for encoding a response from a snapshot of the catalog. Every service is
- * readable, because the snapshot contains only those that the caller may read. An empty `service`
- * asks about the node itself; that permission was checked earlier and saved in the snapshot. */
+/* Permission callback for encoding a catalog snapshot. All services are allowed, because unreadable
+ * ones were never copied. An empty `service` stands for the node, whose permission was checked when
+ * the snapshot was taken. */
 static bool may_read(void *context, struct span ns, struct span service)
 {
     const struct snapshot_writer *w = context;

@@ -185,10 +185,11 @@ static struct span build_node_name(const struct dns_lookup *l, const struct cata
     return build_name(l, catalog_node_name(a, text), "\4node", &a->address, out);
 }
 
-/* Builds a name such as "web.service.dc1.consul" from `key`, the service's escaped name. If `key`
- * contains a dot or a percent escape, returns the form "0a000005.addr.dc1.consul" instead, because
- * the usual form would not resolve. A lookup would read "a.b" as the tag "a" of the service "b",
- * and would take an escape as part of the service's name. */
+/* Builds a name such as "web.service.dc1.consul" from `key`, the service's escaped name.
+ *
+ * Falls back to the form "0a000005.addr.dc1.consul" if `key` has a dot or a percent escape, because
+ * such a name would not resolve. A lookup reads "a.b" as tag "a" of service "b", and does not
+ * decode escapes. */
 static struct span build_service_name(const struct dns_lookup *l, struct span key,
                                       const struct catalog_address *a, uint8_t out[TARGET_BYTES])
 {

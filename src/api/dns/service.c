@@ -377,10 +377,13 @@ static bool has_instance(const struct catalog_service *s, struct span tag,
     return false;
 }
 
-/* Finds the service to answer with, failing over to other regions if necessary. The first choice is
- * the nearest region that has an instance with the tag and a status no worse than `worst`. The
- * second choice is a region that has an unhealthy instance, so that the answer is not NXDOMAIN. The
- * last is the queried region. Returns NULL if it has no such service either. */
+/* Finds the service, failing over to other regions if necessary. In order of preference, it comes
+ * from:
+ * - the nearest region that has an instance with the tag and a status no worse than `worst`;
+ * - a region where such an instance exists but is unhealthy, which avoids NXDOMAIN;
+ * - the queried region.
+ *
+ * Returns NULL if none of these has the service. */
 static const struct catalog_service *find_service(const struct dns_lookup *l, struct span name,
                                                   struct span tag, enum catalog_status worst)
 {

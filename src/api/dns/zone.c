@@ -175,9 +175,9 @@ static bool is_other_region(const struct dns_zone_view *v, struct span name)
     return v->is_other_region && v->is_other_region(v->context, name);
 }
 
-/* True if label `i` of the query may name a region whose catalog is missing on this member. A
- * keyword such as "service" does not count as a region's name, unless it is also the configured
- * datacenter (`alias`). */
+/* True if this member may lack the catalog of the region that DNS label `i` names. A keyword such
+ * as "service" is not taken for a region. The exception is a keyword that equals the configured
+ * datacenter, which `alias` indicates. */
 static bool lacks_catalog(const struct dns_lookup *l, size_t i, bool is_mirrored, bool alias)
 {
     return l->view->regions_loading || (!is_mirrored && (alias || !kind_of(l, i)));
@@ -192,9 +192,8 @@ static enum dns_code below(struct dns_lookup *l, size_t n, bool needs_datacenter
     const struct catalog_region *other = catalog_find_region(v->regions, last);
     bool alias = span_equal(last, l->zone->datacenter);
     l->pinned = other || alias || span_equal(last, v->datacenter);
-    /* If the query's datacenter label is both this server's configured datacenter and the name of
-     * another region, it means the other region. Answer SERVFAIL while this member has no copy of
-     * the named region's catalog. */
+    /* Answer SERVFAIL if the query names another region whose catalog this member does not have
+     * yet. This applies even if the local datacenter is configured with the same name. */
     if (lacks_catalog(l, n - 1, other, alias) && is_other_region(v, last))
         return DNS_SERVFAIL;
     l->catalog = other ? other->catalog : v->catalog;

@@ -149,7 +149,7 @@ static enum err read_parameter(void *context, struct span name, struct span valu
         *q->detail = "metadata names and values must be valid UTF-8";
         if (!utf8_valid(name) || !utf8_valid(value))
             return ERR_BAD_REQUEST;
-        *q->detail = BAD_ESCAPE; /* for the next parameter */
+        *q->detail = BAD_ESCAPE; /* restore the default error message */
         q->pairs[c->n_pairs++] = (struct catalog_pair){ name, value };
     } else if (span_is(name, "lastDirtyTimestamp")) {
         *q->detail = "lastDirtyTimestamp must be a number of milliseconds";

@@ -31,8 +31,8 @@ enum {
     /* Maximum number of metadata pairs of an instance. A value has no size limit of its own, but
      * the whole record has one. */
     EUREKA_META_MAX = 256,
-    /* Maximum size of a metadata name. Java's XML parser rejects a document with a name of more
-     * than 1,000 characters, and xml_write_name may add one. */
+    /* Maximum size of a metadata name. Java's XML parser rejects names of more than 1,000
+     * characters, and the XML encoder may prepend an underscore. */
     EUREKA_META_NAME_MAX = 999,
     /* Maximum number of addresses in vipAddress, and in secureVipAddress. It applies only if
      * authentication is enabled, because each address must then be authorized. */
@@ -129,8 +129,8 @@ struct span eureka_instance_id(const struct eureka_info *info);
 /* Returns the status that the instance's client reported, ignoring overrides and checks. */
 enum eureka_status eureka_status_reported_by_instance(const struct catalog_instance *i,
                                                       struct arena *arena);
-/* True if the instance's registration holds the status override UP, even if a later override has
- * taken precedence over it. */
+/* True if the instance's stored record has Eureka's status override UP. Another override, set
+ * later, may be the one in effect. */
 bool eureka_stored_status_override_is_up(const struct catalog_instance *i, struct arena *arena);
 /* Computes the instance's effective status. Returns false if Eureka clients should no longer see
  * it, as after an eviction. */
@@ -157,9 +157,9 @@ const struct catalog_instance *eureka_find_instance(const struct catalog *c, str
 
 /* ---- responses ---- */
 
-/* The rest of a large list of applications, which another thread encodes. It holds copies of the
- * remaining instances, and the counts for apps__hashcode. They come from the same catalog state as
- * the start of the response, so the list stays consistent even if the catalog changes. */
+/* The remainder of a large list of applications, which another thread encodes. It holds copies of
+ * the remaining instances, and the status counts for Eureka's apps__hashcode. Because they are
+ * copies, later catalog changes cannot make the list inconsistent. */
 struct eureka_remainder {
     /* Size limit for the part of the response that is encoded immediately; set by the caller. The
      * instances beyond it are copied into this struct and encoded later. */
@@ -182,8 +182,9 @@ struct eureka_view {
     /* True if the caller is allowed to read the service, whose name is escaped as in keys. If the
      * callback is NULL, everything is allowed. */
     bool (*may_read)(void *context, struct span ns, struct span service);
-    /* True if the user who registered instance i may also register `service`, whose name is escaped
-     * as in keys. If the callback is NULL, every instance may use every VIP address. */
+    /* Authorizes an instance to use another service's name as a VIP address. True if the user who
+     * registered instance `i` may also register `service`, which is escaped as in keys. If the
+     * callback is NULL, all VIP addresses are allowed. */
     bool (*may_join)(void *context, const struct catalog_instance *i, struct span service);
     /* Called with the size of the response as it grows. Returning false leaves the response
      * incomplete. May be NULL. */
@@ -201,8 +202,8 @@ bool eureka_vip_list_contains(struct span list, struct span vip);
 /* Searches the instance's unparsed record for the VIP address. False means that the instance does
  * not have the address; true means that it may. This avoids parsing most records. */
 bool eureka_instance_might_have_vip(const struct catalog_instance *i, struct span vip);
-/* True if the instance (or, for the second function, any instance of the service) lists this
- * address as a plain or secure VIP address. Letter case is ignored. */
+/* True if the instance has `vip` as a plain or secure VIP address, ignoring case.
+ * eureka_service_has_vip is true if any instance of the service has it. */
 bool eureka_instance_has_vip(const struct catalog_instance *i, struct span vip,
                              struct arena *arena);
 bool eureka_service_has_vip(const struct catalog_service *s, struct span vip, struct alloc *alloc);

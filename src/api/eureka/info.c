@@ -214,7 +214,8 @@ const char *eureka_info_to_catalog_record(const struct eureka_info *info, struct
 
 /* ---- from record to InstanceInfo ---- */
 
-/* Reads one of the record's extra pairs. Returns `absent` unless it is a number from 0 to `max`. */
+/* Reads the Eureka-specific field `name` of a catalog record as a number from 0 to `max`. Returns
+ * `absent` if the field is missing or invalid. */
 static int64_t load_number(const struct catalog_record *r, const char *name, int64_t max,
                            int64_t absent)
 {
@@ -333,8 +334,9 @@ static bool is_evicted(const struct catalog_instance *i)
     return i->hidden;
 }
 
-/* True if the record has the critical check that represents a status other than UP. It has none if
- * the client reports UP, or if an operator has since overridden the status with UP. */
+/* True if the record has a check of the type "status". This critical check is added when a Eureka
+ * client reports a status other than UP. It is removed if an operator overrides the status with
+ * UP. */
 static bool has_status_check(const struct catalog_record *r)
 {
     for (size_t k = 0; k < r->n_checks; k++)
@@ -521,8 +523,10 @@ const struct catalog_instance *eureka_find_instance(const struct catalog *c, str
     const struct catalog_service *s = catalog_find_service(c, ns, app);
     if (!s)
         return NULL;
-    /* The ID that Eureka clients use may differ from the catalog's. Try three forms: `id` as it is,
-     * `id` with the prefix "APP:" added, and `id` split at a colon into a host and a catalog ID. */
+    /* Eureka's instance ID may differ from the catalog's ID. Search the catalog for:
+     * - `id` itself;
+     * - "APP:" followed by `id`;
+     * - the instance X on the host H, if `id` has the form "H:X". */
     i = NULL;
     find_in_list(catalog_service_instances_with_id(s, id, SPAN_NONE), id, arena, &i, record);
     find_in_list(catalog_service_instances_with_id(s, joined(key, id, arena), SPAN_NONE), id, arena,

@@ -26,8 +26,8 @@ struct mcp_call {
     const char *error_if_empty;
     bool writes;
     bool modern;      /* the client uses the newest protocol revision */
-    /* For a tool call in a JSON-RPC batch, this is the text that precedes the call's own response:
-     * "[" and the responses to the batch's other messages, each followed by a comma. */
+    /* If the tool call is part of a JSON-RPC batch, the start of the batch's response, such as
+     * "[RESPONSE,RESPONSE,". The tool's response is appended to it. */
     struct span batch;
 };
 

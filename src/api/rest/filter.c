@@ -68,9 +68,8 @@ bool rest_list_caller_may_read_name(const struct rest_call *call, const struct k
         buf_span(&key, name);
         exists = kv_get_from_retained_history(kv, buf_all(&key), call->revision, &v) != ERR_OK ||
                  rollout_select_key_version_for_client(view, buf_all(&key), v);
-        /* Check read permission in the nearest environment of the inheritance chain that has the
-         * config or flag. If none has it, as when a rollout is still creating it, the permission in
-         * the requested environment (i == 0) decides. */
+        /* Check the permission in the environment that supplies the value. If no environment has
+         * the key yet, as when a rollout is creating it, use the requested environment (i == 0). */
         if (exists || i == 0)
             allowed = rest_list_caller_may_read_key(call, buf_all(&key));
     }

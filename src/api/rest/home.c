@@ -75,7 +75,7 @@ static enum err draft_by_edit(const struct draft_request *d, const struct kv *kv
     return ERR_OK;
 }
 
-/* Returns a time at which the keys had the same values as at the target revision. Unlike a
+/* Converts a rollback's target revision to a time at which its keys had the same values. Unlike a
  * revision, a time is valid in every region. Returns 0 if the history yields no such time. */
 static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
 {
@@ -96,10 +96,11 @@ static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
     return after == INT64_MAX ? before : after - 1;
 }
 
-/* Converts a rollback's target revision to a time, so that the request can be forwarded to the home
- * region. Each region numbers its revisions independently. A client may have got the number from a
- * read, which returns a local revision, or from a forwarded write, which returns one of the home
- * region. So the request must state with ?consistency= which region's revision it contains. */
+/* Converts a rollback's target revision to a time before it is forwarded to the home region,
+ * because each region numbers its revisions independently.
+ *
+ * The request must say with ?consistency= that the revision is a local one. The number alone is
+ * ambiguous: reads return local revisions, but forwarded writes return the home region's. */
 static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
                                  struct arena *arena, struct http_request *http,
                                  const char **detail)
@@ -167,9 +168,9 @@ static int64_t published_revision(const struct kv *kv, int64_t id, struct arena 
                                                                        : 0;
 }
 
-/* Searches the body as text instead of parsing it, because it may exceed the parser's limits. That
- * is safe because the fields that are needed precede all nested objects; see head_write in
- * change/draft_write.c. */
+/* Finds the draft's revision fields by text search, because the response may be too large for the
+ * JSON parser. A nested field with the same name cannot match first, because these fields are
+ * written before all nested objects (head_write in change/draft_write.c). */
 void rest_translate_draft_revision_to_local_region(const struct rest_call *c, const struct kv *kv,
                                                    struct arena *arena, struct http_answer *a)
 {

@@ -223,8 +223,8 @@ bool query_remove_param(struct span *query, const char *name, struct arena *aren
     return false;
 }
 
-/* True for a read whose route does not parse ?consistency= itself. apply_consistency then handles
- * all values of that parameter. */
+/* True for a read whose ?consistency= parameter is handled entirely in this file, because the
+ * route's own parser does not know it. */
 static bool has_common_consistency(const struct rest_call *c)
 {
     bool flags = c->route == ROUTE_FLAGS || c->route == ROUTE_FLAG ||
@@ -233,9 +233,9 @@ static bool has_common_consistency(const struct rest_call *c)
            !c->deletes;
 }
 
-/* Parses the query parameters that are common to all routes, and removes them from the query. Some
- * routes handle ?consistency=linearizable and ?consistency=serializable in their own parser, so for
- * them those two stay in the query. */
+/* Parses the query parameters that all routes share, and removes them from the query. The exception
+ * is ?consistency= with the value "linearizable" or "serializable", which stays if the route parses
+ * it itself. */
 static enum err extract_common_params(struct http_request *http, struct arena *arena,
                                       struct rest_call *out, const char **detail)
 {
@@ -275,9 +275,8 @@ static void apply_consistency(struct rest_call *c)
         c->service->linearizable = true;
 }
 
-/* Rejects max_staleness_ms unless the request is a read that supports it. The limit is then
- * enforced only for reads of the member's local state, because a read that waits for a read index
- * is never stale. */
+/* Rejects max_staleness_ms unless the request is a read whose route supports it. Also turns the
+ * limit off for a linearizable read, which is never stale. */
 static enum err check_staleness(struct rest_call *c, bool reads, const char **detail)
 {
     if (!reads)

@@ -76,10 +76,12 @@ static struct span principal(struct xds_builder *m, struct mesh_name from)
         MSG(authenticated, 4, MSG(principal_name, 2, xds_encode_string_matcher(a, pattern))));
 }
 
-/* Builds an RBAC rule that rejects unnormalized paths, which a server may resolve to a different
- * path. The listener normalizes most paths, but not on connections opened before the service had
- * rules with paths. It never normalizes "/..;/", which servlet containers read as "/../". The
- * pattern uses \C for any byte, because in RE2 a dot does not match invalid UTF-8. */
+/* Builds an RBAC rule that rejects unnormalized paths, which the application might resolve to a
+ * different path than the one that was authorized. Envoy's own normalization has two gaps:
+ * - It is off on connections that were opened before the service had path rules.
+ * - It leaves "/..;/" unchanged, which servlet containers read as "/../".
+ *
+ * The regex uses \C for any byte, because a dot in RE2 does not match invalid UTF-8. */
 static struct span only_normal_paths(struct arena *a)
 {
     const char *ambiguous = "(?i)\\C*(//|\\\\|%2f|%5c|/(\\.|%2e){1,2}([/;]|$))\\C*";

@@ -47,8 +47,8 @@ struct xds_service {
     size_t users;
     bool stale, config_stale;
     uint64_t version; /* incremented on every change */
-    /* Like `version`, but incremented only by changes that may affect xDS clusters, listeners or
-     * routes. */
+    /* Counts the service's changes that may affect xDS clusters, listeners or routes. Changes that
+     * affect only endpoints are not counted. */
     uint64_t shape;
     struct arena config_memory, memory;
     struct mesh_traffic traffic;
@@ -67,9 +67,10 @@ struct xds {
     struct alloc *alloc;
     struct tree services;
     struct arena scratch;
-    /* Change counters. `touches` rises with every invalidation, and `epoch` only when permissions
-     * change. `facts` changes whenever a session's reported status may have changed
-     * (xds_get_client_status_change_counter). */
+    /* Change counters:
+     * - `touches` rises when a service, a resolved host name or a permission changes.
+     * - `epoch` rises only when a permission changes.
+     * - `facts` rises when a client's status, such as its NACKs or callers, may have changed. */
     uint64_t touches, epoch, facts;
 };
 

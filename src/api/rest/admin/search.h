@@ -18,8 +18,8 @@ struct search_query {
     struct span text;  /* empty matches everything */
     struct span scope; /* the environment or namespace; empty for all */
     enum search_kind first, last;
-    /* The position after which the search resumes, among the results of the kind `first`. Empty to
-     * start at the beginning. */
+    /* The paging cursor: where the previous page ended, within the first result kind to search.
+     * Empty for the first page. */
     struct span after;
     bool unhealthy; /* only services with an instance that is critical or has a warning */
     int64_t limit;

@@ -44,8 +44,8 @@ enum err rest_parse_cluster_change_request(const struct http_request *http, stru
     struct query q;
     enum err e = rest_parse_query(http, arena, c, &q, detail);
     c->request.type = REQUEST_MEMBER_CANCEL;
-    /* Reject ?dry_run, which this route does not support. Other writes leave that to rest_check,
-     * which runs just before a Raft proposal. This request never reaches rest_check. */
+    /* This route does not support ?dry_run. Reject it here, because the request bypasses the
+     * validation step (rest_check) that rejects unsupported dry runs of other writes. */
     if (e == ERR_OK && c->dry_run)
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "this route has no dry_run; use confman member cancel --dry-run");

@@ -40,11 +40,10 @@ void rest_respond_rollout_clients(const struct rest_call *call, const struct rol
 
 /* True if a rollout in the set changes a key within the subscription's scope. */
 bool rest_subscription_in_rollout(const struct delivery_scope *s, const struct rollout_set *set);
-/* The input of rest_encode_rollout_update, which encodes the values that have changed for one
- * subscriber. `before` and `after` are the old and new state of the rollouts. That function
- * examines the keys in `changes` and all keys that a rollout covers, and sends those whose value
- * has changed for the subscriber. If `anew` is set, it sends the rollouts' keys even if they are
- * unchanged. */
+/* The input for finding the values that have changed for one subscriber.
+ * - `before` and `after` are the old and new state of the rollouts.
+ * - `changes` lists the written keys, which are examined in addition to the rollouts' keys.
+ * - `anew` sends the rollouts' keys even if their values are unchanged. */
 struct rollout_update_input {
     struct rollout_view before, after;
     const struct kv_change *const *changes;

@@ -101,9 +101,9 @@ struct writer {
     struct arena *arena;
     struct buf *out;
     size_t budget;
-    /* The configs, sorted so that nested keys follow their parent. A node of the output JSON tree
-     * refers back to this array: its `mark` is i + 1 if the node is the whole value of sorted[i],
-     * and 0 if it is only a part of a config's value. */
+    /* The configs, sorted so that nested keys follow their parent. In the output JSON tree, the
+     * node for the value of sorted[i] has `mark` set to i + 1. Nodes inside a value have `mark`
+     * 0. */
     struct document_config *sorted;
     size_t values; /* number of JSON values in all parsed configs */
     /* For flat formats: maps the hash of each written name to the config that produced it. */
@@ -211,9 +211,10 @@ struct folder {
 
 static struct jdoc build_object(struct writer *w, struct folder f, const struct jdoc *base);
 
-/* Builds the JSON value for one path, such as "app/db", from the configs in `f`: the config
- * "app/db" itself, if it exists, and those below "app/db/". If the config "app" is a JSON object
- * with a field "db", `base` is that field's value. Otherwise `base` is NULL. */
+/* Builds the JSON value for one path. For "app/db", it comes from up to three places:
+ * - `base`, the field "db" of the JSON config "app", or NULL if there is none;
+ * - the config "app/db", which is the first in `f` if it exists;
+ * - the configs below "app/db/", which are the rest of `f`. */
 static struct jdoc build_field(struct writer *w, struct folder f, const struct jdoc *base)
 {
     const struct document_config *c = &w->sorted[f.first];

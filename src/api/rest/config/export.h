@@ -31,8 +31,8 @@ enum err rest_export_append_page(struct rest_export *x, const struct kv *kv, str
  * encoder, and pass its output to rest_export_add_encoded, before it requests the next page. */
 struct encoder *rest_export_take_encoder(struct rest_export *x);
 void rest_export_add_encoded(struct rest_export *x, struct span text);
-/* True if the export has so far processed less than one page's worth of bytes, and has not stopped
- * at a value that is expensive to encode (see rest_export_take_encoder). */
+/* True if the export has been cheap so far: it has processed less than one page of bytes, and no
+ * expensive value is waiting to be encoded. */
 bool rest_export_is_small(const struct rest_export *x);
 /* Returns the message for the export's last error, or NULL. */
 const char *rest_export_error_message(const struct rest_export *x);

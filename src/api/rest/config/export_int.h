@@ -1,4 +1,5 @@
-/* export_int: the writers of export.c that document.c and spring_file.c use too. */
+/* export_int: helpers for writing YAML and .env files, shared by export.c, document.c and
+ * spring_file.c. */
 #pragma once
 #include "api/rest/rest_int.h"
 

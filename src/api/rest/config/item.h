@@ -72,9 +72,8 @@ uint64_t config_list_cache_key(const struct rest_call *call);
 void config_list_cache_put_etag(const struct rest_call *call, uint64_t cache_key,
                                 const struct config_items *page, uint64_t etag);
 bool config_list_cache_get_etag(const struct rest_call *call, uint64_t cache_key, uint64_t *etag);
-/* config_list_cache_put_body caches a response body under `cache_key`, and
- * config_list_respond_from_cache responds with the cached body. Both need an existing cache entry,
- * so call them only after config_list_cache_get_etag has returned true. */
+/* These two functions store and serve the cached body of a config list. The cache must already have
+ * an ETag for `cache_key`, that is, config_list_cache_get_etag must have returned true. */
 void config_list_cache_put_body(const struct rest_call *call, uint64_t cache_key,
                                 const struct http_answer *answer);
 bool config_list_respond_from_cache(const struct rest_call *call, uint64_t cache_key,

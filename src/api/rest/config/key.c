@@ -37,10 +37,9 @@ int64_t rest_key_version(const struct rest_call *c, const struct kv_version *v)
     return (1 + (kv_version(v) - 1) % COUNTS) * DIGESTS + (int64_t)(hash % DIGESTS);
 }
 
-/* True if the version number of `v` may have been used before, so that a client could hold the same
- * ETag for an older value. That happens when a key is deleted and recreated, because its version
- * restarts at 1. Returns false once the earlier versions are compacted, because the reuse can then
- * no longer be detected. */
+/* True if the key was deleted and recreated, which restarts its version at 1. A client's ETag for
+ * an older value could then match `v`. Once the older versions are compacted, this cannot be
+ * detected, and the result is false. */
 static bool version_may_repeat(const struct rest_call *c, const struct kv *kv,
                                const struct kv_version *v)
 {
@@ -55,12 +54,11 @@ bool rest_conditional_write_needs_read_index(const struct rest_call *c)
            has_many_writers(c, c->key);
 }
 
-/* Checks a version precondition on a key that several regions can write. The store cannot check it,
- * because such a version includes a hash of the value.
+/* Checks a version precondition on a key that several regions can write. Such a version includes a
+ * hash of the value, so the store cannot compare it.
  *
- * If the version matches, the transaction is made to require the key's current mod_revision, which
- * catches a concurrent write. If it does not match, the transaction requires a mod_revision of
- * INT64_MAX, so that it fails. */
+ * The transaction compares mod_revision instead. If the version matches, it expects the current
+ * mod_revision, to catch a concurrent write. Otherwise it expects INT64_MAX, so that it fails. */
 enum err rest_plan_key(struct rest_call *c, const struct kv *kv, struct arena *arena,
                        const char **detail)
 {
@@ -230,8 +228,8 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     int64_t version = rest_key_version(call, v);
     struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_text(w, "key", call->key);
-    /* For a typed key, such as a counter, the request was an operation such as an increment. The
-     * client does not know the resulting value, so return it. */
+    /* Return the new value of a typed key, such as a counter. The client sent only an operation,
+     * like an increment, and does not know the result. */
     if (v->type != KV_BYTES)
         config_write_value_and_type_json(w, kv_value(v), v->type);
     write_metadata(w, kv, v, version);

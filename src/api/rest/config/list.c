@@ -13,9 +13,9 @@ enum err rest_parse_configs_request(const struct http_request *http, struct aren
         e = rest_parse_client_labels(http, arena, c, detail);
     if (e != ERR_OK)
         return e;
-    /* A list normally omits the configs that the caller may not read. That is not allowed if the
-     * list resolves references or is requested by a client library, because an application would
-     * then run with an incomplete configuration without noticing. */
+    /* Decide whether the list may omit configs that the caller cannot read. It must not if the
+     * request resolves references or comes from a client library. An application would otherwise
+     * run with an incomplete configuration without noticing. */
     if (c->route == ROUTE_CONFIG_LIST && !c->resolve)
         c->filterable = !rest_is_client_library_request(http);
     if (c->route == ROUTE_CONFIG_LIST)

@@ -15,11 +15,12 @@
 
 #define SHARED "application"
 #define BASE "default"
-/* Key of a helper config that `import spring` stores for an application. A Spring file such as
- * application.yml can contain several documents, some of which apply only to certain profiles (an
- * on-profile condition). The helper config maps each property to the number of the document that
- * set it, which preserves the documents' precedence. It does not list the properties of files with
- * a profile in their name, such as application-prod.yml. */
+/* The key of a helper config that `import spring` stores for each application, to preserve the
+ * precedence of YAML documents.
+ *
+ * One application.yml can hold several documents, some limited to certain profiles. The helper
+ * config maps each property to the number of the document that set it. Properties from per-profile
+ * files, such as application-prod.yml, are not listed. */
 #define NUMBERS "@on-profile"
 
 enum {
@@ -39,8 +40,8 @@ struct spring_ask {
      * override those of earlier ones. */
     struct span applications[APPLICATIONS_MAX + 1], profiles[PROFILES_MAX];
     size_t n_applications, n_profiles;
-    /* The environments to read, highest precedence first. owners[i] is the requested Spring profile
-     * that either names environments[i] or inherits from it. */
+    /* The environments to read, highest precedence first: the requested Spring profiles and their
+     * ancestors. owners[i] is the profile for which environments[i] is read. */
     struct span *environments, *owners;
     size_t n_environments;
     /* The requested profiles whose environment has the parent "default", or no parent. */
@@ -247,10 +248,10 @@ static bool may_read_base(const struct rest_call *c, struct arena *arena)
     return true;
 }
 
-/* Lists the environments to read for the requested profiles, highest precedence first. The list
- * normally includes "default", which holds the properties that Spring applies to all profiles.
- * "default" is left out only if every profile is a declared environment that does not inherit from
- * it. */
+/* Lists the environments to read for the requested Spring profiles, highest precedence first. Each
+ * profile contributes its own environment and that environment's ancestors. If some profile is not
+ * a declared environment, "default" is added last, provided that the caller may read it. "default"
+ * holds the properties that Spring applies to all profiles. */
 static enum err order_environments(struct rest_call *c, const struct kv *kv, struct arena *arena)
 {
     struct spring_ask *a = c->spring;
@@ -303,19 +304,19 @@ enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena
 
 /* ---- properties ---- */
 
-/* One element of "propertySources" in the response, called a "part" in this file. A "source" here
- * means all configs of one application in one environment. A part holds all or some of the configs
- * of one source. */
+/* One element of "propertySources" in the response. It holds all or some of the configs that one
+ * application has in one environment. The index `source` identifies that application and
+ * environment. */
 struct part {
     enum part_kind {
         PART_MAIN, /* The properties that are not restricted by a Spring on-profile condition. */
         /* The properties of one document in a multi-document Spring file, where an on-profile
          * condition limits that document to certain profiles. */
         PART_CONDITIONAL,
-        /* A copy of those unconditional properties (PART_MAIN) that a profile-specific document
-         * also sets. The response lists the copy with the precedence of the document that the
-         * properties came from, so that Spring picks the correct one of the two values. See
-         * "conditional documents" below. */
+        /* A second copy of properties that are set both for all profiles and for a specific
+         * profile. It holds the values for all profiles. It is listed at the position of their YAML
+         * document, so that the later document wins, as in Spring. See "conditional documents"
+         * below. */
         PART_COPY,
     } kind;
     size_t source;
@@ -421,16 +422,13 @@ static bool is_object(const struct kv_version *v)
     return v->type == KV_JSON && span_starts(json, SPAN("{"));
 }
 
-/* True if the config `v` must be omitted from the response, because a property source of higher
- * precedence overrides it. Like Spring's server, confman normally sends overridden values too, and
- * lets the client choose. There are two exceptions.
+/* True if the config `v` is overridden and must be omitted from the response. Like Spring's server,
+ * confman sends most overridden values, and lets the client choose. It omits two kinds:
+ * - A value with references. Resolving it could fail the request or needlessly reveal a secret.
+ * - A JSON object from a parent environment. The client would merge it with the overriding object.
+ *   The object at the key "APPLICATION/" is still sent, as its fields are independent properties.
  *
- * An overridden value with references is omitted, because resolving it could fail the request or
- * reveal a secret needlessly. An overridden JSON object from a parent environment is omitted,
- * because the client would merge its fields into the object that should replace it. (The object at
- * the key "APPLICATION/" is always sent, because its fields are independent properties.)
- *
- * A PART_COPY source never counts as overriding `v`, because the client may discard that source. */
+ * Duplicated properties (PART_COPY) override nothing here, because the client may discard them. */
 static bool is_left_out(struct source_reader *x, size_t source, const struct kv_version *v)
 {
     const struct spring_ask *a = x->call->spring;
@@ -475,10 +473,9 @@ static struct spring_config *copy_config(struct source_reader *x, const struct k
     c->value = value.data == kv_value(v).data ? arena_copy(x->arena, value) : value;
     c->type = v->type;
     x->response->encoder.input_bytes += c->key.len + value.len;
-    /* Add the config's size to the estimated response size, x->output. Skip this for the JSON
-     * object at the key "APPLICATION/" (c->key is empty), unless the property source is PART_MAIN.
-     * In the other sources, is_in_part has already added that object to x->work, which counts
-     * against the same limit. */
+    /* Add the config to the estimated response size, but avoid counting it twice. Outside
+     * PART_MAIN, the JSON object at the key "APPLICATION/" is already counted in x->work, which
+     * shares the same limit. */
     if (c->key.len || x->part->kind == PART_MAIN || !is_object(v))
         x->output += c->key.len + value.len;
     if (x->response->format != SPRING_SOURCES)
@@ -518,16 +515,13 @@ static void read_configs(struct source_reader *x, const struct part *part,
     }
 }
 
-/* Returns a property source's name, such as "confman:shop-prod". Spring's client depends on the
- * name in two ways.
+/* Returns a property source's name, such as "confman:shop-prod". Only a name that contains
+ * "-PROFILE" overrides the Spring client's local application-PROFILE.properties.
  *
- * First, the source overrides the client's local application-PROFILE.properties only if its name
- * contains "-PROFILE".
- *
- * Second, the client requests the profile "default" before its active profiles. If both responses
- * have a source with the same name, the client keeps the first one, whose references were resolved
- * without the active profiles. To prevent that, the name gets the suffix " (inherited)" in the
- * second response. */
+ * The client makes two requests: for the profile "default", and then for its active profiles. In
+ * the second response, the sources of "default" get the suffix " (inherited)". With an unchanged
+ * name, the client would keep the source from the first response, whose references were resolved
+ * without the active profiles. */
 static struct span source_name(const struct spring_ask *a, size_t source, struct arena *arena)
 {
     struct span application = application_of(a, source);
@@ -639,12 +633,12 @@ static bool read_numbers(struct source_reader *x, size_t source, struct span jso
     return json_is_object(x->numbers[source]);
 }
 
-/* Adds a property source for each document of an imported multi-document Spring file. The helper
- * config "@on-profile" lists those documents. `base` is the index of the first source of the
- * environment "default".
+/* Adds a property source for each document of an imported multi-document Spring file, as listed in
+ * the helper config "@on-profile". These environments are skipped:
+ * - those with a lower precedence than "default";
+ * - those with a parent other than "default", whose values would override the documents.
  *
- * Environments with a lower precedence than "default" are skipped. A profile whose parent is not
- * "default" is skipped too, because the parent's values would override the profile's documents. */
+ * `base` is the index in x->found at which the environment "default" starts. */
 static void add_documents(struct source_reader *x, size_t base)
 {
     const struct spring_ask *a = x->call->spring;

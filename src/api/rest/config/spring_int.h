@@ -30,12 +30,12 @@ enum { SPRING_BYTES_MAX = 64 << 20 };
 struct spring_filter {
     /* Maps each property name to the number of the document that set it; may be NULL. */
     json_t *numbers;
-    /* The names of the properties that appear in a document with an on-profile condition. (A Spring
-     * file can hold several documents, separated by "---".)
+    /* The names of the properties that are set by a profile-specific document of a multi-document
+     * Spring file. The filter accepts a property if it is in this set and came from the document
+     * numbered `document`.
      *
-     * If this set is not NULL, the filter accepts only those properties in it that `numbers` maps
-     * to `document`. If it is NULL, the filter accepts the properties that have no positive
-     * document number in `numbers`. */
+     * If the set is NULL, the filter instead accepts the properties without a positive document
+     * number. */
     json_t *contested;
     json_int_t document;
 };
@@ -49,9 +49,8 @@ struct spring_config {
 
 struct spring_source {
     struct span name;
-    /* One config, the JSON object at the key "APPLICATION/", can hold many properties. This filter
-     * selects those that belong to this property source. It holds a reference to each of its json_t
-     * objects. */
+    /* Selects which fields of the JSON config "APPLICATION/" belong to this property source. The
+     * filter owns a reference to each of its json_t objects. */
     struct spring_filter filter;
     struct spring_config *configs;
 };

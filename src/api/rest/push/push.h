@@ -31,8 +31,8 @@ struct push_message {
     bool has_id, has_revision, has_runs, own;
     uint8_t topic; /* enum push_topic */
     uint8_t kind;  /* enum delivery_kind */
-    /* Used when subscribing to "deliveries", which reports the revision that each client runs. True
-     * if the report is limited to the key or prefix given by `kind` and `text`. */
+    /* True if a "deliveries" subscription is limited to the key or prefix in `text`. Such a
+     * subscription reports the revision that each client runs. */
     bool has_text;
     int64_t id, revision, runs;
     struct span environment; /* the environment that a subscribe message names */
@@ -105,7 +105,7 @@ void push_begin_message(enum push_server_type tell, int64_t id, struct buf *out)
 enum {
     PUSH_VIEW_CONFIGS_MAX = 10000,
     PUSH_VIEW_BYTES_MAX = 8 << 20, /* total size of a subscription's encoded configs */
-    /* Limits the work of resolving a subscription's references; see resolve_reset_limits. */
+    /* Maximum number of bytes processed to resolve the references of one subscription. */
     PUSH_VIEW_WORK_MAX = 32 << 20,
 };
 

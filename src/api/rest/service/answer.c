@@ -82,9 +82,10 @@ static bool is_on_page(struct response_writer *t, struct span key)
     return yes;
 }
 
-/* Sets t->too_large if the response exceeds its size limit. Called after each item is written. A
- * paginated list is written with one extra item, which is dropped later. That item could be the
- * largest, so the largest item is not counted. */
+/* Called after each list item is written. Sets t->too_large if the response exceeds its size limit.
+ *
+ * A page is written with one surplus item, which is dropped later and must not count. It could be
+ * the largest item, so the size of the largest is subtracted. */
 static void check_size(struct response_writer *t)
 {
     size_t bytes = t->w.out->len;

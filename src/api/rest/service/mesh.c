@@ -148,10 +148,10 @@ static void grant(struct request_parser *r, struct grant g, const char *verb, st
     CHECK(good);
 }
 
-/* Builds the role of a service that is admitted to the mesh. By default, the service "web" may read
- * the configs and secrets under "web/". That default applies only in the namespace "default",
- * because services named "web" in different namespaces would otherwise share the prefix. In other
- * namespaces, the request must name the prefixes. */
+/* Builds the role of a service that is admitted to the mesh. In the namespace "default", the
+ * service "web" may read the configs and secrets under "web/", unless the request names other
+ * prefixes. Other namespaces get no automatic prefix, because services with the same name would
+ * share it. */
 static enum err plan_role(struct request_parser *r)
 {
     struct mesh_rest_request *a = r->ask;
