@@ -19,17 +19,18 @@ const char *client_endpoint(const struct client *c); /* the address that c is co
 /* Logs in now instead of at the first call. Returns an exit status. */
 int client_log_in(struct client *c);
 
-/* Recovers after a member has rejected the stored login token as unknown. A member forgets password
- * logins when it restarts, but the other members keep them. This function therefore reconnects to
- * the next endpoint for which the login is valid, unless the command is about one specific member.
+/* Reconnects after a member has rejected the stored login token as unknown. A restarted member
+ * forgets password logins, but the other members keep them. The request functions below call this
+ * automatically.
  *
- * Failing that, it logs in again at the same member, if the login can be renewed. Otherwise it
- * returns false and changes nothing. The request functions below call it automatically. */
+ * It first tries the next endpoint for which the login is valid, unless the command is about one
+ * specific member. It then tries to log in again at the same member. If both fail, it returns false
+ * and changes nothing. */
 bool client_try_next_member(struct client *c);
-/* Reconnects to another member after a request has failed with `reason` (ERR_NO_LEADER or
- * ERR_UNHEALTHY). It picks the next endpoint that does not report the same problem. Returns false
- * and changes nothing if there is none, or if the command is about one specific member. The request
- * functions below call it when the failed request certainly had no effect. */
+/* Switches to the next member that does not report the error `reason` (ERR_NO_LEADER or
+ * ERR_UNHEALTHY). Returns false and keeps the connection if no such member exists, or if the
+ * command is about one specific member. The request functions below call this after a failure that
+ * certainly had no effect. */
 bool client_try_healthy_member(struct client *c, enum err reason);
 
 /* Makes a unary gRPC call and returns an exit status. c owns *response, which is valid until the
@@ -70,9 +71,8 @@ int client_report_refusal(const struct client *c);
 int client_http_status(const struct client *c);
 struct span client_token(const struct client *c); /* the token from the login, or "" */
 
-/* Makes later gRPC calls print no message if they fail with the error `e`. Pass ERR_OK to print all
- * errors again. Returns true if the error given to the previous client_expect call has occurred
- * since then. */
+/* Suppresses the message for the error `e` in later gRPC calls. ERR_OK ends the suppression.
+ * Returns true if an error was suppressed since the last call of this function. */
 bool client_expect(struct client *c, enum err e);
 
 /* Connects, makes one call and disconnects. On EXIT_DONE, *response is the undecoded message, in
@@ -92,12 +92,12 @@ int cli_report_timeout(const struct options *o, const char *endpoint, bool loggi
  * no errors; for that, sets *answer to {} and returns EXIT_DONE. */
 int cli_print_http_error(const struct options *o, int http_status, const char *request_id,
                          struct span *answer);
-/* Makes cli_print_http_error skip an error whose detail contains `text`; NULL ends that. Returns
- * true if an error was skipped since the previous call. */
+/* Suppresses the messages of later HTTP errors whose detail contains `text`. NULL ends the
+ * suppression. Returns true if an error was suppressed since the last call of this function. */
 bool cli_suppress_http_errors_containing(const char *text);
-/* Like cli_print_http_error, but returns EXIT_UNREACHABLE if the cluster has no quorum. That
- * matches other reads, which time out in this case and so exit with EXIT_UNREACHABLE. A download
- * instead waits long enough to receive the server's error. */
+/* Prints the error response of a download, and returns an exit status. A missing quorum gives
+ * EXIT_UNREACHABLE, for consistency with ordinary reads. Those time out before the server reports
+ * the missing quorum. */
 int cli_print_download_error(const struct options *o, int http_status, const char *request_id,
                              struct span *answer);
 
@@ -125,13 +125,11 @@ struct http_header;
 /* Returns the session token for reads across regions, or "". */
 const char *cli_get_session_token(const struct options *o);
 void cli_update_session_token(const struct options *o, const struct http_header *headers, size_t n);
-/* Forgets the session token, which records the cross-region writes that this command has seen. Does
- * nothing if the user has given --session. Call it after a read, before sending a write that is
- * forwarded to the home region.
+/* Forgets the session token, unless the user gave one with --session. Call this between a read and
+ * a write that is forwarded to the home region.
  *
- * The token would make the home region wait until it has received all of this region's writes. A
- * home region that has paused replication, for example on a full disk, would then refuse even an
- * emergency write. */
+ * With the read's token, the home region would first wait for this region's writes to replicate. If
+ * replication is paused, for example by a full disk, even an emergency write would be refused. */
 void cli_clear_session_token_unless_user_set(const struct options *o);
 /* Deletes a range. Uses several requests if the range has more keys replicated between regions than
  * one transaction can delete. */
