@@ -249,8 +249,9 @@ static void warn_of_unused_password(const struct options *o, struct typed_creden
     }
 }
 
-/* Warns if --cert will not be used to identify the user. One cause is a stored login. The login
- * takes precedence, because the certificate may have been given only for the TLS handshake. */
+/* Warns if --cert will not identify the user: the key is missing, TLS is off, or a login is stored.
+ * A stored login takes precedence, because the certificate may be meant only for the TLS
+ * handshake. */
 static void warn_of_unused_certificate(const struct options *o, struct typed_credentials typed)
 {
     const char *dashes = o->is_source ? "--source-" : "--";
@@ -350,9 +351,9 @@ bool connection_forces_tls(const struct options *o)
     return o->cacert || o->insecure_skip_verify;
 }
 
-/* True if the loopback address `endpoint` is in the member list of the cluster that the user chose.
- * It is not enough that the user's own endpoint is also a loopback address, because that may be a
- * tunnel or a container's port. The list is cached, since a command may contact every member. */
+/* True if the cluster's member list contains the loopback address `endpoint`. We ask the cluster
+ * even if the user connected through a loopback address, because that may be a tunnel or a
+ * container's port. The list is cached, since a command may contact every member. */
 static bool is_local_member(const struct options *o, const char *endpoint)
 {
     static char asked[LOCAL_LIST_BYTES], members[LOCAL_LIST_BYTES];

@@ -25,9 +25,10 @@ const char *connection_endpoints(const struct options *o);
 bool connection_is_pinned_to_member(const struct options *o);
 /* True if the options turn on TLS even for an address without https://. */
 bool connection_forces_tls(const struct options *o);
-/* True if stored credentials may be sent to this endpoint. An address from the cluster's member
- * list must use TLS if the user's endpoint does. It must also not be a loopback address of a remote
- * member, which would reach a different server on this machine. */
+/* True if stored credentials may be sent to this endpoint, which may come from the cluster's member
+ * list. They are withheld in two cases:
+ * - The endpoint lacks TLS, although the user's own endpoint has it.
+ * - It is a remote member's loopback address, which would reach an unrelated local server. */
 bool connection_trusts_endpoint(const struct options *o, const char *endpoint);
 /* After a connection has failed for the reason `error`, suggests the context's other members.
  * Returns false if it has printed nothing. */

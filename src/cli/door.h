@@ -17,8 +17,8 @@ int door_text(const struct options *o, const char *method, struct buf *path, str
  * modified and must not be used again. */
 int door_ask(const struct options *o, const char *method, struct buf *path, struct span body,
              json_t **out);
-/* Like door_ask, but never prints the response. If o->quiet is set and the server refuses the
- * request, *out is the error response, provided that it is JSON. */
+/* Sends a REST request and parses the response into *out, without printing it. Ownership is as in
+ * door_ask. If o->quiet is set, a JSON error response is returned in *out too. */
 int door_read(const struct options *o, const char *method, struct buf *path, struct span body,
               json_t **out);
 /* Sends a POST and parses the response into *out. If `print` is set, the response is printed under

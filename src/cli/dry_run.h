@@ -36,8 +36,7 @@ enum dry_run_action dry_run_classify_http(const char *method, const char *path, 
 /* Decides how a gRPC call is sent during a dry run. `request` is NULL for a streaming call. */
 enum dry_run_action dry_run_classify_grpc(const char *path, const struct span *request);
 
-/* dry_run_print_server_response and dry_run_print print what the command would do, and
- * return EXIT_DRY_RUN. */
+/* The next two functions return EXIT_DRY_RUN. */
 /* Prints the server's response to a dry run that it has accepted. */
 int dry_run_print_server_response(struct span json);
 /* Prints what the command would do. `skipped_checks` describes what the dry run could not verify,

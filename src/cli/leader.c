@@ -107,8 +107,8 @@ static bool is_not_ready(const char *page)
 enum probe_result { PROBE_PASSED, PROBE_NO_LEADER, PROBE_NOT_READY, PROBE_SILENT };
 
 /* Probes a member's readiness. The result is cached, because some commands reconnect for every
- * request. A success is cached for less than endpoint_readiness_probe_timeout_ms, so that if a
- * request to the member hangs for that long, the next connection probes the member again. */
+ * request. A cached success expires sooner than the probe's timeout, so a member that leaves a
+ * request hanging is probed again on the next connection. */
 static enum probe_result probe_member(const struct options *o, const char *endpoint)
 {
     static struct {
@@ -126,9 +126,9 @@ static enum probe_result probe_member(const struct options *o, const char *endpo
         return PROBE_NO_LEADER;
     if (is_not_ready(page))
         return PROBE_NOT_READY;
-    /* Report the member as silent only if the probe took long to fail, as in a timeout. After a
-     * quick failure, such as a refused connection, let the probe pass. The caller's own request
-     * will then fail and report the real error. */
+    /* Count the member as unresponsive only if the probe failed slowly, as in a timeout. Ignore a
+     * quick failure, such as a refused connection. The caller's own request will then fail too, and
+     * report the real error. */
     if (!page[0] && loop_lasting_ms() - start > endpoint_readiness_probe_timeout_ms(o) / 2) {
         snprintf(silent.endpoint, sizeof(silent.endpoint), "%s", endpoint);
         silent.until_ms = loop_lasting_ms() + SILENCE_REMEMBERED_MS;

@@ -27,11 +27,11 @@ bool endpoint_is_in_expected_cluster(const struct options *o, const char *endpoi
 bool endpoint_reports_no_leader(const struct options *o, const char *endpoint);
 /* Returns ERR_NO_LEADER or ERR_UNHEALTHY (not ready) if the member reports that, else ERR_OK. */
 enum err endpoint_check_readiness(const struct options *o, const char *endpoint);
-/* Replaces the endpoint `out` if it does not answer a short readiness probe. The choices, from best
- * to worst, are: an endpoint in *list that has a leader; `out` itself, if it reports a leader
- * within the full --timeout; the first endpoint in *list that answers at all.
- *
- * If a replacement is picked, copies it to `out`, advances *list past it, prints a warning and
+/* Fails over if the endpoint `out` does not answer a short readiness probe:
+ * - If an endpoint in *list has a leader, uses that one.
+ * - Otherwise keeps `out` if it reports a leader within the full --timeout.
+ * - Otherwise uses the first endpoint in *list that answers at all.
+ * On failover, copies the new endpoint to `out`, advances *list past it, prints a warning and
  * returns true. */
 bool endpoints_fail_over_if_unresponsive(const struct options *o, const char **list,
                                          char out[TCP_ADDRESS_MAX]);

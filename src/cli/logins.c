@@ -35,9 +35,9 @@ static int read_sessions(struct user_file *f, bool to_change, struct arena *aren
     return status;
 }
 
-/* Finds the stored login token for a list of endpoints. If all endpoints have the same newest
- * token, returns that token. Otherwise returns the token that was stored for exactly this list, or
- * NULL. */
+/* Returns the stored login token for a list of endpoints. First looks up the newest token of each
+ * endpoint, and returns it if they all agree. Otherwise returns the token that was stored under the
+ * whole list, or NULL. */
 static const char *find_token(const struct session_line *lines, const char *endpoints, bool tls)
 {
     char one[TCP_ADDRESS_MAX];
@@ -70,9 +70,8 @@ bool login_find_saved_token(const struct options *o, const char *endpoints, stru
     /* Do not fall back to the sessions file if a context is in use, because the login there may be
      * another user's. */
     if (!o->context && read_sessions(&file, false, &arena, &lines) == EXIT_DONE) {
-        /* `named` holds the addresses that the user gave, and `endpoints` those being contacted. If
-         * they have none in common, the client was referred to another member of the same cluster,
-         * so try the token stored for `named` first. */
+        /* The command may be contacting another member than the one that the user gave (`named`).
+         * Both are in the same cluster, so first try the token stored for `named`. */
         bool referred = named && !endpoints_overlap(named, endpoints);
         token = find_token(lines, referred ? named : endpoints, tls);
         if (!token && referred)

@@ -13,9 +13,9 @@ void cli_print_error_detail(const char *format, ...) __attribute__((format(print
 bool cli_mute_errors(bool mute); /* suppresses error messages; returns the previous setting */
 bool cli_errors_are_muted(void);
 struct buf;
-/* also appends error messages to `copy`; NULL stops it */
+/* Makes later error messages go to the buffer `copy` as well as to stderr. Pass NULL to stop. */
 void cli_copy_error_messages_to(struct buf *copy);
-/* prefixes error messages with this text; NULL clears it */
+/* Puts `prefix` before all later error messages. Pass NULL to stop. */
 void cli_set_error_prefix(const char *prefix);
 bool cli_error_prefix_is_set(void);
 /* Prints a hint on what to do about the error message `message`, if one is known. */

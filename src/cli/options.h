@@ -37,8 +37,8 @@ struct options {
     bool insecure_given, timeout_given;
     const char *context_name;      /* the value of --context */
     const struct context *context; /* NULL if none applies */
-    /* The current context's name, if the context has TLS settings but was ignored because it does
-     * not list the endpoint. The hint after a TLS failure mentions this name. */
+    /* For the hint after a TLS failure: the name of a context whose TLS settings were not used. Set
+     * if the current context was ignored because it does not list the endpoint. */
     const char *unused_context;
     /* The endpoint that the user chose, which is also the address under which the stored login is
      * looked up. When copying the options to contact another member of the same cluster, leave this
@@ -46,7 +46,7 @@ struct options {
     const char *named_endpoint;
     /* The context's endpoints followed by its other members, or NULL. See connection_endpoints. */
     const char *failover;
-    /* The options are for a second cluster; see connection_resolve_source_cluster_options. */
+    /* True if these options are for a second cluster, from which the command reads data. */
     bool is_source;
 
     bool quiet;   /* if true, the server's error responses are not printed */

@@ -52,7 +52,7 @@ const struct cli_verb cli_globals = {
                  &globals[17] },
 };
 
-/* Copies the global options from g, whose verb is cli_globals, to the fields of out. */
+/* Copies the parsed global options from `g` to the named fields of `out`, such as out->endpoint. */
 static int apply_globals(const struct options *g, struct options *out)
 {
     const char *output = option_text(g, "output");
@@ -416,10 +416,9 @@ static const char *suggest_long_option(const struct options *o, const char *word
                                                             : find_long_option(o->verb, word);
 }
 
-/* Parses a word that starts with one dash and a letter. If the verb expects a value at this
- * position, the word is taken as that value, as in `config set opts -Xmx1g`. The exceptions are -h,
- * and a known option followed by its own value, such as `-o json`. At other positions, an unknown
- * letter is a mistyped option. */
+/* Parses a word such as -o or -Xmx1g, which is normally a short option. Where the verb expects a
+ * value, the word is that value instead, as in `config set opts -Xmx1g`. Even there, -h is an
+ * option, and so is a known option with its argument, such as `-o json`. */
 static int add_dashed_word(struct parser *p, const char *word)
 {
     const struct options *o = p->out;

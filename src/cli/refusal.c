@@ -96,9 +96,9 @@ static int public_length(const struct options *o, const char *argument)
     return n < ARGUMENT_SHOWN_MAX ? (int)n : ARGUMENT_SHOWN_MAX;
 }
 
-/* True if the argument is known to be a user name that contains a colon, such as "service:ci",
- * rather than NAME:PASSWORD. Error messages show even such a name only up to the colon, because
- * they hide anything that could be a password. */
+/* True if an error message would show only part of a user name, such as "service" for "service:ci".
+ * Messages always hide the text after a colon, because it could be the password in
+ * NAME:PASSWORD. */
 static bool is_cut_name(const struct options *o, const char *argument)
 {
     return strcmp(o->of->name, "user") == 0 && strchr(argument, ':') &&
@@ -147,9 +147,10 @@ static void write_hint(const struct options *o, const char *hint, struct buf *ou
 
 #define INSTANCE_POINTER "/instance_id: "
 
-/* Returns a server's error message without its leading JSON Pointer, which refers to a request body
- * that the user never saw. Two prefixes are removed: ": " (the empty pointer) and "/instance_id: ".
- * For the second, "the argument " is appended to `out`, so that the message still has a subject. */
+/* Strips the leading JSON Pointer from a server's error message, because the user never saw the
+ * request body. It handles two cases:
+ * - ": TEXT" (the empty pointer) returns TEXT.
+ * - "/instance_id: TEXT" returns TEXT, and appends "the argument " to `out` as its subject. */
 static const char *skip_pointer(const char *text, struct buf *out)
 {
     if (!span_starts(span_text(text), SPAN(INSTANCE_POINTER)))
@@ -213,9 +214,8 @@ static bool is_denied_flag_switch(const struct options *o, enum err e)
            (strcmp(o->args[0], "disable") == 0 || strcmp(o->args[0], "enable") == 0);
 }
 
-/* True if the server rejected the saved login token, although the CLI context has a password file
- * with which to log in again automatically. The automatic login prints no error of its own when it
- * fails (see client_try_next_member). */
+/* True if an automatic re-login with the context's password file has failed. That failure prints no
+ * error, so it shows only as the server's rejection of the old token. */
 static bool is_failed_renewal(const struct options *o, enum err e)
 {
     return e == ERR_AUTH_TOKEN && !o->token && !o->user && o->context &&
@@ -264,8 +264,8 @@ static void write_culprit(const struct options *o, enum err e, struct buf *out)
         buf_format(out, " with --%s %s", culprits[e], given_value(o, culprits[e]));
 }
 
-/* One etcd auth error has two possible causes. Returns a message for the cause that fits the
- * subcommand being run, or NULL if neither fits. */
+/* etcd's API uses the same error for an empty permission range and for removing root's user or
+ * role. Returns a message for the cause that fits the subcommand, or NULL if neither fits. */
 static const char *explain_auth_error(const struct options *o)
 {
     bool is_role = strcmp(o->of->name, "role") == 0;

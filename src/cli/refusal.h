@@ -12,7 +12,7 @@ void cli_describe_failed_command(const struct options *o, struct buf *out);
 int cli_print_server_error(const struct options *o, int status, const char *code, const char *text);
 /* Prints a hint on what to do about the error, if one is known. */
 void cli_print_server_error_hint(const struct options *o, const char *code, const char *text);
-/* Prints a gRPC error and its hint, with cli_print_server_error and cli_print_server_error_hint. */
+/* Prints a gRPC error, followed by a hint on what to do if one is known. Returns `status`. */
 int cli_print_grpc_error(const struct options *o, int status, struct span text);
 /* Explains an empty result. Prints only on a terminal, because scripts expect empty output. */
 void cli_explain_empty_result(const struct options *o, const char *explanation);

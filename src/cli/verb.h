@@ -112,7 +112,8 @@ int verb_name_length(const struct cli_verb *v);
 /* Returns the rest of the usage string, starting at word number `words_to_skip`, or "" if it has
  * fewer words. */
 const char *verb_get_usage_suffix(const struct cli_verb *v, int words_to_skip);
-/* The least and the greatest number of arguments, including the words of the name. */
+/* Gets the minimum and maximum number of arguments. The words of the verb's name, such as "quota
+ * set", count as arguments. */
 void verb_get_arg_count_range(const struct cli_verb *v, int *min, int *max);
 /* True if the argument at this position is a value, which may start with a dash. */
 bool verb_arg_may_start_with_dash(const struct cli_verb *v, int position);

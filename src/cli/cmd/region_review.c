@@ -195,9 +195,9 @@ static bool is_same_write(const json_t *a, const json_t *b)
     return end && strncmp(id, jsonr_get_string(b, "id"), (size_t)(end - id) + 1) == 0;
 }
 
-/* Reorders the conflicts so that, among those from the same write, key deletions are restored last.
- * Deleting a set-valued key also records the removal of its elements. Restoring such a removal
- * after the deletion would create the key again. */
+/* Among the conflicts from one write, moves key deletions to the end. Deleting a CRDT set records
+ * the removal of its elements as well as the deletion of its key. Restoring an element's removal
+ * after the key's deletion would create the key again. */
 static void order_deletions_last(json_t *conflicts)
 {
     json_t *ordered = json_array(), *deletions = json_array();
@@ -215,10 +215,9 @@ static void order_deletions_last(json_t *conflicts)
     json_decref(deletions);
 }
 
-/* Handles a secret whose conflicts contain a deletion followed by new writes. Restoring the
- * deletion would erase the secret versions that those writes hold. The deletion is therefore marked
- * "recreated" and moved to the end of the list. It is discarded once the writes have been
- * restored. */
+/* Handles a secret that was deleted and then written again, if all these writes became conflicts.
+ * Restoring the deletion would erase the secret's new versions. So the deletion is marked
+ * "recreated" and moved to the end of the list, to be discarded after the writes are restored. */
 static void defer_removals_of_recreated_secrets(json_t *conflicts)
 {
     json_t *written = json_object();
@@ -252,9 +251,9 @@ static void move_to_front(json_t *conflicts, const char *prefix, bool exact)
     }
 }
 
-/* Adds the conflicts that the connected region lists, but that the combined list of all regions
- * omits. The combined list omits a conflict while the key's current value equals the losing value.
- * Such a conflict must be resolved too, or it would reappear when the key changes. */
+/* Adds conflicts that are missing from the list for all regions, by fetching the connected region's
+ * own list. The list for all regions hides a conflict while the key's current value equals the
+ * losing value. If left unresolved, it would reappear when the key changes. */
 static int add_hidden_conflicts(const struct options *o, json_t *found, bool *incomplete)
 {
     json_t *local = json_array(), *ids = json_object();

@@ -68,10 +68,10 @@ static int user_add(const struct options *o, struct arena *arena)
     return auth_rpc_send_and_print(c, "/etcdserverpb.Auth/UserAdd", "the user is added");
 }
 
-/* Finds where the user name ends in an argument of the form NAME[:PASSWORD], given that a name may
- * itself contain colons, as in "service:ci". Returns the length of the longest existing name that
- * fits, or 0. It fetches the list of all users, because requesting each candidate by name could put
- * the password in a URL. */
+/* Finds where the user name ends in NAME[:PASSWORD]. A name may itself contain colons, as in
+ * "service:ci". Returns the length of the longest existing user name that matches, or 0.
+ *
+ * This lists all users, because looking up each possible name could put the password in a URL. */
 static size_t existing_name_length(const struct options *o, struct span text)
 {
     struct buf path;

@@ -66,10 +66,9 @@ static enum outcome_of_write write_object(struct directory_command *r, struct pl
         cli_error(EXIT_REFUSED, "%s was changed by someone else", label_of(r, c));
         return WRITE_REFUSED;
     }
-    /* To undo the creation of a Vault policy, delete its store key directly instead of using the
-     * Vault API. When that API deletes a policy, it saves the policy's restrictions so that they
-     * stay in force. That would overwrite the restrictions that were saved when an earlier policy
-     * with the same name was deleted. */
+    /* Undo the creation of a Vault policy by deleting its store key directly. Deleting through the
+     * Vault API would save the policy's restrictions, to keep them in force. That would overwrite
+     * the saved restrictions of an earlier deleted policy with the same name. */
     if (undo && c->kind == KIND(POLICY) && !to.len) {
         int deleted = directory_delete_raw_key(r, c->kind, c->name);
         c->written = deleted != EXIT_DONE;
@@ -267,10 +266,9 @@ static bool undo_step(struct directory_command *r, struct plan_step step)
     }
     if (outcome != WRITE_REFUSED || step.n == 1)
         return outcome != WRITE_UNKNOWN;
-    /* The server refused to undo the step, so undo each half separately. Repeated halving isolates
-     * the refused change in a few requests. It also helps if the undo was refused as too large.
-     * That is possible although the step itself fitted, because the server reads more keys to
-     * delete a config than to create it. */
+    /* The server refused to undo the step, so undo each half separately. Repeated halving finds the
+     * refused change in a few requests. It also fixes an undo that is too large. An undo can be
+     * larger than its step, because deleting a config reads more keys than creating it. */
     size_t cut = directory_find_where_to_split_large_txn(step), half = cut ? cut : step.n / 2;
     return undo_step(r, (struct plan_step){ step.changes + half, step.n - half }) &&
            undo_step(r, (struct plan_step){ step.changes, half });

@@ -91,9 +91,8 @@ static int get_path(struct directory_command *r, const char *text, const struct 
     return get(r, &path, out);
 }
 
-/* Interprets the response to the request that directory_catch_up_with_home_region sends. Returns a
- * message that says why this region's data may be stale, or NULL if the request served its
- * purpose. */
+/* Checks the response to the read that was sent to catch up with the home region. Returns NULL on
+ * success, or a message that says why this region's data may be stale. */
 static const char *catch_up_failure(struct directory_command *r, int status,
                                     const struct jdoc *answer)
 {

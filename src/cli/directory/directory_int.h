@@ -78,7 +78,7 @@ struct object_kind {
     const char *dry_run_prefix; /* the path prefix for a dry run; NULL if the route has none */
     /* If set, the JSON field of the request body that holds the value in base64. */
     const char *body_field;
-    /* The store key prefix of this kind of object, for directory_fetch_objects_from_raw_keys. */
+    /* The prefix of the store keys that hold objects of this kind, such as "confman/flag/". */
     const char *stored;
     const char *permanent; /* the name of an object that cannot be deleted */
     bool versioned;        /* a write can be made conditional on the object's version */
@@ -290,7 +290,7 @@ int directory_send_request(struct directory_command *r, const char *method, cons
  * unchanged. */
 int directory_print_server_error(struct directory_command *r, int status);
 void directory_disconnect(struct directory_command *r);
-void directory_sleep_before_retry(void); /* waits before a request is retried */
+void directory_sleep_before_retry(void);
 int directory_fetch_objects_from_raw_keys(struct directory_command *r, struct object_selector s,
                                           struct directory_objects *out);
 /* Deletes the object's store key through etcd's API. This avoids the side effects of the normal

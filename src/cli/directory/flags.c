@@ -84,10 +84,9 @@ static bool has_target(struct view *v, struct span at, struct target t)
     return false;
 }
 
-/* True if `t`, a shared rule or prerequisite flag that a flag in the environment `at` depends on,
- * exists where it is needed. It may exist in `at` itself. If `at` has child environments, it may
- * instead exist in every one of them, because a child evaluates an inherited flag with the child's
- * own shared rules and flags. */
+/* True if a flag in the environment `at` can find its dependency `t`, a shared rule or a
+ * prerequisite flag. `t` must exist either in `at` or in every child environment of `at`. The
+ * latter is enough because a child evaluates an inherited flag with its own rules and flags. */
 static bool is_provided(struct view *v, struct span at, struct target t, int depth)
 {
     const struct directory_objects *lists[] = { &v->run->desired, &v->run->environments };

@@ -49,12 +49,12 @@ static bool defines_objects_in(const struct directory_command *r, struct span na
     return false;
 }
 
-/* Warns if an environment's parent is not declared. An undeclared parent is valid, but its name may
- * be mistyped, and the environment would then inherit nothing. There is no warning for "default" or
- * for a parent that has configs, because those are often undeclared, as in an export.
+/* Warns if an environment's parent is not declared. That is valid, but may be a typo that leaves
+ * the environment with nothing to inherit. "default" and parents that have configs are often
+ * undeclared, and get no warning.
  *
- * Without a server connection, this warns only if "owns" in confman.yaml covers the parent. An
- * apply deletes owned objects that are not declared, so it might have to delete that parent. */
+ * Offline, we warn only if "owns" in confman.yaml covers the parent. An apply would then try to
+ * delete the parent, as it does with any owned object that is not declared. */
 static void check_parent(struct model *m, const struct managed_object *x, struct span parent)
 {
     struct directory_command *r = m->run;

@@ -1,13 +1,12 @@
-/* Divides the changes of an apply into steps, so that no step leaves a config or flag invalid in
- * any environment. No fixed order, such as by kind of object, can guarantee that, so the order is
- * found by simulation.
+/* Divides the changes of `confman apply` into steps, so that every config and flag stays valid
+ * after each step. No fixed order can guarantee that, so the order is found by simulation.
  *
- * A change is scheduled next if it causes no new validation error, and is otherwise postponed. When
- * only postponed changes remain, one of them is grouped with the changes that repair the values it
- * breaks. That group stays in one transaction.
+ * A change is scheduled next if it causes no new validation error. Otherwise it is postponed. When
+ * only postponed changes remain, we take one and add the changes that fix its errors. Those changes
+ * then share one transaction.
  *
- * A value that no remaining change affects is in its final state. No order can fix its errors, so
- * they are ignored here and reported when the directory is validated. */
+ * Errors in a value's final state are ignored here, because no order can fix them. They are
+ * reported when the directory is validated. */
 #include <stdlib.h>
 #include "cli/directory/state.h"
 #include "core/config/config.h"
@@ -104,9 +103,9 @@ static struct simulation_result evaluate(struct orderer *o, struct tracked *t,
     return e;
 }
 
-/* Returns the lowest `enum tolerance` level that allows the validation errors `e`, which a config
- * or flag would have partway through the apply. Errors that it already had are ignored, unless the
- * transaction being planned writes that config or flag. */
+/* Rates the validation errors `e` that the config or flag `t` would have between two steps of the
+ * apply. Returns the strictest tolerance that allows them. Errors that `t` already had count only
+ * if the current transaction writes `t`. */
 static enum tolerance tolerance_for(const struct tracked *t, struct simulation_result e)
 {
     bool written = e.source && e.source->after && e.source->simulated && !e.source->ordered;
@@ -151,10 +150,11 @@ static bool repair_value(struct orderer *o, struct tracked *t, bool may_grow, st
     return true;
 }
 
-/* Checks that each config or flag that the change `c` can affect (c->watches) would still be valid.
- * If one would not and `may_grow` is set, tries to fix it by adding other planned changes to the
- * same transaction. Returns false if a config or flag stays invalid. Invalid ones are moved to the
- * front of c->watches, so that the next attempt to schedule `c` tests the likely failures first. */
+/* True if all configs and flags that the change `c` affects stay valid. If `may_grow` is set, tries
+ * to fix invalid ones by adding other planned changes to the same transaction.
+ *
+ * c->watches lists the affected values. Invalid ones are moved to its front, so that the next
+ * attempt to schedule `c` fails early. */
 static bool repair_values(struct orderer *o, struct planned_change *c, bool may_grow,
                           struct load *load)
 {
@@ -288,9 +288,10 @@ static int compare_phases(const void *left, const void *right)
     return a->kind != b->kind ? (int)(a->kind - b->kind) : span_compare(a->name, b->name);
 }
 
-/* Returns how many changes from the start of `rest` fit into one transaction. Changes linked by
- * joins_previous are never separated, and the first such group is included even if it is too large.
- * Keys that the server reads to resolve references count toward the limit too. */
+/* Returns how many changes from the start of `rest` fit into one transaction. The size limit counts
+ * both the changes and the keys that the server reads to resolve their references. Changes that
+ * must share a transaction are never separated. The result includes at least one such group, even
+ * if that group is too large. */
 static size_t count_fitting(const struct directory_command *r, struct plan_step rest)
 {
     struct load load = { 0 };
@@ -344,9 +345,9 @@ size_t directory_find_where_to_split_large_txn(struct plan_step step)
     return cut;
 }
 
-/* True if the server may have refused the step as too large, and the step can be split. That can
- * happen although count_fitting has sized the step, because the server's limits depend on its
- * settings, and on environments and configs outside the directory. */
+/* True if the server may have refused the step as too large, and the step can be split. Our own
+ * size estimate can be too low, because the server's limits depend on its settings and on
+ * environments and configs outside the directory. */
 bool directory_should_retry_as_smaller_txns(const struct directory_command *r,
                                             struct plan_step step)
 {

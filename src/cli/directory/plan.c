@@ -101,10 +101,10 @@ static int read_change_log(struct directory_command *r)
     return EXIT_DONE;
 }
 
-/* Handles a plan that was computed from this region's data, which may lag behind the home region.
- * An empty plan is an error, because stale data cannot prove that nothing has to change. A plan
- * with changes gets only a warning, so that the user still sees them. Its changes to objects that
- * are shared between regions will then fail their dry run. */
+/* Reports that the plan is based on this region's data, which may lag behind the home region. An
+ * empty plan is an error, because stale data cannot prove that nothing has to change. Any other
+ * plan gets only a warning, so that the user can still see it. If it changes objects that regions
+ * share, its dry run will fail later. */
 static int check_stale_plan(const struct directory_command *r, const char *why)
 {
     if (!r->changes.n)
@@ -304,13 +304,12 @@ static bool may_need_earlier_steps(const struct directory_command *r)
            r->http_status == 422;
 }
 
-/* Repeats a failed dry run of one transaction (`step`) with fewer changes. The dry run may have
- * failed only because the plan's earlier transactions are not applied yet, so this sends just the
- * config changes that do not depend on those transactions. If `strictly` is set, it also leaves out
- * changes that can affect the same value as another change.
+/* Repeats a failed dry run of `step`, with only the config changes that do not depend on earlier
+ * steps of the plan. Those steps are not applied yet, which may have caused the failure. If
+ * `strictly` is set, a change is also left out if it affects the same value as another change.
  *
- * Deletions are sent with force=true. Otherwise references to the deleted configs would fail the
- * request before the guards are checked. */
+ * Deletions are sent with force=true. Otherwise a reference to a deleted config would fail the
+ * request before the server checks the guards. */
 static int dry_run_independent(const struct checker *k, struct plan_step step, bool strictly,
                                const struct jdoc **answer)
 {

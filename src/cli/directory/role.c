@@ -9,8 +9,7 @@
 
 struct permissions {
     struct auth_permission items[REST_GRANTS_MAX];
-    /* granted[i] is true once a grant in the role's normal form gives exactly the permission
-     * items[i]. */
+    /* granted[i] is true once a grant that gives exactly the permission items[i] was found. */
     bool granted[REST_GRANTS_MAX];
     size_t n;
 };
@@ -51,9 +50,9 @@ static ptrdiff_t find_including(const struct permissions *all, const struct auth
     return has && (has->right == p->right || has->right == AUTH_READ_WRITE) ? has - all->items : -1;
 }
 
-/* True if `grant` should appear in the role's normal form: the role has every permission that the
- * grant gives, and no earlier grant covers all of them. Marks those permissions as covered in
- * all->granted. */
+/* True if `grant` is useful for describing a role whose permissions are `all`. The role must have
+ * every permission of the grant, and at least one of them must not be covered by an earlier grant.
+ * Marks the newly covered permissions in all->granted. */
 static bool use_grant(struct permissions *all, struct span grant)
 {
     struct directory_error defect = { 0 };

@@ -48,8 +48,8 @@ struct plan_simulation {
      * own code can evaluate them. */
     struct kv *kv;
     struct map parsed;
-    /* Configs added by plan_simulation_add_configs_to_validate. If the directory does not define
-     * one, its value is fetched from the cluster. */
+    /* Additional configs to validate in the simulation. Those that the directory does not define
+     * have the value that was fetched from the cluster. */
     struct directory_objects outside;
     VEC(struct environment_node *) environments;
     /* the values that some order of the changes could make invalid */

@@ -310,9 +310,9 @@ static bool is_left_out(struct migration *m, const struct jdoc *query)
         arena_format(m->arena, "query %s", migration_format_field_for_display(m, query, "Name")));
 }
 
-/* Finds the prepared query template that would answer a query for `name`: the one whose own name is
- * the longest prefix of `name`. The candidates are the templates in `list`, and `best`, which may
- * be NULL. If `imported` is set, templates that the import skips are ignored. */
+/* Returns the prepared query template whose name is the longest prefix of `name`. Searches `list`,
+ * and returns `best` (an earlier match, or NULL) if it finds no longer match. If `imported` is set,
+ * considers only the templates that will be imported. */
 static const struct jdoc *find_template(struct migration *m, const struct jdoc *list, bool imported,
                                         struct span name, const struct jdoc *best)
 {

@@ -140,7 +140,8 @@ static void write_key(struct jsonw *w, const char *name, struct span key)
     buf_close(&b);
 }
 
-/* Writes the permissions as the server returns them, so that the two can be compared. */
+/* Encodes permissions in the JSON format of the server's responses, so that a planned role can be
+ * compared with a stored one. */
 static struct span encode_permissions(const struct auth_permission *list, size_t n,
                                       struct arena *arena)
 {
@@ -196,10 +197,9 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
     return span_text(name);
 }
 
-/* Reports the Consul ACL rules for writing a node that are not imported because they would have no
- * effect. confman maps some node names, such as a cluster member's name, to an IP address. It
- * stores such a node under that address, or under NAME-agent if the node runs an agent. A rule for
- * NAME would match neither. */
+/* Reports the Consul ACL rules `node "NAME" write` that would have no effect, and so are not
+ * imported. This affects names that confman maps to an IP address, such as a member's name. Such a
+ * node is stored under its address, or as NAME-agent if it runs an agent, but never as NAME. */
 static void omit_rules_on_addresses(struct migration *m, const struct consul_acl *a)
 {
     struct catalog_address ip;
@@ -279,8 +279,9 @@ static struct span encode_account(struct migration *m, const struct token *t,
     return same && imported == t->n_roles ? SPAN_NONE : body;
 }
 
-/* Encodes the same role changes as encode_account, but as a partial update (add_roles and
- * remove_roles). That preserves other changes that are made to the account during the import. */
+/* Builds the request body that gives an existing service account the roles of the Consul token `t`.
+ * It lists roles to add and remove instead of replacing the account, so that concurrent changes to
+ * the account are preserved. */
 static struct span encode_account_update(struct migration *m, const struct token *t,
                                          const struct jdoc *old)
 {

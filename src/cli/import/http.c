@@ -321,7 +321,7 @@ struct apollo_import {
     struct http_source source;
     /* Apollo clusters are keyed by their lower-case names, which are also used in confman's
      * environment names. */
-    json_t *apps;     /* each Apollo cluster's original name, by application and environment */
+    json_t *apps;     /* apps[application][environment][lower-case cluster name] = original name */
     json_t *clusters; /* for each environment, the Apollo clusters that any application has */
     json_t *noted;
 };
@@ -343,13 +343,12 @@ static void list_clusters(struct apollo_import *a, const char *app)
     }
 }
 
-/* Imports an application's Apollo clusters in one Apollo environment. Apollo's clients fall back to
- * the cluster "default" if their own cluster does not exist. To keep that behavior, this
- * application's "default" cluster is also imported under the name of each cluster that only other
- * applications have.
+/* Imports an application's Apollo clusters in one Apollo environment.
  *
- * confman's inheritance cannot provide that fallback, because it works key by key, whereas an
- * Apollo cluster replaces the default cluster as a whole. */
+ * An Apollo client falls back to the cluster "default" if its application lacks the requested
+ * cluster. We imitate that with copies: if only other applications have a cluster X, this
+ * application's "default" is also imported as X. Inheritance would not work, because confman
+ * inherits single keys, whereas Apollo falls back to a whole cluster. */
 static void import_environment(struct apollo_import *a, const char *app, const char *env,
                                json_t *own)
 {

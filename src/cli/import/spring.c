@@ -47,9 +47,9 @@ struct repository {
      * them all. Its form is index[profile][root][application][name]. `name` is a property name such
      * as "hosts[0].port", and `root` is its part before the first list index, "hosts". */
     json_t *index;
-    /* The properties that are set in a section of a Spring file that has
-     * "spring.config.activate.on-profile". The form is conditional[application or ANY][name], where
-     * `name` ends before the first list index: "hosts" for "hosts[0].port". */
+    /* The names of the properties that are set under a "spring.config.activate.on-profile"
+     * condition, as conditional[application][name]. The entry ANY combines all applications. Names
+     * are cut at the first list index, so "hosts[0].port" is stored as "hosts". */
     json_t *conditional;
     /* For each property, the number of the Spring document that set it (record_number). It is keyed
      * by profile and application, like `values`. */
@@ -208,11 +208,13 @@ static int by_rank(const void *a, const void *b)
 
 /* ---- precedence ---- */
 
-/* The importer adds documents in Spring's order of precedence, lowest first. But confman's /spring
- * routes rank configs in a fixed order. From highest to lowest, that order is: an application's
- * configs for a profile, the configs that all applications share for that profile, and the configs
- * without a profile. Because the two orders can differ, adding a document also removes any earlier
- * value that /spring would wrongly rank above it. */
+/* confman's /spring routes rank configs in a fixed order, highest first:
+ * - an application's own configs for a profile;
+ * - the configs that all applications share for that profile;
+ * - configs without a profile.
+ * Spring's own order can differ. To get Spring's result, the importer adds documents from lowest to
+ * highest precedence. Each document removes the earlier values that /spring would wrongly
+ * prefer. */
 
 /* Returns the length of a property name before its first list index: 5 for both "hosts[0].port" and
  * "hosts". */
@@ -237,9 +239,9 @@ static bool replaces_root(const char *name)
     return !rest.len || span_starts(rest, SPAN("[0]"));
 }
 
-/* Removes the entries of `properties` that a new property `name` overrides. A name such as "hosts"
- * or "hosts[0]" replaces the whole list; `indexed` has the names of that list's existing entries,
- * or is NULL. */
+/* Removes the entries of `properties` that the new property `name` overrides. Spring replaces a
+ * list as a whole, so "hosts" or "hosts[0]" overrides every "hosts[N]". `indexed` holds the names
+ * of the list's existing elements, or is NULL. */
 static void remove_overridden(json_t *properties, json_t *indexed, const char *name)
 {
     const char *other;
@@ -299,12 +301,11 @@ static void add_document(struct repository *r, const char *profile, const char *
 
 /* ---- documents ---- */
 
-/* Records in r->numbers which document of a Spring file set each property. An application's
- * documents are numbered from 1, and a higher number takes precedence.
- *
- * There are two special numbers. Documents in a profile's own file, such as shop-dev.yml, get 0.
- * Documents for the profile "default" get -1, so that they override no other profile. `profile` is
- * NULL for a document that always applies. */
+/* Records in r->numbers the number of the document that set each property. A higher number wins.
+ * - An application's documents are normally numbered from 1.
+ * - Documents in a profile's own file, such as shop-dev.yml, get 0.
+ * - Documents for the profile "default" get -1, so that they override no other profile.
+ * `profile` is NULL for a document that always applies. */
 static void record_number(struct repository *r, const char *profile, const struct source_file *f,
                           json_t *document)
 {
@@ -325,9 +326,9 @@ static void record_number(struct repository *r, const char *profile, const struc
                                      root_len(name), json_true());
         json_object_setn_new_nocheck(object_at(r->conditional, ANY), name, root_len(name),
                                      json_true());
-        /* Create the application's entry in the profile "default", even if it stays empty.
-         * add_numbers then writes the config "@on-profile" there, which tells the server that the
-         * application has documents with a profile condition. */
+        /* Make sure that the application exists in the profile "default", even without properties.
+         * Its config "@on-profile" will be stored there. That config tells the server that some of
+         * the application's properties apply only to certain profiles. */
         object_at(object_at(r->values, BASE), f->application);
     }
 }
@@ -355,8 +356,8 @@ static bool depends_on_platform(json_t *document)
     return false;
 }
 
-/* Adds a document's size to the total, for one profile. Returns false if the repository has become
- * too large. */
+/* Adds the size of a document's properties to r->bytes. Call it once for each profile that the
+ * document applies to. Returns false if the total exceeds IMPORT_BYTES_MAX. */
 static bool charge_document(struct repository *r, const char *profile, json_t *document)
 {
     const char *name;
@@ -602,13 +603,13 @@ static void add_configs(struct import_session *h, const char *profile, const cha
     json_decref(slashed);
 }
 
-/* Adds the config "@on-profile". A Spring file can hold several documents, and their order affects
- * which value of a property wins. This config maps each property for which the order matters to the
- * number of the document that set it.
+/* Adds the config "@on-profile", which maps property names to the number of the document that set
+ * them. A Spring file can hold several documents, and their order decides which value wins. Only
+ * properties for which the order matters are listed.
  *
- * If any of the application's documents is limited to certain profiles, the config is written to
- * the environment "default" even if it is empty. Its presence tells the /spring routes that such
- * documents exist. */
+ * The config's presence in the environment "default" also tells the /spring routes that the
+ * application has profile-specific documents. For that purpose it is written even if it is
+ * empty. */
 static void add_numbers(struct repository *r, const char *profile, const char *application,
                         json_t *own)
 {
