@@ -127,7 +127,7 @@ static struct catalog_invalidated_query *touch(struct catalog *c, struct span ns
     return &c->touched.items[c->touched.n - 1];
 }
 
-/* Returns the namespace's entry in the list of changed queries, adding it if needed. */
+/* Returns the namespace's entry in the list of blocking queries to wake, adding it if needed. */
 static struct catalog_invalidated_query *touch_ns(struct catalog *c, struct catalog_ns *ns)
 {
     for (size_t i = 0; i < c->touched.n; i++)
@@ -174,7 +174,7 @@ static void touch_missing(struct catalog *c, struct catalog_ns *ns, int64_t revi
 
 struct instance_versions {
     const struct kv_version *record, *health, *maintenance;
-    int64_t revision; /* the highest revision of the three keys */
+    int64_t revision; /* the highest revision of the record, health and maintenance keys */
 };
 
 static struct catalog_instance *find_instance(const struct catalog_agent *a, struct span service,
@@ -299,10 +299,9 @@ static void place_instance(struct catalog *c, struct catalog_instance *i, struct
     catalog_list_add(hidden ? &s->hidden : &s->instances, c->alloc, i, catalog_compare_by_agent);
 }
 
-/* Raises the revision of the service `s` to at least that of `node`, a host that runs one of its
- * instances. Normally a change to a host raises the revisions of all its services (touch_all). But
- * while the index is rebuilt, a host may be loaded before its services, which would then miss its
- * revision. */
+/* Raises the revision of the service `s` to at least the revision of `node`, one of its hosts. A
+ * change to a host must raise the revisions of all its services. But a rebuild of the index may
+ * load the host first, so each service has to catch up when it is loaded. */
 static void inherit_node_revisions(struct catalog *c, struct catalog_service *s,
                                    const struct catalog_instance *node)
 {
@@ -459,8 +458,9 @@ static bool name_matches_key(struct catalog *c, const struct catalog_record *r,
            span_equal(catalog_escape_name(r->name, &c->spare), p->service);
 }
 
-/* Updates one instance in the index from its three keys. After a deletion, pass the deletion's
- * revision as `revision`, because it cannot be read from the remaining keys. */
+/* Reloads one instance into the index from its record, health and maintenance keys. After a
+ * deletion, pass the deletion's revision as `revision`, because the remaining keys do not have
+ * it. */
 static void refresh(struct catalog *c, const struct kv *kv, const struct catalog_key_parts *p,
                     int64_t revision)
 {

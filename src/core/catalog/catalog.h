@@ -110,9 +110,9 @@ struct catalog_check {
      * result counts. For warnings, 0 means never. */
     uint16_t failures, warnings, successes;
     int64_t interval_ms, timeout_ms; /* for checks that members probe */
-    /* ttl_ms is the check's TTL, or 0 if it has none. Despite its name, hide_after_ms is how long
-     * the check may be critical before the instance is deregistered. If it is 0, the instance is
-     * hidden from lookups after CATALOG_HIDE_MS instead. */
+    /* ttl_ms is the check's TTL, or 0 if it has none. hide_after_ms is Consul's
+     * DeregisterCriticalServiceAfter. If hide_after_ms is 0, a critical instance is hidden from
+     * lookups after CATALOG_HIDE_MS. */
     int64_t ttl_ms, hide_after_ms;
     enum catalog_status initial;
     /* catalog_read_instance_record fills in the remaining fields from the health record. */
@@ -171,8 +171,8 @@ struct catalog_tags { /* shared by all instances with the same tags */
 enum catalog_host { CATALOG_HOST_NAME, CATALOG_IPV4, CATALOG_IPV6 };
 struct catalog_address {
     uint8_t bytes[16]; /* IPv4 uses the first 4 bytes */
-    /* An enum catalog_host; if it is CATALOG_HOST_NAME, catalog_read_instance_record gives the
-     * name. */
+    /* The kind of address (enum catalog_host). A host name is not stored in this struct, and must
+     * be read from the instance's record. */
     uint8_t host;
 };
 
@@ -228,14 +228,13 @@ struct catalog_list {
 struct catalog_service {
     struct tree_node node;
     struct catalog_ns *ns;
-    struct span key;               /* the name as stored in keys: lower case, escaped */
+    struct span key;               /* the service's name, in lower case and percent-encoded */
     struct catalog_list instances; /* visible instances; may be empty */
     struct catalog_list hidden;
     struct catalog_list by_id; /* visible and hidden instances, by ID and agent */
     int64_t revision;
-    /* The sequence number (catalog.turn) of the last batch of store changes that affected this
-     * service. It ensures that the service's blocking queries are queued for waking only once per
-     * batch. */
+    /* Prevents waking this service's blocking queries twice for one batch of store changes. It is
+     * the sequence number (catalog.turn) of the last batch that changed the service. */
     uint64_t touched;
     uint32_t n_tombstones; /* number of recently deregistered instances */
     /* Each namespace stores a hash of its list of services, and a change of that hash wakes
@@ -278,10 +277,13 @@ void catalog_begin_rebuild(struct catalog *c);
 bool catalog_rebuild_step(struct catalog *c, const struct kv *kv, size_t budget);
 bool catalog_is_ready(const struct catalog *c);
 
-/* Sets the list of cluster members, in any order. If several share an address, the first is
- * used. If that changes anything, replaces the list of changed queries and returns true. */
+/* Sets the list of cluster members, in any order. If several share an address, the first is used.
+ * Returns true if the members have changed. The list of blocking queries to wake then holds only
+ * the queries that this change affects. */
 bool catalog_set_members(struct catalog *c, const struct catalog_member *members, size_t n);
-/* Rises when the members' nodes change. No revision does, so caches must compare this as well. */
+/* Returns how often the list of cluster members has changed. Members appear as catalog nodes, but
+ * changing them raises no revision. A cache must therefore check this count as well as
+ * revisions. */
 uint64_t catalog_count_member_changes(const struct catalog *c);
 
 /* Identifies query responses that the last catalog_apply_kv_changes may have changed, so that
@@ -296,8 +298,7 @@ struct catalog_invalidated_query {
 };
 size_t catalog_get_blocking_queries_to_wake(const struct catalog *c,
                                             const struct catalog_invalidated_query **out);
-/* Clears the list of changed responses that catalog_get_blocking_queries_to_wake returns. Call it
- * before applying provisional (uncommitted) writes. */
+/* Clears the list of blocking queries to wake. Call it before applying provisional writes. */
 void catalog_clear_blocking_query_wake_list(struct catalog *c);
 
 /* ---- queries; service and namespace names are unescaped and case-insensitive ---- */
@@ -308,9 +309,7 @@ const struct catalog_service *catalog_find_service(const struct catalog *c, stru
 /* Returns the name in the client's spelling, such as "Web". */
 struct span catalog_service_name(const struct catalog_service *s, struct arena *arena);
 struct span catalog_instance_id(const struct catalog_instance *i);
-int64_t
-/* the record's create revision */
-catalog_instance_get_create_revision(const struct catalog_instance *i);
+int64_t catalog_instance_get_create_revision(const struct catalog_instance *i);
 int64_t catalog_instance_mod_revision(const struct catalog_instance *i);
 /* Returns the worse of the instance's own status and its agent's status. */
 enum catalog_status catalog_instance_status(const struct catalog_instance *i);
@@ -349,7 +348,7 @@ const struct catalog_agent *catalog_next_agent(struct catalog_iterator *iterator
 const struct catalog_agent *catalog_find_agent(const struct catalog *c, struct span ns,
                                                struct span address);
 struct span
-catalog_agent_namespace(const struct catalog_agent *a); /* the namespace as stored in keys */
+catalog_agent_namespace(const struct catalog_agent *a); /* returns the lower-case, escaped form */
 /* Buffer size for a node's name. A node is named after the cluster member on that host, or else
  * after its address, as in "ip-10-0-0-5". */
 enum { CATALOG_NODE_NAME = 256 };
@@ -396,10 +395,10 @@ static inline enum catalog_status catalog_get_check_status(const struct catalog_
 
 /* ---- heartbeats: tracked locally by each member, not replicated ---- */
 
-/* The timer of one health check. Its times are milliseconds on the caller's monotonic clock, set by
- * catalog_set_monotonic_clock. Writing an instance's record counts as a heartbeat for all its
- * checks, but leaves the field `via` unchanged. That field says how the last real heartbeat
- * arrived. 0 means that there has been none yet; the caller defines all other values. */
+/* The timer of one health check. Times are milliseconds on the caller's monotonic clock.
+ *
+ * `via` says how the last heartbeat arrived, as a value that the caller defines; 0 means none yet.
+ * Writing an instance's record restarts the TTLs of all its checks, but does not set `via`. */
 
 struct catalog_check_timer {
     struct catalog_check_timer *next;
@@ -440,11 +439,11 @@ void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, s
 void catalog_set_default_last_heartbeat_time(struct catalog *c, int64_t at_ms);
 /* Returns the earliest time at which a TTL may expire, or INT64_MAX if no TTL is scheduled. */
 int64_t catalog_next_ttl_expiry(const struct catalog *c);
-/* Returns the timer of a check whose TTL has expired. The caller must pass it to
- * catalog_timer_postpone or catalog_timer_cancel; a canceled timer restarts at the next heartbeat.
+/* Returns the timer of a check whose TTL has expired, or NULL. Pass a returned timer to
+ * catalog_timer_postpone or catalog_timer_cancel. A canceled timer restarts at the next heartbeat.
  *
- * If NULL is returned, call again at catalog_next_ttl_expiry. That time may be now, because one
- * call examines a limited number of timers. */
+ * One call examines a limited number of timers, so it can return NULL although a TTL has expired.
+ * Call again at the time that catalog_next_ttl_expiry returns, which may be now. */
 struct catalog_check_timer *catalog_next_expired_ttl(struct catalog *c);
 void catalog_timer_postpone(struct catalog *c, struct catalog_check_timer *t, int64_t until_ms);
 void catalog_timer_cancel(struct catalog *c, struct catalog_check_timer *t);
@@ -480,13 +479,13 @@ struct catalog_probers {
 
 const struct catalog_probers *catalog_get_prober_list(const struct catalog *c);
 void catalog_encode_prober_list(const struct catalog_probers *p, struct buf *out);
-void catalog_set_local_member_id(struct catalog *c, uint64_t member); /* sets this member's ID */
+void catalog_set_local_member_id(struct catalog *c, uint64_t member);
 /* Returns the ID of the member that probes the instance; 0 means the leader. */
 uint64_t catalog_get_probing_member(const struct catalog *c, const struct catalog_instance *i);
 /* True if the latest assignment of probes moved the instance from another member to this member. */
 bool catalog_probe_was_reassigned_to_self(const struct catalog *c,
                                           const struct catalog_instance *i);
-/* Call this for an instance that this member has just taken over probing. It schedules an early
+/* Call this when an instance's probes have been reassigned to this member. It schedules an early
  * probe for each check that is failing, or whose last probe may have been missed. */
 void catalog_schedule_probes_after_takeover(struct catalog *c, const struct catalog_instance *i);
 /* True if any instance has been registered, so that there is probing work to assign. */
@@ -584,9 +583,10 @@ typedef void catalog_tombstone_visit(void *context, const struct catalog_key_par
 void catalog_visit_deregistered_since(const struct catalog *c, struct span ns, int64_t revision,
                                       catalog_tombstone_visit *visit, void *context);
 
-/* Visits the uncommitted values in the namespace CATALOG_NS, and those that were recently replaced,
- * merged or dropped. The store's revisions do not reveal these changes. `record` is NULL for a
- * health or maintenance key. An instance can be visited several times. */
+/* Callback for catalog_visit_provisional_value_history, which reports provisional changes in the
+ * default namespace. They have no revision, so the store's history does not show them. It reports
+ * current provisional values and those recently replaced, merged or dropped, so an instance can
+ * appear several times. `record` is NULL for a health or maintenance key. */
 typedef void catalog_uncommitted_visit(void *context, const struct catalog_key_parts *instance,
                                        const struct kv_version *record);
 void catalog_visit_provisional_value_history(const struct catalog *c,
@@ -615,7 +615,7 @@ uint64_t catalog_blocking_query_index(const struct catalog *c, struct span ns, s
 
 /* ---- keys ---- */
 
-/* Returns a name in the form used in keys: lower case and escaped. */
+/* Converts a name to lower case and percent-encodes it, for use in a store key. */
 struct span catalog_escape_name(struct span name, struct arena *arena);
 /* Builds a key. prefix is CATALOG_SERVICES, CATALOG_HEALTH or CATALOG_MAINTENANCES. */
 struct span catalog_build_instance_store_key(const char *prefix, struct span ns,
@@ -649,7 +649,7 @@ const char *catalog_validate_record(const struct catalog_record *r, struct span 
 struct catalog_write_context {
     const struct catalog *catalog;
     const struct kv *kv;
-    struct span ns;      /* the namespace as stored in keys: lower case, escaped */
+    struct span ns;      /* the namespace, in lower case and percent-encoded */
     struct span agent;   /* the registering host's IP address, in canonical form */
     int64_t now_ms;      /* wall clock */
     struct arena *arena; /* holds the transaction that is built */
@@ -668,8 +668,9 @@ struct catalog_write_context {
 enum err catalog_build_register_txn(const struct catalog_write_context *context, struct span id,
                                     const struct catalog_record *r, bool replace,
                                     struct txn *out) MUST_CHECK;
-/* Like catalog_build_register_txn, but r replaces the old record completely. Checks get the status
- * given in r, and a difference is recorded as a status change. Maintenance is kept. */
+/* Builds the transaction that registers an instance and replaces its whole record with `r`. Each
+ * check gets the status given in `r`. If its old status differs, the change is added to the status
+ * history. Maintenance mode is kept. */
 enum err catalog_build_overwrite_instance_txn(const struct catalog_write_context *context,
                                               struct span id, const struct catalog_record *r,
                                               struct txn *out) MUST_CHECK;
@@ -757,7 +758,7 @@ enum catalog_op {
 
 struct catalog_write {
     enum catalog_op op;
-    struct span ns, agent; /* ns is not escaped or converted to lower case */
+    struct span ns, agent; /* ns is in the client's spelling, not escaped */
     /* For registering, deregistering, maintenance and adding a check: the instance ID, or empty for
      * the host itself. */
     struct span id;
@@ -769,9 +770,8 @@ struct catalog_write {
     /* One check for CATALOG_CHECK_ADD, or an array of n_checks for CATALOG_PUT. */
     const struct catalog_check *check;
     size_t n_checks;
-    /* The name of the instance's service, if the client gave it. A registration must leave this
-     * empty if it is allowed to replace an instance of another service that has the same instance
-     * ID. */
+    /* The instance's service name, if the client gave one. If it is set, a registration cannot
+     * replace another service's instance that has the same ID. */
     struct span service;
     /* For CATALOG_DEREGISTER: if set, the host to which the instance has moved. The write fails
      * with ERR_INSTANCE_NOT_FOUND unless the instance is still registered there. Its transaction
@@ -828,11 +828,14 @@ enum {
 #define CATALOG_FORGET_MS (INT64_C(7) * 24 * 3600 * 1000)
 #define CATALOG_TOMBSTONE_MS (INT64_C(3600) * 1000) /* minimum lifetime of a tombstone */
 
-/* Builds the transaction that hides an instance which has been critical for too long. Deregisters
- * the instance instead if it has been hidden for too long, or critical for its check's
- * hide_after_ms. Otherwise the transaction is empty. `contact_ms` is how long the leader has been
- * in contact with all members. If that time is so short that the leader may have missed writes or
- * heartbeats, the deregistration is postponed. */
+/* Builds the transaction that hides or deregisters a failed instance. It is empty if neither is
+ * due.
+ * - The instance is hidden from lookups once it has been critical for too long.
+ * - It is deregistered once it has been hidden for too long, or once a check has been critical for
+ *   that check's hide_after_ms.
+ *
+ * A deregistration is postponed if the leader may have missed writes or heartbeats. This is decided
+ * from `contact_ms`, which is how long the leader has been in contact with all members. */
 enum err catalog_build_expire_instance_txn(const struct catalog_write_context *context,
                                            const struct catalog_instance *i, int64_t contact_ms,
                                            struct txn *out) MUST_CHECK;
@@ -850,5 +853,6 @@ void catalog_build_txn_to_sync_blocking_query_indexes(struct catalog *c, struct 
 /* Adds a write that raises the X-Consul-Index of all queries on the namespace, except the list of
  * services. `ns` is escaped. The write wakes no blocking query. */
 void catalog_add_index_floor_to_txn(struct span ns, struct txn *out);
-/* Returns the revision of the last such write, or 0. */
+/* Returns the revision of the namespace's "/floor" key, or 0. Queries on the namespace's services
+ * and nodes never report a lower revision. */
 int64_t catalog_index_floor_revision(const struct catalog *c, struct span ns);

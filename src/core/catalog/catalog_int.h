@@ -4,7 +4,8 @@
 #include "base/map.h"
 #include "base/vec.h"
 
-/* Writes a name in its key form and returns the length. out must hold 3 * name.len bytes. */
+/* Converts a name to lower case and percent-encodes it, for use in a store key. Returns the length.
+ * `out` must hold 3 * name.len bytes. */
 size_t catalog_escape_name_into(struct span name, uint8_t *out);
 
 /* The three keys of an instance. CATALOG_KEY_KINDS is their number; catalog_classify_key returns it
@@ -21,9 +22,9 @@ enum catalog_key_kind catalog_classify_key(struct span key, struct catalog_key_p
 /* The start of the stored JSON of a registry value that was accepted without a quorum and committed
  * later. "late_ms" is the time from the client's request to the commit. */
 #define CATALOG_LATE "{\"late_ms\":"
-/* The JSON prefix of a health check edit that was accepted without a quorum and committed later. As
- * in CATALOG_LATE, the field holds the delay in milliseconds. The field has a different name so
- * that conflict resolution does not mistake the edit for a newer registration. */
+/* The start of the stored JSON when a provisional edit of a health check is committed. The field
+ * holds the commit delay. Registrations use "late_ms" instead, so that conflict resolution does not
+ * mistake a check edit for a newer registration. */
 #define CATALOG_CHECK_LATE "{\"check_late_ms\":"
 #define CATALOG_AGE_MS_MAX (INT64_C(1) << 48)
 /* Returns the time from a client's request to its commit, for a value that was accepted without a
@@ -82,8 +83,8 @@ struct catalog_ns {
     struct span name;
     struct tree services, agents;
     struct tree spellings; /* the hosts that have a node name, sorted by that name in lower case */
-    /* The highest revision of any instance's key in this namespace. It is never below the field
-     * `floor`. */
+    /* The highest revision of any instance's key in this namespace, or `floor` if that is
+     * higher. */
     int64_t newest;
     /* The revision that queries for a nonexistent service report. It is the revision at which an
      * instance was last deregistered or hidden. */
@@ -152,8 +153,8 @@ struct catalog {
     /* Maps the hash of a namespace, agent and ID to its newest tombstone. */
     struct map last_tombstones;
     struct catalog_heap dues[2]; /* [0]: TTL timers; [1]: probe timers */
-    /* `now_ms` is the monotonic time that the caller last set. `floor_ms` is the time of the last
-     * heartbeat that is assumed for checks that have had none. */
+    /* now_ms is the current monotonic time, as set by the caller. A check that has never had a
+     * heartbeat counts its TTL from floor_ms. */
     int64_t now_ms, floor_ms;
     int64_t expiring_ms; /* when this member began to expire checks as the leader */
     /* Token bucket that limits, for the whole cluster, writes which change only a check's output.
@@ -206,7 +207,7 @@ void catalog_overlay_close(struct catalog *c);
 /* Suffix of the key CATALOG_LISTS + namespace + "/floor", whose value is empty. Queries for the
  * namespace's services and nodes never report a revision below this key's revision. */
 #define CATALOG_FLOOR_SUFFIX "/floor"
-/* Like catalog_service_revision, for an escaped name. */
+/* Returns the revision that queries on the service report. The name must already be escaped. */
 int64_t catalog_service_revision_by_escaped_name(const struct catalog_ns *ns,
                                                  struct span escaped_name);
 void catalog_add_service_list_hash_to_txn(const struct catalog_ns *ns, uint64_t hash,
@@ -293,7 +294,7 @@ void catalog_reindex_cluster_members(struct catalog *c);
  * an instance with the same service name and ID there. */
 void catalog_add_builtin_consul_service(struct catalog *c, struct catalog_agent *a);
 void catalog_free_cluster_members(struct catalog *c);
-/* Adds the agent's node and services to the list of changed queries. Raises no revision. */
+/* Marks the blocking queries on this host and its services for waking. Raises no revision. */
 void catalog_mark_agent_blocking_queries_for_wakeup(struct catalog *c,
                                                     const struct catalog_agent *a);
 
@@ -305,9 +306,9 @@ int catalog_compare_by_agent(const struct catalog_instance *a, const struct cata
 int catalog_compare_by_id(const struct catalog_instance *a, const struct catalog_instance *b);
 int catalog_compare_by_id_and_agent(const struct catalog_instance *a,
                                     const struct catalog_instance *b);
-/* True if the visible instance `i` has the same tags as a neighbor in its service's list. This is a
- * cheap way to see that adding or removing `i` leaves the service's set of tags unchanged, and so
- * also the hash of the service list. */
+/* True if the visible instance `i` has the same tags as the previous or next instance of its
+ * service. If so, adding or removing `i` cannot change the service's set of tags, and the service
+ * list hash need not be recomputed. */
 bool catalog_list_neighbor_has_same_tags(const struct catalog_instance *i);
 typedef int catalog_order(const struct catalog_instance *a, const struct catalog_instance *b);
 void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalog_instance *i,

@@ -43,14 +43,14 @@ static bool is_critical_too_long(const struct catalog_instance *i, const struct 
     return c->status == CATALOG_CRITICAL && since && now - since >= critical_limit_ms(c);
 }
 
-/* Returns how long to postpone an automatic deregistration: CATALOG_POSTPONE_MS, or 0 once the
- * leader has been in contact with all members for long enough (contact_ms).
+/* Returns how long to postpone an automatic deregistration: CATALOG_POSTPONE_MS or 0.
  *
- * A member that is cut off acknowledges registrations and heartbeats, but cannot forward them.
- * After it reconnects, it needs time to commit those writes. The next check result then takes up to
- * the TTL or probe interval of the timer `t`, which may be NULL. The contact must have lasted for
- * both periods together. The second period is capped, because the checks of an agent have a
- * practically infinite TTL. */
+ * A partitioned member accepts registrations and heartbeats that the leader does not see. So the
+ * leader postpones until its contact with all members (contact_ms) has lasted long enough for:
+ * - a reconnected member to commit its provisional writes, and then
+ * - one TTL or probe interval of the check to pass. This time is capped, because an agent's checks
+ *   have a practically infinite TTL.
+ * `t` is the check's timer, and may be NULL. */
 static int64_t postponement_ms(const struct catalog_check_timer *t, int64_t contact_ms)
 {
     enum { MERGE_MS = 60 * 1000, TTL_MS_MAX = 3600 * 1000 };
@@ -68,12 +68,10 @@ static bool is_hidden_too_long(const struct catalog_instance *i, int64_t now, in
     return overdue_ms >= postponement_ms(NULL, contact_ms);
 }
 
-/* True if the check has been critical for long enough to deregister its instance.
- *
- * Two kinds of check never deregister an instance: a check without a type, whose status is set by
- * hand, and a flapping check (CATALOG_DAMPED), whose probes already pass. The result is also false
- * for a while after an election. No check results could be stored without a leader, so the new
- * leader waits for fresh ones. */
+/* True if the check has been critical for long enough to deregister its instance. Always false:
+ * - for a check without a type, whose status is set by hand;
+ * - for a flapping check that is held critical although its probes pass;
+ * - shortly after an election, because no check results could be stored without a leader. */
 static bool should_deregister(const struct catalog_write_context *x,
                               const struct catalog_instance *i, const struct catalog_check *c,
                               int64_t postponed_ms)

@@ -127,9 +127,8 @@ static void probe_soon(struct catalog *c, struct catalog_check_timer *t)
     schedule(c, t, c->now_ms + jitter_ms(t, t->ttl_ms < SPREAD_MS ? t->ttl_ms : SPREAD_MS));
 }
 
-/* Updates a check's probe timer. Writing one check of an instance calls this for all of its checks.
- * To keep that from cancelling the other checks' scheduled retries, a retry is cancelled only if
- * this check's own stored result has changed. */
+/* Updates a check's probe timer. This is called for all checks of an instance whenever one of them
+ * is written. So a scheduled retry is canceled only if this check's own result has changed. */
 static void set_probe_timer(struct catalog *c, struct catalog_check_timer *t,
                             const struct catalog_check *check)
 {

@@ -137,8 +137,8 @@ void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalo
 {
     uint32_t at = lower_bound(l, i, order);
     CHECK(at == l->n || l->items[at] != i);
-    /* To make room, shift the shorter side of the list. Lists of fewer than four items always shift
-     * the back, because they have no free slots at the front. */
+    /* Make room by shifting the items before or after the new one, whichever are fewer. A list of
+     * fewer than four items has no free slots at the front, so it always shifts the later items. */
     bool shift_front = l->n >= 4 && at < l->n / 2;
     if (shift_front ? !l->front : l->front + l->n == l->cap)
         reallocate(l, alloc);

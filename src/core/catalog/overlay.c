@@ -6,8 +6,8 @@
 #include "base/format.h"
 #include "core/catalog/catalog_int.h"
 
-/* Tracks the X-Consul-Index of a service or namespace while its responses include writes that were
- * accepted without a quorum. `shadows` is the number of such uncommitted values. */
+/* Tracks the X-Consul-Index of a service or namespace that has provisional writes. The field
+ * `shadows` counts its uncommitted values. */
 struct mark {
     size_t shadows;
     uint64_t index;   /* the blocking-query index when the uncommitted values last changed */
@@ -174,12 +174,12 @@ static uint64_t mark_key(struct span ns, struct span service)
 }
 
 /* Returns the X-Consul-Index of a response that combines committed data at `revision` with
- * uncommitted writes, which were accepted without a quorum.
+ * provisional writes.
  *
- * A revision R normally has index(R) = R << INDEX_SHIFT. If R was committed after the last
- * uncommitted write, the result lies between index(R-1) and index(R). It must be above index(R-1),
- * because another member may have given the client that index with older data. It must be below
- * index(R), so that the index rises once more when no uncommitted write remains. */
+ * A revision R normally has index(R) = R << INDEX_SHIFT. If R is newer than the last provisional
+ * write, we return a value between index(R-1) and index(R):
+ * - Above index(R-1), because the client may already have that index from another member.
+ * - Below index(R), so that the index can rise again when the provisional writes are gone. */
 static uint64_t mark_index(const struct mark *m, int64_t revision)
 {
     if (revision <= m->revision)
@@ -209,13 +209,12 @@ static void set_floor(struct catalog *c, struct span ns, struct span service, ui
         c->overlay.index = index;
 }
 
-/* Raises the blocking-query indexes of a key's service and namespace after an uncommitted change.
- * `more` is the change in the number of uncommitted values.
+/* Raises the blocking indexes of the key's service and namespace after a provisional write is added
+ * or removed. `more` is the change in the number of uncommitted values.
  *
- * The new indexes lie in the gap between the newest revision's index and the next revision's, so
- * that a later commit has a higher index. Each member starts at a different offset in that gap.
- * Members have different uncommitted values, and should not report the same index for different
- * responses. */
+ * A provisional write has no revision. It gets an index between those of the current and the next
+ * revision, so that a later commit has a higher one. Each member starts at a different offset in
+ * this gap, so that members with different provisional writes do not report the same index. */
 static void mark(struct catalog *c, struct span key, int more)
 {
     struct catalog_key_parts p;
@@ -229,9 +228,9 @@ static void mark(struct catalog *c, struct span key, int more)
     if (more >= 0 && c->overlay.index < lowest)
         c->overlay.index = lowest;
     c->overlay.index++;
-    /* Update the X-Consul-Index of the namespace (i = 0), and then that of the service. `highest`
-     * saves the namespace's index, because service queries return it while a host's own checks or
-     * maintenance mode are uncommitted, and must not return a lower index afterwards. */
+    /* Update the namespace's X-Consul-Index (i = 0), and then the service's. While a host's own
+     * checks or maintenance mode are uncommitted, service queries report the namespace's index.
+     * Save that index in `highest`, so that they never report a lower one afterwards. */
     uint64_t highest = 0;
     for (int i = 0; i < 2; i++) {
         struct mark *m = map_get(&c->overlay.marks, keys[i]);
@@ -252,8 +251,8 @@ static void mark(struct catalog *c, struct span key, int more)
     }
 }
 
-/* Returns the hash key under which the map overlay.marks tracks the blocking-query index of a
- * service with uncommitted changes. An empty `service` stands for the whole namespace. */
+/* Returns a service's key in overlay.marks, the map of blocking indexes for provisional writes. An
+ * empty `service` stands for the whole namespace. */
 static uint64_t query_key(const struct catalog_ns *in, struct span service)
 {
     uint8_t bytes[3 * CATALOG_NAME_MAX];
@@ -280,12 +279,11 @@ static uint64_t index_of_uncommitted_writes(const struct catalog *c, struct span
 }
 
 /* Returns the lowest X-Consul-Index that a response at this revision may report: the saved minimum
- * f->index, plus 1 for each revision committed since it was saved.
+ * f->index, plus 1 for each revision since it was saved.
  *
- * The index is normally the revision times 256, and each write accepted without a quorum raises it
- * further. After more than 255 such writes, f->index is above the normal index of the next
- * revisions. Without the increment per revision, those commits would not change the reported index,
- * and blocking queries would not wake. */
+ * The addition ensures that every commit raises the index and wakes blocking queries. It matters
+ * after more than 255 provisional writes. Each of them raises f->index, which then exceeds the
+ * normal index (revision * 256) of the next commits. */
 static uint64_t floor_index(const struct index_floor *f, int64_t revision)
 {
     return f->index + (uint64_t)(revision > f->revision ? revision - f->revision : 0);
@@ -317,9 +315,11 @@ static bool floor_is_ahead(const struct index_floor *f, int64_t revision)
     return floor_index(f, revision) > (uint64_t)revision << INDEX_SHIFT;
 }
 
-/* Returns the lowest revision from which a blocking query on `service` can derive its
- * X-Consul-Index. ALL_SERVICES stands for the queries on the whole namespace, except the list of
- * services. An empty `service` gives a lower limit that holds for every service. */
+/* Returns a lower bound for the revision that a blocking query reports. `service` selects the
+ * queries:
+ * - a service name: queries on that service;
+ * - empty: queries on any single service;
+ * - ALL_SERVICES: queries on the whole namespace, except for the list of services. */
 static int64_t lowest_revision(const struct catalog_ns *in, struct span service)
 {
     if (span_equal(service, ALL_SERVICES))

@@ -379,9 +379,8 @@ enum err catalog_build_overwrite_instance_txn(const struct catalog_write_context
     apply_statuses(context, &old, &d);
     enum err e = deregister_duplicates(context, service, id, out);
     for (size_t i = 0; i < r->n_checks; i++) {
-        /* If another instance has this check ID, add that instance to `others`, so that the check
-         * is removed from it below. adopt_check also copies the old check's results into the check
-         * that it is given. Those results are not wanted here, so pass a throwaway copy. */
+        /* If another instance has this check ID, add it to `others`, so that it loses the check
+         * below. Pass a copy of the check, because adopt_check overwrites its results. */
         struct catalog_check found = r->checks[i];
         adopt_check(context, id, &found, &others);
     }
@@ -499,8 +498,8 @@ enum err catalog_add_maintenance_to_txn(const struct catalog_write_context *cont
         return ERR_OK;
     if (!txn_has_capacity(t))
         return ERR_CHANGES;
-    /* Drop the pending deletion of a leftover maintenance key. The put below replaces it, and a
-     * transaction may write a key only once. */
+    /* A transaction may write a key only once. If `t` already deletes a leftover maintenance key,
+     * remove that deletion, because we put the same key below. */
     if (maintained(context, &d) && t->n_ops && t->ops[t->n_ops - 1].type != KV_OP_PUT)
         t->n_ops--;
     guard_key(t, d.key[RECORD], d.was[RECORD]);

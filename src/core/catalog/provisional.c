@@ -106,8 +106,8 @@ void provisional_writes_remove_write(struct provisional *p,
 static uint64_t slot_of(const struct catalog_write *w)
 {
     uint64_t kind = (uint64_t)w->op * 2 + w->replace;
-    /* A pending write replaces an earlier one with the same hash. So two registrations that affect
-     * checks or maintenance differently must get different hashes. */
+    /* A provisional write replaces an earlier one with the same hash. So two registrations that
+     * affect checks or maintenance differently must get different hashes. */
     if (w->op == CATALOG_REGISTER)
         kind += (uint64_t)(w->anew ? 2 + (w->text.len > 0) : w->replace && w->on) << 8;
     uint64_t slot =
@@ -171,10 +171,9 @@ bool provisional_write_removes_check(const struct provisional_entry *e, uint32_t
                                          : e->replaces_checks && !names_check(e, check);
 }
 
-/* True if the pending write `old` is its caller's first definition of some check since that check
- * was last removed. `old` must then be kept even if a later write defines the check again. Only the
- * first definition sets the check's initial status, and status updates between the two definitions
- * need the check to exist. */
+/* True if the provisional write `old` creates a health check, rather than redefining one that the
+ * same client created earlier. Such a write must be kept even if a later one redefines the check.
+ * It sets the check's initial status, and status updates in between need the check to exist. */
 static bool creates_check(const struct provisional_instance_writes *g,
                           const struct provisional_entry *old)
 {
@@ -193,8 +192,8 @@ static bool creates_check(const struct provisional_instance_writes *g,
     return false;
 }
 
-/* True if the pending client write `old` can be dropped because the newer write `e` replaces it.
- * `old` must be kept in these cases:
+/* True if the provisional client write `old` can be dropped because the newer write `e` replaces
+ * it. `old` must be kept in these cases:
  * - `old` was also proposed to Raft (its stamp is set), and that proposal may still commit.
  * - The current merge includes `old` but not `e`. If `old` were dropped, the instance of a client
  *   that keeps writing might never be merged.
@@ -210,13 +209,12 @@ static bool may_replace(const struct provisional *p, const struct provisional_en
            !(e->op == CATALOG_REGISTER && e->names_service && !old->names_service);
 }
 
-/* Removes those older provisional writes of an instance that the write at index `at` makes
- * unnecessary. The same client's first registration is kept, because its later writes need the
- * instance to exist.
- *
- * If the write is a deregistration whose request included the service name, one more write is kept:
- * the last registration whose request did not. That registration may have moved the instance ID
- * from service A to B. Without it, deregistering from B would leave A's instance in place. */
+/* Removes the instance's older provisional writes that the write at index `at` makes unnecessary.
+ * Two registrations are kept:
+ * - The client's first registration, because its later writes need the instance to exist.
+ * - The last registration by instance ID alone, if the new write deregisters by service name. That
+ *   registration may have moved the ID from service A to B. Without it, deregistering from B would
+ *   leave A's instance in place. */
 static void supersede(struct provisional *p, struct provisional_instance_writes *g, size_t at)
 {
     const struct provisional_entry *e = g->entries.items[at];
@@ -246,9 +244,10 @@ static bool is_full(const struct provisional *p, const struct provisional_instan
     return p->stats.entries >= PROVISIONAL_ENTRIES_MAX || p->stats.bytes >= PROVISIONAL_BYTES_MAX;
 }
 
-/* True if this member already has a copy of `head`, a registry write that was accepted without a
- * quorum. If our copy has only an estimate of when the write was accepted, and `head` has the exact
- * time, this removes our copy and returns false. The caller then stores `head` instead. */
+/* True if this member already has the provisional write `head`.
+ *
+ * As an exception, a copy with an exact acceptance time replaces one with an estimated time. In
+ * that case this removes our copy and returns false, so that the caller stores `head`. */
 static bool is_known(struct provisional *p, struct provisional_instance_writes *g,
                      const struct provisional_entry *head)
 {
@@ -331,9 +330,8 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
     const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
     if (w->op == CATALOG_CHECK_UPDATE) /* truncate the output to save journal space */
         b.write.text = utf8_truncate(w->text, CATALOG_OUTPUT_MAX);
-    /* In a pending registration, the field `on` means that committing the registration later may
-     * change the instance's maintenance mode. That is possible if the instance is in maintenance
-     * now, or if the registration itself turns maintenance on. */
+    /* Set `on` if this registration may change the instance's maintenance mode when it commits. It
+     * may end a maintenance that is active now, or start one. */
     if (w->op == CATALOG_REGISTER)
         b.write.on |= (i && i->own == CATALOG_MAINTENANCE) || (w->anew && w->text.len);
     struct provisional_entry head = { .accepted_ms = o->accepted_ms,
@@ -416,9 +414,8 @@ void provisional_writes_record_probe_result(struct provisional *p, const struct 
     struct provisional_instance_writes *g = provisional_writes_find_for_instance(p, &b.place);
     const struct provisional_entry *old = find_verdict(g, slot_of(&b.write), &at);
     struct provisional_entry head = { .verdict = true, .accepted_ms = p->now.clock_ms };
-    /* report->look means that the instance's port was probed only because its heartbeat is overdue.
-     * In that case an open port does not make the check pass, but only clears the result of the
-     * earlier probe. */
+    /* When an instance's heartbeat is overdue, its port is probed (report->look). An open port does
+     * not make the TTL check pass. It only clears the result of the previous port probe. */
     bool open_port = report->look && report->status != CATALOG_CRITICAL;
     if (open_port || report->status == c->status) {
         if (old && (open_port || old->failures))

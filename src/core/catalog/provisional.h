@@ -17,8 +17,9 @@
 enum {
     PROVISIONAL_ENTRIES_MAX = 50000,
     PROVISIONAL_BYTES_MAX = 32 << 20,
-    PROVISIONAL_GROUP_MAX = 80,  /* Maximum number of pending writes for one service instance. */
-    PROVISIONAL_ROUND_MAX = 500, /* maximum number of entries merged in one batch */
+    /* Maximum number of provisional writes for one service instance. */
+    PROVISIONAL_GROUP_MAX = 80,
+    PROVISIONAL_ROUND_MAX = 500, /* most provisional writes that are merged in one batch */
 };
 
 struct provisional;
@@ -41,8 +42,8 @@ struct provisional_stats {
     /* Count and size of the client writes; local probe results are not included. */
     size_t entries, bytes;
     size_t groups;
-    uint64_t newest; /* sequence number of the entry that was added last */
-    /* Number of times that an instance's pending writes have been merged into the store. */
+    uint64_t newest; /* sequence number of the newest provisional write */
+    /* Number of times that an instance's provisional writes have been merged into the store. */
     uint64_t merges;
 };
 const struct provisional_stats *provisional_writes_get_stats(const struct provisional *p);
@@ -58,7 +59,7 @@ struct provisional_origin {
      * then the wall clock time in that proposal, which identifies the write if the proposal
      * commits. It is 0 if there was no proposal. */
     int64_t stamp;
-    /* True to store two additional fields with the pending write: `credential`, and whether the
+    /* True to store two additional fields with the provisional write: `credential`, and whether the
      * client's request included the service name. Older members cannot decode these fields, so set
      * this only if the cluster version is at least MACHINE_LEVEL_CALLERS. */
     bool extended;
@@ -88,11 +89,11 @@ void provisional_writes_record_probe_result(struct provisional *p, const struct 
 
 /* ---- tracking the committed state ---- */
 
-/* Updates the writes that were accepted without a quorum, to account for the committed `changes`.
- * Call it after catalog_apply_kv_changes. `just_committed` is false during log replay.
+/* Updates the provisional writes after `changes` were committed. Call it after
+ * catalog_apply_kv_changes. `just_committed` is false during log replay.
  *
- * For each committed write that this member received from a client, appends the time since then to
- * `write_ages_out`. The caller sends these times to the other members. */
+ * If this member accepted one of the committed writes, appends that write's age to
+ * `write_ages_out`. The caller sends these ages to the other members. */
 void provisional_writes_on_kv_changes_committed(struct provisional *p,
                                                 const struct kv_change *changes, size_t n,
                                                 bool just_committed, struct buf *write_ages_out);
@@ -105,8 +106,8 @@ void provisional_writes_make_visible_in_catalog(struct provisional *p, bool has_
 
 /* ---- encoding of entries, for the journal and for other members ---- */
 
-/* Encodes the entries whose sequence number exceeds `after_sequence`, up to about max_bytes.
- * Returns the value of `after_sequence` for the next call. */
+/* Encodes the provisional writes whose sequence number exceeds `after_sequence`, up to about
+ * max_bytes. Returns the value of `after_sequence` for the next call. */
 uint64_t provisional_writes_encode_pending(const struct provisional *p, uint64_t after_sequence,
                                            size_t max_bytes, struct buf *out);
 /* Decodes a list of writes that were accepted without a quorum, and adds those that this member
@@ -129,21 +130,19 @@ void provisional_writes_record_committed_write_time(struct provisional *p, enum 
 void provisional_writes_record_ttl_update_time(struct provisional *p, const struct catalog_write *w,
                                                const struct catalog_key_parts *key_parts,
                                                int64_t accepted_ms, struct buf *write_ages_out);
-/* Records the time at which a client's write defined or replaced checks or maintenance. w->record
- * may be NULL. */
+/* Records when the client write `w` was accepted, if it defines health checks or replaces the
+ * instance's checks or maintenance mode. w->record may be NULL. */
 void provisional_writes_record_health_check_edit_time(struct provisional *p,
                                                       const struct catalog_write *w,
                                                       const struct catalog_key_parts *key_parts,
                                                       int64_t accepted_ms);
-/* Makes the next merge into the store cover only the pending writes that exist now. Call it before
- * requesting the Raft read index for that merge. The merge checks each write's permissions again,
- * and this order ensures that the check sees every revocation that was acknowledged before the
- * write was accepted. */
+/* Limits the next merge to the provisional writes that exist now. Call it before requesting the
+ * merge's read index, so that the read index is newer than all these writes. When the merge
+ * authorizes a write again, it then sees every revocation that preceded the write. */
 void provisional_writes_select_pending_for_commit(struct provisional *p);
-/* Starts committing the next batch of registry writes that were accepted without a quorum.
- * Resolving their conflicts with committed writes requires knowing which came later. So this
- * appends a request to `peer_request`, which asks the other members how long ago they accepted each
- * possibly conflicting write. */
+/* Starts committing the next batch of provisional writes. A conflict with a committed write is won
+ * by the later write, so we need the committed writes' ages. This appends a request for those ages
+ * to `peer_request`, to be sent to the other members. */
 void provisional_writes_begin_commit(struct provisional *p, struct buf *peer_request);
 void provisional_writes_encode_accept_time_reply(const struct provisional *p, struct span request,
                                                  struct buf *out);
@@ -158,7 +157,7 @@ void provisional_writes_on_accept_time_reply(struct provisional *p, struct span 
 
 struct provisional_merge {
     struct span group, author;
-    /* sequence number of the instance's last uncommitted write that `txn` covers */
+    /* sequence number of the instance's last provisional write that `txn` covers */
     uint64_t newest;
     size_t losers;
     struct txn txn; /* has no operations if nothing needs to be written */
@@ -177,7 +176,7 @@ struct provisional_authorizer {
      * `authorize` refused it with the error `e`. */
     void (*dropped)(void *context, const struct provisional_access *a, enum err e);
 };
-/* Builds the transaction that merges the next instance's pending writes in the current batch.
+/* Builds the transaction that merges the next instance's provisional writes in the current batch.
  * Returns false if the batch is finished. */
 bool provisional_writes_build_next_commit_txn(struct provisional *p,
                                               const struct provisional_authorizer *authorizer,

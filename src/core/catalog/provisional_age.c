@@ -46,9 +46,9 @@ provisional_writes_get_time_write_was_accepted(const struct provisional *p, stru
 
 /* ---- merged entries ---- */
 
-/* Records when the pending check update `e` was accepted. Does nothing if the check no longer
- * belongs to the instance. In that case the recorded time would never be freed, and the check's ID
- * may belong to another service. */
+/* Records when the provisional check update `e` was accepted, unless the instance no longer has the
+ * check. A time recorded for a removed check would never be freed, and could be attributed to
+ * another service that now uses the check's ID. */
 static void record_update_time(struct provisional *p, const struct provisional_entry *e)
 {
     struct provisional_write b = provisional_write_decode_from_entry(p, e);
@@ -72,10 +72,10 @@ void provisional_write_mark_committed(struct provisional *p, const struct provis
     }
     VEC_PUSH(&p->merged, p->alloc, e->id);
     note_arrival(p, e->id, (struct provisional_write_time){ p->now.clock_ms, false });
-    /* A check update that repeats the committed status writes nothing to the store, so record its
-     * time here to make it win against older pending updates. This has to wait until after the
-     * merge, which might have refused the update. Only the member that accepted the update records
-     * it, because the other members know its time only approximately. */
+    /* Record the time of a check update, so that it wins against older provisional updates. The
+     * store may not have that time, because an update that repeats the current status writes
+     * nothing. We record it only now, because the merge could have refused the update. Only the
+     * member that accepted the update does this, because no other knows the exact time. */
     if (e->op == CATALOG_CHECK_UPDATE && e->accepted_here)
         record_update_time(p, e);
 }
@@ -88,10 +88,9 @@ bool provisional_write_is_committed(const struct provisional *p, const struct pr
 /* ---- the times of client requests, including those that change nothing and so leave no write
  * ---- */
 
-/* The kinds of client action whose time is recorded, to resolve conflicts with writes that were
- * accepted without a quorum. The three constants here stand for defining one check, replacing all
- * checks of an instance, and replacing its maintenance setting. They continue after the values of
- * enum catalog_status, each of which stands for a client reporting that status for a check. */
+/* Client actions whose times are recorded, to resolve conflicts with provisional writes. The values
+ * up to CATALOG_CRITICAL mean that a client reported that status for a check. The constants here
+ * mean that it defined a check, replaced all checks, or replaced the maintenance setting. */
 enum { CHECK_DEFINED = CATALOG_CRITICAL + 1, CHECKS_REPLACED, MAINTENANCE_REPLACED };
 
 static uint64_t event_id(const struct catalog_key_parts *at, struct span id, int event)
@@ -134,14 +133,12 @@ void provisional_writes_record_health_check_edit_time(struct provisional *p,
         note_arrival(p, event_id(key_parts, key_parts->id, MAINTENANCE_REPLACED), a);
 }
 
-/* Lists the client actions that would cancel the pending write `b` if they happened after it. For
- * example, defining a check again cancels its pending removal. Stores the actions' IDs in `out` and
- * returns their number.
+/* Lists the later client actions that would cancel the provisional write `b`. For example, defining
+ * a check again cancels its removal. Stores their IDs in `out` and returns their number.
  *
- * Set `registered` if a pending registration of the instance will be committed before `b`. In that
- * case, a pending addition of a check is not cancelled by a later definition of the same check.
- * Committing the registration may remove that later definition, and without `b` the check would be
- * lost entirely. */
+ * Set `registered` if a provisional registration will be committed before `b`. If `b` adds a check,
+ * a later definition of that check then does not cancel `b`. The registration may remove the later
+ * definition, so that without `b` the check would be lost. */
 static size_t list_overrides(const struct provisional_write *b, bool registered, uint64_t out[2])
 {
     const struct catalog_write *w = &b->write;
@@ -312,10 +309,10 @@ bool instance_versions_differ_only_in_health_checks(struct provisional *p,
     return same;
 }
 
-/* Removes the pending write that the committed key version `v` came from, if there is one. This
- * happens if a registry write was kept as pending because its Raft proposal got no quorum in time,
- * and the proposal then committed after all. Later pending writes to the same key are marked as
- * having seen `v`, so that they do not conflict with it. */
+/* Handles a Raft proposal that commits late, as the key version `v`. When the proposal got no
+ * quorum in time, its write was accepted provisionally. This removes that provisional copy, if
+ * there is one. Later provisional writes to the key are marked as based on `v`, so that they do not
+ * conflict with it. */
 static void match_own_proposal(struct provisional *p, struct provisional_instance_writes *g,
                                const struct kv_version *v, struct provisional_write_time *a)
 {
@@ -339,12 +336,11 @@ static void match_own_proposal(struct provisional *p, struct provisional_instanc
     p->stats.merges++;
 }
 
-/* If a registry write's Raft proposal takes too long, the member accepts the write locally, without
- * a quorum. The proposal can still commit later; `v` is the version that it wrote.
- *
- * Check updates that were accepted locally in the meantime are newer than that write. But if the
- * late commit changed the instance's stored health, they would seem to conflict with it. To prevent
- * that, this function records the revision of `v` as the one that those updates are based on. */
+/* Prevents a false conflict in this sequence of events:
+ * - A registry write's Raft proposal takes too long, so the write is accepted provisionally.
+ * - Newer check updates for the instance are accepted provisionally too.
+ * - The proposal commits after all, as version `v`, and changes the instance's health key.
+ * The commit now looks newer than the check updates. To keep them, mark them as based on `v`. */
 static void rebase_check_updates(struct provisional *p, struct provisional_instance_writes *g,
                                  const struct kv_version *v, const struct catalog_key_parts *at)
 {

@@ -95,10 +95,9 @@ static void note_edits(struct provisional *p, const struct catalog_record *a,
     }
 }
 
-/* Compares two versions of an instance's registration, and adds to h->removals each health check of
- * `old` that `next` lacks. A check also counts as removed if it has a type in `old` but none in
- * `next`. The status of a check without a type comes from the registration itself, so the old
- * check's status no longer applies. */
+/* Adds to h->removals each health check that the registration `old` has and its successor `next`
+ * lacks. A check that loses its type, such as "ttl" or "http", also counts as removed. Its old
+ * status no longer applies, because an untyped check gets its status from the registration. */
 static void note_removals(struct provisional *p, const struct catalog_record *old,
                           const struct catalog_record *next, struct provisional_history *h)
 {
@@ -127,7 +126,7 @@ provisional_writes_resolve_committed_service(struct provisional *p,
     const struct catalog_instance *const *all = NULL;
     size_t n = a ? catalog_find_instances_by_id(a, key_parts.id, &all) : 0;
     for (size_t i = 0; i < n; i++) {
-        /* Copy the service's name, because the catalog can free the service when an uncommitted
+        /* Copy the service's name, because the catalog can free the service when a provisional
          * write is applied or dropped. */
         struct span service = arena_copy(&p->scratch, all[i]->service->key);
         struct catalog_key_parts other = { key_parts.ns, service, key_parts.agent, key_parts.id };
@@ -138,10 +137,10 @@ provisional_writes_resolve_committed_service(struct provisional *p,
     return key_parts;
 }
 
-/* True if the deletion of the catalog record `before` was a real deregistration, which cancels the
- * provisional write `e`. For a service instance, every deletion is one. A node's record, however,
- * is also deleted when its last check or its maintenance mode is removed, and such a deletion must
- * not cancel unrelated writes. */
+/* Called when the catalog record `before` was deleted. Returns true if the deletion was a
+ * deregistration, and so cancels the provisional write `e`. This is always true for a service
+ * instance. A host's record is also deleted automatically when its last check or its maintenance
+ * mode is removed. That cleanup must not cancel unrelated writes. */
 static bool is_deregistration(const struct provisional_entry *e, const struct catalog_key_parts *at,
                               const struct catalog_record *before)
 {
@@ -162,21 +161,17 @@ provisional_writes_read_committed_history(struct provisional *p, const struct pr
                               &(struct catalog_health){ .hidden = false });
     h.health_changed = health && health->mod_revision != e->seen;
     for (int n = 0; n < HISTORY_MAX && v && v->mod_revision > e->seen; n++, v = before) {
-        /* Find the version of the registration before `v`. The service name is part of the key, so
-         * an instance that was renamed from "web" to "api" has history under both keys. `own` is
-         * then the tombstone that ends the history under "web".
-         *
-         * If `v` has the same revision as that tombstone, `v` was the rename, so continue with the
-         * version before the tombstone. If `v` is the first version under "api" and the tombstone
-         * is older, continue with the tombstone. */
+        /* Step back to the previous version, following a change of service name. An instance that
+         * moved from "web" to "api" has history under two keys, and `own` is the tombstone under
+         * "web".
+         * - If `v` has the tombstone's revision, it is the move. Continue before the tombstone.
+         * - If `v` is the first version under "api" and is newer, continue at the tombstone. */
         before = previous_version(p, own && own->mod_revision == v->mod_revision ? own : v);
         if (!before && own && own->mod_revision < v->mod_revision)
             before = own;
-        /* This loop looks for changes that were committed after the provisional write `e` was
-         * accepted, going from the newest version to the oldest. If `e` is a registration, stop at
-         * the first version that changed more than health checks. Conflict resolution has already
-         * chosen `e` over that version, so the version counts as older than `e` whatever its
-         * timestamp says. */
+        /* If `e` is a registration, stop at the newest version that changed more than health
+         * checks. `e` has already won its conflict with that version. So that version and all
+         * earlier ones count as older than `e`, whatever their timestamps say. */
         if (e->op == CATALOG_REGISTER &&
             !instance_versions_differ_only_in_health_checks(p, before, v))
             break;

@@ -10,14 +10,15 @@
 enum provisional_fate { PROVISIONAL_WINS, PROVISIONAL_LOSES, PROVISIONAL_WAITS };
 
 struct provisional_entry {
-    /* Links all entries, except local probe results, in order of sequence number. */
+    /* Doubly linked list of all provisional writes, in order of sequence number. Local probe
+     * results are not in it. */
     struct provisional_entry *before, *after;
-    uint64_t id;     /* random ID that identifies this entry on every member */
+    uint64_t id;     /* random ID that identifies this provisional write on every member */
     uint64_t number; /* sequence number, local to this member */
-    /* A hash of this write's operation type and health check IDs. A newer pending write to the same
-     * instance can replace this one if their hashes are equal. */
+    /* A hash of this write's operation type and health check IDs. A newer provisional write to the
+     * same instance can replace this one if their hashes are equal. */
     uint64_t slot;
-    uint64_t caller;     /* hash of the author, the credential and the service */
+    uint64_t caller;     /* hash of the write's author, credential and service name */
     int64_t accepted_ms; /* when the write was accepted, on this member's monotonic clock */
     int64_t seen;        /* the revision that the written key had when this write was accepted */
     int64_t stamp;
@@ -62,16 +63,16 @@ struct provisional_instance_writes {
     int64_t waiting_ms;
     /* Wall clock time and monotonic time at which the last merge transaction was built. */
     int64_t merge_stamp, merged_ms;
-    /* True if the instance's pending writes have changed, and catalog queries do not show that
+    /* True if the instance's provisional writes have changed, and catalog queries do not show that
      * yet. */
     bool stale;
     /* True if a commit has changed the instance since the current batch of merges began. */
     bool changed;
-    bool postponed; /* true if the previous batch skipped the instance because of `changed` */
-    /* False if the last merge of this instance's provisional writes dropped a write, but another
-     * member may still commit that write because it has better information. For example, it may
-     * know exactly when the write was accepted, or may have received a heartbeat from the
-     * instance. */
+    /* True if the previous batch of merges skipped the instance because of a concurrent commit. */
+    bool postponed;
+    /* True if the last merge of this instance's provisional writes is final for all members. False
+     * if we dropped a write that another member may still commit. That member may know more than we
+     * do, such as the write's exact time or a heartbeat from the instance. */
     bool conclusive;
     size_t size;
     uint8_t name[];
@@ -88,17 +89,19 @@ struct provisional {
      * client's write was accepted. For each TTL check, it has the time at which a client last
      * reported each status. */
     struct map arrivals;
-    VEC(uint64_t) merged; /* IDs of merged entries, which are also keys of `arrivals` */
-    /* The service instances in the current batch of merges, as the names of their groups of pending
-     * writes. */
+    /* IDs of the provisional writes that are known to be committed, oldest first. Each ID also has
+     * an entry in the map `arrivals`. */
+    VEC(uint64_t) merged;
+    /* The instances in the current batch of merges, as length-prefixed keys of the tree
+     * `groups`. */
     struct buf round;
     size_t round_at;
-    /* Sequence number of the newest pending write in the batch that is being committed. */
+    /* Sequence number of the newest provisional write in the batch that is being committed. */
     uint64_t round_newest;
     /* Set only while a merge transaction is being built. */
     const struct provisional_authorizer *authorizer;
-    /* The first pending write that failed its permission check while the transaction to commit it
-     * was being built. `entry` is NULL if none failed. */
+    /* The first provisional write that failed its permission check while the transaction to commit
+     * it was being built. `entry` is NULL if none failed. */
     struct {
         const struct provisional_entry *entry;
         struct provisional_access access;
@@ -113,7 +116,7 @@ struct provisional {
 struct provisional_instance_writes *
 provisional_writes_find_for_instance(struct provisional *p,
                                      const struct catalog_key_parts *key_parts);
-/* Adds an entry with the fields of `head` and a copy of the encoded write `body`. */
+/* Adds a provisional write, with its metadata from `head` and a copy of its encoded form `body`. */
 enum err provisional_writes_add_encoded_write(struct provisional *p, struct provisional_entry head,
                                               struct span body) MUST_CHECK;
 void provisional_writes_remove_write(struct provisional *p,
@@ -132,8 +135,8 @@ int64_t provisional_writes_get_committed_key_revision(const struct provisional *
 /* True for operations whose conflicts are resolved by last-writer-wins. The other operations are
  * partial edits, which are applied on top of the instance's current record. */
 bool provisional_writes_op_is_last_writer_wins(enum catalog_op op);
-/* True if `e` is a registration or an added check that defines the given check. `check` is a hash
- * from provisional_entry.checks. */
+/* True if the provisional write `e` defines a certain health check, either in a registration or by
+ * adding the check. `check` is the hash of the check's ID. */
 bool provisional_write_defines_check(const struct provisional_entry *e, uint32_t check);
 bool provisional_write_removes_check(const struct provisional_entry *e, uint32_t check);
 
@@ -153,18 +156,17 @@ struct provisional_write_time {
 struct provisional_write_time
 provisional_writes_get_time_write_was_accepted(const struct provisional *p, struct span key,
                                                int64_t revision);
-/* Remembers that the pending write `e` is committed. Other members may still have a copy of `e`.
- * Before merging it, they ask us how long ago conflicting writes were accepted, and our reply then
- * reports that `e` is committed. */
+/* Remembers that the provisional write `e` is committed. Other members query us before they merge
+ * their copies of `e`, and our reply tells them not to commit it again. */
 void provisional_write_mark_committed(struct provisional *p, const struct provisional_entry *e);
 bool provisional_write_is_committed(const struct provisional *p, const struct provisional_entry *e);
-/* True if a client has updated the check since the pending update `e` was accepted, and the newest
- * such update reported a different status than `e`. */
+/* True if the provisional check update `e` is obsolete: the check's latest update is newer than `e`
+ * and has a different status. */
 bool provisional_health_status_is_superseded(const struct provisional *p,
                                              const struct provisional_entry *e,
                                              const struct provisional_write *b);
-/* True if the pending write `e` is obsolete, because a later write has defined or replaced the same
- * check or maintenance setting. */
+/* True if the provisional write `e` is obsolete, because a later write has defined or replaced the
+ * same check or maintenance setting. */
 bool provisional_health_check_write_is_superseded(const struct provisional *p,
                                                   const struct provisional_entry *e,
                                                   const struct provisional_write *b,
@@ -180,7 +182,7 @@ struct provisional_edit {
     struct span check; /* ID of a check that was added, removed or redefined */
     const struct provisional_edit *next;
 };
-/* The committed changes to an instance that are newer, by timestamp, than one of its pending
+/* The committed changes to an instance that are newer, by timestamp, than one of its provisional
  * writes. */
 struct provisional_history {
     /* The instance's current committed record, including check statuses; empty if there is none. */
@@ -188,8 +190,8 @@ struct provisional_history {
     const struct provisional_edit *edits;
     const struct provisional_edit *removals; /* checks that were removed, even if added again */
     bool deregistered;
-    /* Used when the examined write, which was accepted without a quorum, updates a check's status.
-     * True if the instance's stored check statuses were written after that write was accepted. */
+    /* True if the instance's check statuses were written after the provisional write was accepted.
+     * Used only if the provisional write is itself a status update. */
     bool health_changed;
 };
 struct provisional_history
@@ -213,14 +215,14 @@ provisional_writes_find_last_registration_version(struct provisional *p,
                                                   const struct kv_version *v);
 int64_t provisional_write_accepted_at_unix_ms(const struct provisional *p,
                                               const struct provisional_entry *e);
-/* True if the committed version `v` has a later timestamp than the pending write `e`. The
+/* True if the committed version `v` has a later timestamp than the provisional write `e`. The
  * timestamps come from the wall clocks of two members, so clock skew can make the result wrong. Use
  * this only as a fallback, when it is unknown how long ago the write of `v` was accepted. */
 bool provisional_write_predates_committed_version(const struct provisional *p,
                                                   const struct kv_version *v,
                                                   const struct provisional_entry *e);
 
-/* Applies one instance's uncommitted writes on top of the committed catalog, in memory. If
+/* Applies one instance's provisional writes on top of the committed catalog, in memory. If
  * `only_winning_writes` is set, skips those that lose a conflict with a committed write. */
 void provisional_writes_replay_onto_catalog(struct provisional *p,
                                             struct provisional_instance_writes *writes,

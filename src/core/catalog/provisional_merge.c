@@ -10,8 +10,8 @@ enum { GRACE_MS = 5000 };
 
 /* ---- conflict resolution ---- */
 
-/* True if the key's committed value comes from a write that was accepted after the pending write
- * e. */
+/* True if the key's committed value comes from a write that was accepted after the provisional
+ * write e. */
 static bool was_written_later(const struct provisional *p, struct span key,
                               const struct provisional_entry *e)
 {
@@ -23,7 +23,7 @@ static bool was_written_later(const struct provisional *p, struct span key,
                                       : at_ms > e->accepted_ms;
 }
 
-/* True if `e` is an uncommitted registration, and all writes to `key` that were committed after `e`
+/* True if `e` is a provisional registration, and all writes to `key` that were committed after `e`
  * only edited health checks. Such edits make the stored registration look newer than `e`, but must
  * not cause `e` to be dropped. */
 static bool has_only_later_check_edits(struct provisional *p, struct span key,
@@ -46,10 +46,9 @@ static int64_t last_activity_ms(const struct provisional_instance_writes *g)
     return last;
 }
 
-/* Decides whether to commit a registration that was accepted without a quorum, since its instance
- * may have died in the meantime. The registration is committed if the instance was active recently.
- * Otherwise it waits for a heartbeat, and is dropped if none comes. A new write from the client
- * also counts as activity, so that write is never held up by this wait. */
+/* Decides whether to commit a provisional registration, whose instance may have died since. It is
+ * committed if the instance was active recently. Otherwise it waits for a heartbeat, and is dropped
+ * if none comes. A new client write to the instance counts as a heartbeat, and so ends the wait. */
 static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
                                                const struct provisional_instance_writes *g,
                                                const struct provisional_entry *e)
@@ -65,11 +64,11 @@ static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
     return over ? PROVISIONAL_LOSES : PROVISIONAL_WAITS;
 }
 
-/* Decides whether the pending write `e` overwrites the committed version of `key`, is dropped, or
- * must wait. The write that was accepted later wins.
+/* Decides whether the provisional write `e` overwrites the committed version of `key`, is dropped,
+ * or must wait. The write that was accepted later wins.
  *
- * We may have only an estimate of when the committed write was accepted, until another member
- * reports the exact time. *sure is set if `e` loses and no such report can change that. */
+ * Sets *sure if `e` certainly loses. A loss can be uncertain because the committed write's time is
+ * only an estimate until another member reports it. */
 static enum provisional_fate compete(struct provisional *p,
                                      const struct provisional_instance_writes *g,
                                      const struct provisional_entry *e, struct span key, bool *sure)
@@ -99,9 +98,8 @@ static bool is_check_edit(const struct provisional_entry *e)
     return e->op == CATALOG_CHECK_ADD || e->op == CATALOG_CHECK_REMOVE;
 }
 
-/* True if the uncommitted write `e` comes after a registration or an added health check that is
- * being dropped, because that earlier write lost a conflict with a committed write. `g` lists the
- * uncommitted writes of the instance, in order. */
+/* True if a provisional write before `e` in the list `g` defined health checks but lost a conflict.
+ * Only registrations and added checks count as definitions. */
 static bool follows_lost_definition(const struct provisional_instance_writes *g,
                                     const struct provisional_entry *e)
 {
@@ -114,9 +112,9 @@ static bool follows_lost_definition(const struct provisional_instance_writes *g,
     return false;
 }
 
-/* True if the pending write `e`, which changes a check or the maintenance mode, was made obsolete
- * by a later committed write. The later write may be to another key than the one that `e` writes.
- * For example, the instance may have been deregistered since. */
+/* True if the provisional write `e`, which changes a check or the maintenance mode, was made
+ * obsolete by a later committed write. The later write may be to another key than the one that `e`
+ * writes. For example, the instance may have been deregistered since. */
 static bool is_outdated(struct provisional *p, const struct provisional_instance_writes *g,
                         const struct provisional_entry *e, const struct provisional_write *b,
                         bool registered)
@@ -133,10 +131,9 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
     struct span id = e->op == CATALOG_CHECK_ADD ? b->write.check->id : b->write.check_id;
     if (is_check_edit(e))
         return h.deregistered || provisional_writes_history_has_health_check_edit(&h, id);
-    /* Drop an uncommitted status update if its health check has since been removed or redefined.
-     * This is detected from the past versions of the instance's registration. The key that stores
-     * the check results cannot be used, because redefining a check resets its status without
-     * writing that key. */
+    /* Drop a provisional status update if its health check has since been removed or redefined.
+     * Look for that in the history of the instance's registration. The stored check results would
+     * not show it, because redefining a check resets its status without rewriting them. */
     bool removed = h.deregistered || provisional_history_has_health_check_removal(&h, id);
     if ((removed && !registered) ||
         (provisional_writes_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
@@ -145,8 +142,9 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
     return h.health_changed && c && c->since_ms > provisional_write_accepted_at_unix_ms(p, e);
 }
 
-/* True if a pending check update is younger than both its check's TTL and one hour. An update older
- * than the TTL is obsolete, because either a heartbeat has replaced it or the check has expired. */
+/* True if a provisional check update is younger than both its check's TTL and one hour. An update
+ * older than the TTL is obsolete, because either a heartbeat has replaced it or the check has
+ * expired. */
 static bool is_within_ttl(struct provisional *p, const struct provisional_instance_writes *g,
                           const struct provisional_entry *e, const struct provisional_write *b)
 {
@@ -163,10 +161,10 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_instan
     return c && age_ms < c->ttl_ms && age_ms < CATALOG_TOMBSTONE_MS;
 }
 
-/* True if the pending check update `e` should be kept although the instance was registered again
- * after it. We cannot always tell whether that registration reset the check's status. If `e`
- * reports the check's initial status, a reset makes no difference, so `e` is kept. An update to
- * critical is kept too, because dropping it would send traffic to a failed instance. */
+/* True if the provisional check update `e` should be kept although a newer registration of the
+ * instance may have reset the check's status. It is kept in two cases:
+ * - It reports the check's initial status, so a reset makes no difference.
+ * - It reports "critical". Dropping it would send traffic to a failed instance. */
 static bool survives_registration(struct provisional *p, const struct provisional_entry *e,
                                   const struct provisional_write *b)
 {
@@ -175,11 +173,11 @@ static bool survives_registration(struct provisional *p, const struct provisiona
     return c && (b->write.status == c->initial || b->write.status == CATALOG_CRITICAL);
 }
 
-/* True if `e` is a provisional update of a health check's status that must be dropped. That is the
- * case if a later update reported another status, or if `e` is too old. `e` is also dropped if the
- * instance was registered again after `e` and its stored statuses have changed, because that
- * registration may have reset the status (survives_registration defines the exceptions). Other
- * conflicts are handled by is_outdated. */
+/* True if `e` is a provisional update of a check's status that must be dropped, because:
+ * - a later update reported a different status, or
+ * - `e` is too old, or
+ * - a later registration may have reset the status (with exceptions, see survives_registration).
+ * is_outdated handles removed checks and other conflicts. */
 static bool is_stale_update(struct provisional *p, const struct provisional_instance_writes *g,
                             const struct provisional_entry *e, const struct provisional_write *b,
                             bool registered)
@@ -199,9 +197,9 @@ static bool is_stale_update(struct provisional *p, const struct provisional_inst
            (was_written_later(p, record, e) && !survives_registration(p, e, b));
 }
 
-/* Call this when the pending registration or deregistration at index `lost` is dropped. Drops the
- * earlier pending check writes that it had undone, because they would otherwise take effect
- * again. */
+/* Called when the provisional registration or deregistration at index `lost` is dropped. That write
+ * may have overridden earlier provisional writes to health checks, for example by removing a check
+ * that one of them added. Drops those writes too, so that they do not take effect again. */
 static void drop_undone_check_writes(struct provisional_instance_writes *g, size_t lost)
 {
     const struct provisional_entry *later = g->entries.items[lost];
@@ -215,12 +213,11 @@ static void drop_undone_check_writes(struct provisional_instance_writes *g, size
     }
 }
 
-/* Decides which of an instance's writes that were accepted without a quorum win against the
- * committed state. Returns true if they cannot be committed until a heartbeat shows that the
- * instance is still alive.
+/* Decides which of an instance's provisional writes win against the committed state. Returns true
+ * if they must wait for a heartbeat that shows that the instance is still alive.
  *
- * If `merging` is false, nothing is being committed, and the decision only selects what the catalog
- * shows in the meantime. A write then stays visible unless it is certain to lose. */
+ * If `merging` is false, the decision only selects what queries see until the merge. A write then
+ * stays visible unless it is certain to lose. */
 static bool decide(struct provisional *p, struct provisional_instance_writes *g, bool merging)
 {
     bool registered = false, waits = false, sure;
@@ -265,7 +262,7 @@ bool provisional_writes_are_ready_to_commit(const struct provisional *p,
 
 /* ---- authorizing ---- */
 
-/* Checks that the author of the uncommitted write `e` is still allowed to write `key`. Only the
+/* Checks that the author of the provisional write `e` is still allowed to write `key`. Only the
  * first refusal is recorded, in p->refused. The caller then drops the refused write and replays the
  * remaining ones from the start. */
 static void authorize(struct provisional *p, const struct provisional_entry *e,
@@ -280,7 +277,7 @@ static void authorize(struct provisional *p, const struct provisional_entry *e,
         p->refused.entry = e;
 }
 
-/* Checks that the user who sent the uncommitted write `e` may change every key in `t`, the
+/* Checks that the user who sent the provisional write `e` may change every key in `t`, the
  * transaction that will commit it. These keys can differ from those checked when `e` was accepted,
  * for example if its instance ID now belongs to another service. */
 static void authorize_txn(struct provisional *p, const struct provisional_entry *e,
@@ -360,7 +357,7 @@ static void rewrite_winner(struct provisional *p, struct provisional_instance_wr
     s->late_ms = delay_ms(p, x->now_ms);
 }
 
-/* True if the entry deregisters the instance, and no later entry registers it again. */
+/* True if this provisional write deregisters the instance, and no later one registers it again. */
 static bool is_final_removal(const struct provisional_instance_writes *g,
                              const struct provisional_entry *e)
 {
@@ -371,12 +368,11 @@ static bool is_final_removal(const struct provisional_instance_writes *g,
     return e->op == CATALOG_DEREGISTER;
 }
 
-/* Keeps the transaction `t` from overwriting newer data. `t` commits `e`, a registry write that was
- * accepted without a quorum, and can write more keys than the one that was checked for conflicts.
- *
- * If the instance's maintenance mode was set after `e`, the operation on that key is removed from
- * `t`. If the same instance ID was written later under another service name, this returns false,
- * and `e` must be dropped. */
+/* Keeps `t`, the transaction that commits the provisional write `e`, from overwriting newer data.
+ * Only the main key of `e` has been checked for conflicts, but `t` can write others:
+ * - If the instance's maintenance key is newer than `e`, that write is removed from `t`.
+ * - If the instance ID has a newer write under another service name, returns false. The caller must
+ *   then drop `e`. */
 static bool keep_later_writes(const struct provisional *p,
                               const struct provisional_instance_writes *g,
                               const struct provisional_entry *e,
@@ -427,9 +423,8 @@ static void apply(struct provisional *p, struct provisional_instance_writes *g,
         e->fate = PROVISIONAL_LOSES;
         return;
     }
-    /* A registration with `replace` normally ends the instance's maintenance. But if the
-     * maintenance was committed after this still pending registration, the overlay must keep
-     * showing the instance in maintenance. */
+    /* A provisional registration with `replace` normally ends the instance's maintenance mode.
+     * Leave the mode unchanged if a newer, committed write has set it. */
     struct catalog_write shown = *w;
     if (!merging && w->replace &&
         was_written_later(
@@ -446,8 +441,8 @@ static void apply(struct provisional *p, struct provisional_instance_writes *g,
     catalog_reindex_uncommitted_values(p->catalog, x.kv, g->shadows);
 }
 
-/* True if the instance ID was deregistered under another service name after the pending write `e`
- * was accepted. */
+/* True if the instance ID was deregistered under another service name after the provisional write
+ * `e` was accepted. */
 static bool was_deregistered_later(struct provisional *p, const struct provisional_entry *e,
                                    const struct catalog_key_parts *own,
                                    const struct catalog_key_parts *committed)
@@ -461,7 +456,7 @@ static bool was_deregistered_later(struct provisional *p, const struct provision
     return (!v || catalog_is_tombstone(kv_value(v))) && was_written_later(p, gone, e);
 }
 
-/* Applies the pending registration `e`. Then reapplies the changes to health checks and their
+/* Applies the provisional registration `e`. Then reapplies the changes to health checks and their
  * statuses that were committed after `e` was accepted, so that the registration does not undo
  * them. */
 static void merge_registration(struct provisional *p, struct provisional_instance_writes *g,
@@ -497,10 +492,9 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
     }
 }
 
-/* Keeps `e`, a write that was accepted without a quorum and moves the instance to another service
- * name, from undoing a newer change of maintenance mode. The earlier conflict check cannot see that
- * change, because the mode is stored under the old service name (`committed`). If the mode was set
- * after `e`, this applies it again under the new name. */
+/* Called when the provisional write `e` moves an instance to another service name. If the
+ * instance's maintenance mode was set after `e`, copies it to the new name. The normal conflict
+ * check misses this case, because the mode is stored under the old name (`committed`). */
 static void restore_later_maintenance(struct provisional *p, struct provisional_instance_writes *g,
                                       const struct provisional_entry *e, struct provisional_write b,
                                       const struct catalog_key_parts *committed)
@@ -515,9 +509,10 @@ static void restore_later_maintenance(struct provisional *p, struct provisional_
     apply(p, g, &step, &b, true);
 }
 
-/* The uncommitted write `e` has lost to a newer write. If `e` is a deregistration, or a
- * registration with `replace`, it would have ended the instance's maintenance mode had it committed
- * in time, so this function ends that mode. Maintenance that began after `e` is kept. */
+/* Ends the instance's maintenance mode on behalf of the provisional write `e`, although `e` has
+ * lost to a newer write. This applies to a deregistration and to a registration with `replace`.
+ * Either would have ended the maintenance if it had committed in time. Maintenance that began after
+ * `e` is kept. */
 static void end_earlier_maintenance(struct provisional *p, struct provisional_instance_writes *g,
                                     const struct provisional_entry *e, struct provisional_write b)
 {
@@ -535,7 +530,7 @@ static void end_earlier_maintenance(struct provisional *p, struct provisional_in
     apply(p, g, &off, &b, true);
 }
 
-/* Hides an instance from lookups while its uncommitted registration `e` waits for a heartbeat from
+/* Hides an instance from lookups while its provisional registration `e` waits for a heartbeat from
  * the instance. The instance stays in the catalog's index, so that the heartbeat can find it. */
 static void hide(struct provisional *p, struct provisional_instance_writes *g,
                  const struct provisional_entry *e)
@@ -569,8 +564,8 @@ void provisional_writes_replay_onto_catalog(struct provisional *p,
     for (size_t k = 0; k < writes->entries.n; k++) {
         struct provisional_entry *e = writes->entries.items[k];
         struct provisional_write b = provisional_write_decode_from_entry(p, e);
-        /* Look up the instance's committed service name before replaying the first pending write,
-         * because a replayed registration can change the name. */
+        /* Look up the instance's committed service name before replaying the first provisional
+         * write, because a replayed registration can change the name. */
         if (k == 0)
             committed = provisional_writes_resolve_committed_service(p, b.place);
         authorize(
@@ -646,10 +641,9 @@ static bool write_shadow(const struct provisional *p, const struct catalog_overl
     return true;
 }
 
-/* This member is dropping the provisional write `e` instead of committing it. Returns true if
- * another member may still commit its own copy of `e`. For a check update, that is possible only if
- * this member has restarted and `e` is at least an hour old. Only a restarted member drops an
- * update because of its age alone, so the other members may have kept it. */
+/* True if another member may still commit its copy of the provisional write `e`, which this member
+ * is dropping. For a check update, members disagree in only one case: a member that has restarted
+ * drops updates that are at least an hour old, while the others may keep them. */
 static bool may_win_elsewhere(const struct provisional *p, const struct provisional_entry *e)
 {
     if (e->op == CATALOG_CHECK_UPDATE)
@@ -698,9 +692,9 @@ void provisional_writes_select_pending_for_commit(struct provisional *p)
     p->round_newest = p->stats.newest;
 }
 
-/* Returns how many of the instance's pending writes, counted from the oldest, are in the batch that
- * is now being committed. Returns 0 if the batch skips a write but includes a later one, because an
- * instance's writes must be committed in order. */
+/* Returns how many of the instance's provisional writes, counted from the oldest, are in the batch
+ * that is now being committed. Returns 0 if the batch skips a write but includes a later one,
+ * because an instance's writes must be committed in order. */
 static size_t count_in_batch(const struct provisional *p,
                              const struct provisional_instance_writes *g)
 {
@@ -728,12 +722,12 @@ static void drop_refused_entry(struct provisional *p, struct provisional_instanc
 
 enum merge_step { MERGE_PLANNED, MERGE_POSTPONED, MERGE_DROPPED_ENTRY };
 
-/* Removes the instance's oldest pending writes if another member has reported that it committed
- * them. They must not be merged again. Our times for them are inexact, so comparing them with their
- * own committed result could apply some of them and skip others.
+/* Removes the instance's oldest provisional writes if another member has already committed them.
+ * Merging them again could reapply only some of them, because our times for them are inexact.
  *
- * The first call only marks the writes. They are removed in the next batch of merges, whose new
- * read index guarantees that this member has applied the other member's commit. */
+ * This takes two calls. The first only marks the writes. The second, in the next batch of merges,
+ * removes them. By then a new read index guarantees that we have applied the other member's
+ * commit. */
 static enum merge_step drop_merged_copies(struct provisional *p,
                                           struct provisional_instance_writes *g)
 {
@@ -762,10 +756,10 @@ static enum merge_step plan_batch_entries(struct provisional *p,
         return MERGE_POSTPONED;
     if (provisional_write_is_committed(p, g->entries.items[0]))
         return drop_merged_copies(p, g);
-    /* If a committed write changed the instance during this merge batch, another member may have
-     * merged the same provisional writes. Postpone the instance to the next batch, which starts by
-     * asking the other members again when their writes were accepted. Never postpone it twice in a
-     * row, or a busy instance would never be merged. */
+    /* If the instance has changed in the store since this batch began, another member may have just
+     * committed the same provisional writes. Leave the instance for the next batch, which first
+     * gets fresh information from the other members. Never do so twice in a row, or a busy instance
+     * would never be merged. */
     g->postponed = g->changed && !g->postponed;
     if (g->postponed)
         return MERGE_POSTPONED;

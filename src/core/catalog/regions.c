@@ -82,12 +82,12 @@ static void write_node(const struct catalog_agent *a, struct arena *scratch, str
     write_entry(a->text, SPAN_NONE, CATALOG_PASSING, &r, out);
 }
 
-/* A service's instances are published to other regions in one or more store keys, called pieces.
- * Returns how many pieces the service needs, or 0 if it has no instance.
+/* Returns how many store keys (pieces) are needed to publish the service to other regions, or 0 if
+ * it has no instance.
  *
- * The number is a power of two and never shrinks while the service exists, so instances move only
- * to higher-numbered pieces. Those are written first, so that no instance is missing during the
- * update. */
+ * The number is a power of two and never shrinks while the service exists. When it grows, instances
+ * therefore move only to higher-numbered pieces. Those pieces are written first, so that other
+ * regions never miss a moving instance. */
 static uint32_t count_pieces(const struct catalog_service *s, const struct kv *kv,
                              const struct catalog_chunk_id *of, struct arena *arena)
 {
@@ -223,11 +223,11 @@ static void set_maintenance(struct kv *kv, const struct entry *e, bool on, struc
     buf_close(&value);
 }
 
-/* Stores another region's instance in the local copy of that region's catalog. Its checks are
- * replaced by a single check with the status that the region reported.
+/* Stores an instance in our copy of another region's catalog. The instance gets a single health
+ * check, with the status that its region reported.
  *
- * A region publishes each service in numbered chunks, and `piece` is the chunk that held this
- * instance. It is stored in the key's lease field, in place of a lease ID. */
+ * A region publishes each service in several numbered keys, and `piece` is the number of the key
+ * that held this instance. We store that number in place of a lease ID. */
 static void put_entry(struct kv *kv, const struct entry *e, int64_t piece, struct arena *arena)
 {
     struct catalog_check check = { .id = SPAN("region"), .name = SPAN("Health in its region") };
@@ -271,9 +271,9 @@ static bool node_is_used(const struct catalog_mirror *m, struct span ns, struct 
     return false;
 }
 
-/* Updates the nodes in our copy of another region's catalog, after a key that the region publishes
- * has changed from `before` to `now`. Call this after updating the key's instances, in the same
- * transaction, because it deletes the nodes that have no instances left. */
+/* Updates the nodes in our copy of another region's catalog, and deletes those without instances.
+ * `before` and `now` are the old and new value of one key that the region publishes. The caller
+ * must first update the instances, in the same transaction. */
 static void update_nodes(struct catalog_mirror *m, const struct catalog_chunk_id *p,
                          struct span before, struct span now, int64_t revision, struct arena *arena)
 {

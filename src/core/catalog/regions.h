@@ -24,8 +24,7 @@ enum {
     /* A service's instances are published to other regions in several store keys (pieces). This is
      * the limit on the average size of a piece. */
     CATALOG_PIECE_BYTES = 64 << 10,
-    /* A service's instances are published to other regions in chunks, one per store key. This is
-     * the most chunks per service. */
+    /* The most store keys (pieces) in which one service is published to other regions. */
     CATALOG_PIECES_MAX = 1 << 16,
     /* If the copy of a region's catalog is older than this, responses about its services report the
      * age of the data. */
@@ -35,14 +34,13 @@ enum {
 /* ---- publishing ---- */
 
 struct catalog_chunk_id {
-    struct span region, ns, service; /* as stored in keys */
+    struct span region, ns, service; /* ns and service are in lower case and percent-encoded */
     uint32_t number;
 };
 bool catalog_parse_exported_service_key(struct span key, struct catalog_chunk_id *out);
 
-/* Builds the puts and deletes that publish a service to other regions, and returns their count.
- * They must be written in the order of *out. `service` names the service; service->number is
- * ignored. */
+/* Builds the puts and deletes that publish a service to other regions, and returns their count. The
+ * caller must write them in order. Only the region, namespace and name in `service` are used. */
 size_t catalog_build_service_export_kv_ops(const struct catalog *c, const struct kv *kv,
                                            const struct catalog_chunk_id *service,
                                            struct arena *arena, struct kv_op **out);
@@ -114,10 +112,9 @@ enum catalog_fit {
 struct catalog_region_query {
     const struct catalog *here;
     const struct catalog_regions *regions;
-    /* The service by whose instances the regions are ranked; it is looked up in the default
-     * namespace. If `tag` is not empty, only instances with that tag count. If `service` is empty,
-     * instances are ignored: a region ranks lower only if it is degraded or should receive no
-     * traffic. */
+    /* Regions are ranked by the health of this service in the default namespace. A non-empty `tag`
+     * restricts that to instances with the tag. If `service` is empty, all regions rank equally,
+     * except for those that are degraded or should receive no traffic. */
     struct span service, tag;
 };
 struct catalog_region_choice {
