@@ -9,9 +9,8 @@
  * more, but would delay other requests for longer. */
 enum { STEP_CHANGES = 40 };
 enum { FORMAT = 1, DELETES = 0xff, ID_DIGITS = 10, STEP_DIGITS = 6, IDS_PER_ERA = 10000 };
-/* Upper limit for the start of a range of batch IDs. After a forced failover, the new home region
- * takes IDs from a new range (config_id_base). The range's start is taken modulo this number, so
- * that an ID always fits in ID_DIGITS digits. */
+/* After a forced failover, the new home region numbers its batches from a new base ID. The base is
+ * taken modulo this number, so that every batch ID fits in ID_DIGITS digits. */
 #define ID_BASE_END INT64_C(9000000000)
 
 /* ---- keys ---- */
@@ -147,8 +146,8 @@ int64_t batch_find_concurrent_overlapping_batch_id(const struct change_set *c, c
     struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);
     size_t n = c->dry_run ? 0 : batch_list(kv, 0, 2 * BATCHES_KEPT, arena, all);
     for (const struct batch *b = all; b < all + n; b++) {
-        /* The change set `c` need not wait for a running batch that it asks to undo, because
-         * undoing a running batch is refused anyway. */
+        /* Ignore a running batch that this request wants to undo. The undo will be refused anyway,
+         * so it should not wait for the batch. */
         bool runs = b->state == BATCH_RUNNING && b->id != c->undoes;
         bool ended = b->state >= BATCH_DONE && b->head->mod_revision > since_revision;
         if ((runs || ended) && (span_starts(scope, b->scope) || span_starts(b->scope, scope)))
@@ -172,12 +171,10 @@ static bool revision_changes_prefixes(const struct kv *kv, int64_t revision,
     return false;
 }
 
-/* True if another import or rollback may have touched the same keys as `c` after `since_revision`.
- * A large one is found by its batch record. A small one has no such record, but always writes the
- * key "confman/fence", so it is found in that key's history.
- *
- * Ordinary writes are ignored, because a client that writes steadily would keep a large import from
- * ever finishing. */
+/* True if another import or rollback may have written the same keys as `c` after `since_revision`.
+ * We look in two places: the stored batches, and the history of the fence key, which even a
+ * single-transaction import or rollback writes. Ordinary writes are ignored, because a client that
+ * writes steadily would keep a large import from ever finishing. */
 bool batch_overlaps_concurrent_bulk_write(const struct change_set *c, const struct kv *kv,
                                           int64_t since_revision, struct arena *arena)
 {
@@ -434,9 +431,10 @@ bool batch_for_each_key_written_by_step(const struct kv_version *completed_step,
 
 /* ---- finding the step that writes a key ---- */
 
-/* A node of a binary search tree over step numbers. The node for number N holds the first stored
- * step whose number is at least N. The tree can also be searched by key, because a batch's changes
- * are sorted by key. Nodes are loaded on first use, so a lookup reads only a few steps. */
+/* A node of the search tree that finds which batch step writes a given key. A batch's changes are
+ * sorted by key, so the lookup is a binary search over the step numbers. Each node caches one step
+ * that a search has read. If step N is not stored, its node holds the next stored step. Nodes are
+ * loaded on first use, so a lookup reads only a few steps. */
 struct step_node {
     struct span changes;   /* the step's encoded changes */
     struct span first_key; /* the first key in `changes`; empty if there is no such step */
@@ -491,8 +489,8 @@ static struct step_node *load_step_node(const struct pending_writes *index,
     return node;
 }
 
-/* Returns the step that has a change of the key, and sets *x to that change. Returns NULL if no
- * step in the tree has one. */
+/* Returns the batch step that changes `key`, and sets *x to the change. Returns NULL if no step in
+ * `tree` changes the key. */
 static const struct step_node *find_step(const struct pending_writes *index, struct step_tree *tree,
                                          struct span key, struct change *x)
 {
@@ -612,10 +610,9 @@ void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
     *q = (struct batch_quota_check){ .limits = limit_copy_prefixes(m->limit, arena->alloc),
                                      .revision = kv_revision(m->kv),
                                      .id = b->id };
-    /* Add the batch's metadata key and the key "confman/fence" to the predicted quota usage,
-     * without checking the quotas yet. The later check for the batch's first transaction will
-     * include these two keys, and is sufficient because usage only grows while the batch is being
-     * stored. */
+    /* Count the batch's metadata key and the fence key toward the predicted usage. The quotas are
+     * not checked until the batch's first step is added. That catches any excess, because usage
+     * only grows while the batch is being stored. */
     batch_build_txn_to_store_metadata(b, arena, &txn);
     if (m->level >= MACHINE_LEVEL_GUARDS)
         config_txn_force_concurrent_writes_to_retry(&txn, arena);

@@ -3,9 +3,9 @@
  * written. Each step is therefore validated against the batch's final state. */
 #include "core/config/check_int.h"
 
-/* Each step of a batch gets a compare for every key that its values refer to, up to this many.
- * Further keys are not checked. A range compare could cover them, but steady writes in that range
- * would keep the step from ever being applied. */
+/* The most compares that a batch step gets to detect concurrent writes to the keys that its values
+ * refer to. Each key needs one, and keys beyond this limit are not checked. A compare on a whole
+ * range is not used, because steady writes in the range would make the step fail forever. */
 enum { TARGET_COMPARES_MAX = 80 };
 
 /* Adds compares to a batch's step, so that it fails if a concurrent write changes a key that its
@@ -58,8 +58,8 @@ struct input_check {
     bool changed;
 };
 
-/* Sets c->changed if another client has changed the config `key`, or the record that names the
- * parent of the config's environment. */
+/* Sets c->changed if, since the batch was planned, another client has changed the config `key` or
+ * the parent setting of its environment. */
 static void check_input(void *context, struct span key)
 {
     struct input_check *c = context;
@@ -115,9 +115,9 @@ static void count_key(void *context, struct span key, bool deleted)
         kept && !batch_key_value_is_same_as_at_revision(step->kv, key, step->revision - 1);
 }
 
-/* A large undo is found by its batch record. An undo that fits in one transaction leaves no such
- * record, so this function also checks whether the batch's keys have been reverted. Checking the
- * keys of the batch's first step is enough, because every undo begins with those keys. */
+/* First looks for a running batch that undoes `b`. A small undo is one transaction and not a batch,
+ * so this then checks whether the keys of `b` have been reverted. The keys of its first step are
+ * enough, because every undo starts with them. */
 bool batch_was_undone(const struct batch *b, const struct kv *kv, struct arena *arena)
 {
     struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);

@@ -22,9 +22,10 @@ struct verifier {
     const char *why;
 };
 
-/* One config as seen from one environment. The booleans describe the keys from which its value is
- * resolved: whether the batch wrote one, another client changed one, or the batch's author is not
- * allowed to read one. */
+/* One config, resolved in one environment. Resolving it reads several keys:
+ * - by_batch: the batch wrote one of these keys.
+ * - by_others: another client changed one of them.
+ * - hidden: the batch's author is not allowed to read one of them. */
 struct reading {
     struct verifier *v;
     struct span environment, name;
@@ -92,8 +93,8 @@ static bool violates_schema(const struct reading *r)
     while (!violates && config_key_prefix_iterator_next(&walk)) {
         const struct kv_version *rule =
             config_find_schema_or_guard(v->kv, KEYS_SCHEMA, walk.name, v->arena);
-        /* Skip the schema if the batch's author wrote it and may not read all of the config's
-         * inputs. The result of validation could reveal those values (schema_access.c). */
+        /* Skip a schema that the batch's author wrote, if the config depends on values that the
+         * author cannot read. Whether validation passes could reveal those values. */
         if (!rule || (r->hidden && schema_could_leak_values_to_caller(&v->impact, rule)))
             continue;
         const struct schema *schema = schema_cache_get(v->impact.world->schemas, rule);
@@ -121,9 +122,8 @@ static void verify_config(struct verifier *v, struct span key, struct span envir
     if (!span_equal(r.source, key) || !r.by_batch || !r.by_others ||
         (e == ERR_OK && !violates_schema(&r)))
         return;
-    /* Apply the same exceptions as for a single transaction. A config that the batch did not write
-     * may stay invalid if it was invalid before. It may also refer to a key that a forced deletion
-     * has removed. */
+    /* As in an ordinary transaction, two errors are tolerated in a config that the batch did not
+     * write: it was already invalid, or it refers to a key that was deleted with force=true. */
     struct span own = config_build_store_key(v->arena, environment, name);
     bool written = span_equal(own, key) && batch_get_revision_that_wrote_key(v->writes, key);
     if (!written && ((e == ERR_REFERENCE_UNKNOWN && !v->batch->without_force) ||
@@ -220,9 +220,8 @@ static void next_environment(struct verifier *v, struct batch_verification *at)
         at->phase = VERIFY_FINISHED;
 }
 
-/* Verifies the next config that has references. The scan first visits every such config in the
- * environment that defines it. It then visits, for each environment, the configs that the
- * environment inherits. */
+/* Verifies the next config that has references. The scan has two passes. The first verifies each
+ * config in its own environment, and the second in the environments that inherit it. */
 static void verify_next_config(struct verifier *v, struct batch_verification *at)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX], heir = buf_all(&at->heir), owner, name;

@@ -15,9 +15,9 @@ struct batch_verification {
 
 void batch_verification_open(struct batch_verification *at, struct alloc *alloc);
 void batch_verification_close(struct batch_verification *at);
-/* Verifies a few more configs of a batch that has no pending steps. Returns true if more remain.
- * Otherwise sets *why to the reason why the result is invalid, or to NULL. After an invalid result,
- * the next call starts again. */
+/* Verifies the next few configs of a batch whose steps have all been applied. Returns true if it
+ * must be called again. When it returns false, *why is NULL on success or an error message. After
+ * an error, another call restarts the verification. */
 bool batch_verification_continue(struct batch_verification *at,
                                  const struct config_callbacks *author, const struct batch *b,
                                  const struct kv *kv, struct arena *arena, const char **why);

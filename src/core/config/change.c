@@ -21,7 +21,7 @@ struct change *change_set_add_item(struct change_set *c, struct arena *arena)
         c->items = items;
         c->cap = cap;
     }
-    /* Clear the slot: after a conflict the set is planned again, and old items are still there. */
+    /* Clear the slot. If the request is retried after a conflict, it still holds an old change. */
     c->items[c->n] = (struct change){ 0 };
     return &c->items[c->n++];
 }
@@ -96,7 +96,7 @@ static void merge(const struct change *from, size_t low, size_t mid, size_t high
     }
 }
 
-/* Sorts the items by key with a merge sort. They usually arrive sorted, so that case is checked
+/* Sorts the changes by key with a merge sort. They usually arrive sorted, so that case is checked
  * first. */
 void change_set_sort_by_key(struct change_set *c, struct arena *arena)
 {
@@ -164,8 +164,7 @@ void change_set_record_unchanged_key(struct change_set *c, struct span key)
         c->unchanged_key_rollout = r->id;
 }
 
-/* True if the change set decides whether this key exists, because the key is within the scope of a
- * rollback, or of an import that replaces existing keys. */
+/* True if the key is within the scope of this rollback, or of this import in "replace" mode. */
 static bool covers_key(const struct change_set *c, struct span key, struct arena *arena)
 {
     for (size_t i = 0; i < c->n_keys; i++)
@@ -191,10 +190,9 @@ int64_t change_set_find_rollout_touching_noop_key(const struct change_set *c, st
     for (size_t i = 0; i < active->n; i++) {
         const struct rollout *r = active->items[i];
         bool found = r->id == c->unchanged_key_rollout;
-        /* Planning has found only the rollouts of keys that it examined, so check the remaining
-         * keys here. Planning never examines a key that the rollout creates, because that key is
-         * not stored yet. For a rollback that is planned as a draft, it also skips stored keys that
-         * are unchanged. */
+        /* c->unchanged_key_rollout covers only the keys that were read to plan the change set.
+         * Check the others here: keys that the rollout creates, which are not stored yet, and the
+         * unchanged keys of a rollback that is proposed as a draft. */
         for (size_t k = 0; k < r->plan.n_changes && !found; k++)
             found = (!r->plan.changes[k].version || c->consent->as_draft) &&
                     covers_key(c, r->plan.changes[k].key, arena);
@@ -209,16 +207,15 @@ int64_t change_set_find_rollout_touching_noop_key(const struct change_set *c, st
 enum rewrite {
     REWRITE_NEVER,
     REWRITE_FOR_ROLLOUTS, /* write an unchanged value if doing so ends the key's rollout */
-    /* Also write an unchanged flag if a scheduled draft would switch it on. The write gives the
-     * flag a new revision, so the draft fails with a conflict and the flag stays off. Imports do
-     * not use this mode, because a periodic import would make every such draft fail. */
+    /* Also rewrite a flag that is already off if a scheduled draft would switch it on. The flag's
+     * new revision makes the draft fail with a conflict, so the flag stays off. Imports do not use
+     * this mode, because a periodic import would make every such draft fail. */
     REWRITE_FOR_DRAFTS,
 };
 
 struct rewriter {
     enum rewrite when;
-    /* The flags that scheduled drafts will delete or write in the enabled state. NULL until first
-     * needed. */
+    /* The flags that a scheduled draft will enable or delete. NULL until first needed. */
     struct change_set *scheduled;
 };
 
@@ -251,8 +248,8 @@ static bool must_rewrite(struct rewriter *r, const struct change_set *c, const s
             flagset_is_flag_switched_off(x->value, arena) && is_scheduled(r, kv, x, arena));
 }
 
-/* Drops the changes that have no effect, by moving them behind the first c->n items of the array.
- * compare_unchanged still needs them there. */
+/* Removes the changes that have no effect from the change set. They stay in the array, from index
+ * c->n on, because the transaction still needs a compare for each of their keys. */
 static void drop_unchanged(struct change_set *c, const struct kv *kv, enum rewrite when,
                            struct arena *arena)
 {
@@ -333,8 +330,9 @@ static struct kv_compare compare_of(const struct change *x)
                                 .number = x->before ? x->before->mod_revision : 0 };
 }
 
-/* A change that leaves its key as it is gets no write, but does get a compare (compare_unchanged).
- * Returns the number of such compares, or 0 if they would not all fit in the transaction. */
+/* Returns how many compares to add for keys that already have the requested value. Such keys are
+ * not written, but must not change before the commit. Returns 0 if the compares would not all fit
+ * in the transaction. */
 static size_t count_compared_noops(const struct change_set *c)
 {
     size_t dropped = c->unchanged - c->so_before;

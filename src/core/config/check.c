@@ -317,10 +317,9 @@ static bool violates(struct validator *c, const struct schema *schema, enum impa
 
 /* True if the config `v` already violated the schema before the transaction.
  *
- * If the transaction gives v's environment a new parent, the environment may inherit the config for
- * the first time, and so has no old value to validate. In that case the stored config is validated
- * twice: as it resolved in the environment that defines it, and as it resolved in the new parent. A
- * violation in either one counts. */
+ * If v's environment gets a new parent, it may inherit the config for the first time, and so has no
+ * old value. We then check the old value in two other environments: the one that defines the
+ * config, and the new parent. A violation in either one counts. */
 static bool was_invalid(struct validator *c, const struct impact_value *v,
                         const struct schema *schema)
 {
@@ -370,9 +369,9 @@ static void enforce_schema(struct validator *c, const struct impact_value *v, st
     add_error(c, ERR_SCHEMA_VIOLATED, &f);
 }
 
-/* True if a step of a batch is being validated, and the batch planner's earlier validation of `v`
- * against this schema still holds. Validating it again could exceed the step's work budget, because
- * thousands of values can depend on one key. */
+/* True if a batch step can skip validating the value `v` against the schema. The batch validated
+ * `v` before it started, and neither `v` nor the schema has changed since. Skipping keeps the step
+ * within its work budget when thousands of values depend on one key. */
 static bool batch_has_checked(struct validator *c, const struct kv_version *schema,
                               const struct impact_value *v)
 {
@@ -442,10 +441,9 @@ static const struct rollout_set *other_rollouts(struct validator *c)
                 config_lookup_after_txn(c->kv, c->impact.txn, NULL, x->key, 0, &written, &value);
             ends = ends || (written && (puts || kv_get(c->kv, x->key, 0)));
         }
-        /* Leave out a rollout that this write ends by overwriting one of its keys. Keep it if the
-         * write has more than KV_OPS_MAX operations. Such a write is split into several
-         * transactions, and the rollout keeps running during those that come before the
-         * overwrite. */
+        /* Overwriting a rollout's key ends the rollout, so it need not be checked. The exception is
+         * a write of more than KV_OPS_MAX operations, which is split into several transactions. The
+         * rollout is still running while the first ones are applied. */
         if (!ends || c->impact.txn->n_success > KV_OPS_MAX)
             others->items[others->n++] = all->items[i];
     }
@@ -725,11 +723,11 @@ static void check_environment(struct validator *c, struct span key, bool deletes
     const struct kv_txn *txn = c->resolving.txn;
     const char *why;
     c->changes_environments = true;
-    /* Skip the check of the environment change in three cases. The transaction is part of a large
-     * import or rollback, which was validated in advance. Or it is a forced deletion. Or a full
-     * rollback deletes the environment's record. The last is allowed even if other environments
-     * inherit from it, because a parent needs no record, and may have had none at the target
-     * revision. */
+    /* These changes to an environment need no check:
+     * - A batch step, because the whole batch was validated in advance.
+     * - A forced deletion.
+     * - A deletion by a full rollback, even if the environment has children. A parent needs no
+     *   record, and may have had none at the target revision. */
     if (c->consent->batch_step || (deletes && (c->consent->forced || c->consent->restores_all)))
         return;
     enum err e = deletes ? environment_check_deletion_leaves_no_orphans(c->world, c->kv, txn, key,
@@ -946,8 +944,8 @@ void config_validate_request(const struct config_callbacks *cb,
                 : e != ERR_OK ? OUTCOME_RULE_VIOLATED
                               : OUTCOME_PLANNED;
     out->err = may != ERR_OK ? may : e;
-    /* The default message for this error is about writes through etcd's API, which is not the cause
-     * here. */
+    /* Here ERR_GUARD_RAW is caused by a key with a lease. Replace its default message, which is
+     * about writes through etcd's API. */
     if (out->err == ERR_GUARD_RAW)
         out->detail = "a guarded value cannot depend on a key that has a lease";
 }

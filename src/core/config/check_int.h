@@ -35,6 +35,6 @@ void config_validate_schema_definition(struct validator *c, const struct kv_put 
 void config_validate_guard_definition(struct validator *c, const struct kv_put *put);
 
 /* True if another client's write may have changed the resolved value of the config `v` since the
- * batch planner validated it. Use this only while validating a step of a batch. */
+ * batch was first validated. Use this only while validating a step of a batch. */
 bool batch_config_may_have_changed_concurrently(const struct impact *m,
                                                 const struct impact_value *v, struct arena *arena);

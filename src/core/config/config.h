@@ -276,9 +276,9 @@ struct resolve_context {
     /* True to compute template_hash, the hash of the configs' unresolved texts, even if secrets are
      * not decrypted. */
     bool hashes_templates;
-    /* If set, references without an environment are looked up in this list of environments, instead
-     * of in one environment and its parents. The caller must then pass chain[0] itself as the
-     * `environment` argument of resolve(). */
+    /* Optional list of environments to search for a referenced config, in place of the usual chain
+     * of parents. It applies to references that name no environment. To use it, pass the same span
+     * as chain[0] and as resolve()'s `environment`; their pointers are compared. */
     const struct span *chain;
     size_t levels;
     /* Optional; called for each reference to a secret that is left unresolved. */
@@ -307,9 +307,9 @@ bool resolve_has_references(struct span value);
  * ERR_PERMISSION_DENIED, and those of reading a secret. */
 enum err resolve(struct resolve_context *r, struct span key, struct span environment,
                  struct span value, uint8_t type, struct span *out) MUST_CHECK;
-/* Finishes computing r->template_hash after resolve() stopped at a secret that it could not read
- * (needs_secret is set). The hash is the same as if all secrets were readable. Returns false if
- * another reference, not to a secret, is broken too. */
+/* Completes r->template_hash after resolve() has failed on an unreadable secret. It resolves the
+ * value again without reading secrets, which gives the same hash as a successful resolve(). Returns
+ * false if some other reference is broken. */
 bool resolve_complete_template_hash(struct resolve_context *r, struct span key,
                                     struct span environment, struct span value, uint8_t type);
 /* Resets the limits for the next config of a response. Returns the work done since the last call,
@@ -371,7 +371,7 @@ struct change {
     int64_t version;
     bool there; /* true if the key existed before the write */
     bool same;  /* true if the key already has this value */
-    /* The current version; valid only in the event loop iteration that made the plan. */
+    /* The key's stored version. Valid only in the event loop iteration that planned the change. */
     const struct kv_version *before;
 };
 
@@ -393,13 +393,14 @@ struct change_set {
     struct change *items; /* sorted by key after change_set_drop_noops */
     size_t n, cap;
     size_t unchanged; /* requested changes that would have no effect */
-    /* The ID of an active rollout that is changing one of the keys counted in `unchanged`, or 0. */
+    /* The ID of an active rollout on a key that needs no write because it already has the requested
+     * value, or 0. */
     int64_t unchanged_key_rollout;
-    /* Changes computed in advance by the batch planner, if they fit in one transaction. */
+    /* The precomputed changes of an import or rollback that turned out to fit one transaction. */
     const struct change *given;
     size_t n_given;
-    /* Number of requested changes that were left out of `given` because they would have no
-     * effect. */
+    /* Number of requested changes that were left out of the array `given`, because their keys
+     * already had the requested state. */
     size_t so_before;
     struct span log; /* the change log message; empty if none was given */
     bool dry_run;
@@ -408,8 +409,7 @@ struct change_set {
     bool partial;
     /* True if changes that exceed one transaction may be split into several (a batch). */
     bool gathers;
-    /* True if the changes may not fit in one transaction, so that the batch planner must handle
-     * them. */
+    /* True if the changes may not fit in one transaction, and must be planned as a batch. */
     bool large;
     struct change_error faults[CHANGE_FAULTS_MAX];
     size_t n_faults;
@@ -429,7 +429,7 @@ struct change_set {
     int64_t version;  /* the version to restore, in a rollback of a single key */
     int64_t undoes;   /* id of the batch being undone, or 0 */
     int64_t batch;    /* id of the batch that this set was stored as, or 0 */
-    /* The changes as given in the request, for change_set_plan_from_request_items and drafts. */
+    /* The request's JSON array of changes. */
     const struct jdoc *list;
     const char *list_at;         /* JSON Pointer to `list` */
     struct span environment;     /* default for changes that name no environment */
@@ -472,8 +472,8 @@ void change_set_add_error(struct change_set *c, enum err e, struct span pointer,
  * NULL. */
 struct span change_set_json_pointer_to_change_field(const struct change_set *c, size_t index,
                                                     const char *field, struct arena *arena);
-/* Parses c->list into items. Invalid items are recorded as errors, which are reported after the
- * keys have been read. */
+/* Parses the request's JSON array of changes (c->list) into c->items. Parse errors are saved in the
+ * change set, and reported after the keys have been read. */
 void change_set_parse_items(struct change_set *c, struct arena *arena);
 /* The values of "kind" that change the service registry; change_item_is_service_registry_write
  * tests for them. */
@@ -488,9 +488,9 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv,
 /* Looks up the current versions, drops changes that have no effect, and sorts by key. Records an
  * error for a version mismatch and for a duplicate key. */
 void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct arena *arena);
-/* A request can cover a key without writing it, for example because the stored value is already the
- * requested one. Returns the ID of an active rollout that is changing such a key, or 0. Call this
- * after the write, because the write may have ended the rollout. */
+/* Returns the ID of an active rollout on a key that the request covered but did not write, or 0.
+ * For example, the key may already have had the requested value. Call this after the write, because
+ * the write may have ended the rollout. */
 int64_t change_set_find_rollout_touching_noop_key(const struct change_set *c, struct arena *arena);
 /* True if the changes are too many or too large for one transaction. */
 bool change_set_exceeds_one_txn(const struct change_set *c);
@@ -512,9 +512,9 @@ struct change_walk {
     size_t n;
     int64_t revision; /* 0 for the current revision */
 };
-/* Calls `each` for every key that `a` or `b` selects. If a key from `a` and a key from `b` differ
- * only in their prefixes, both are passed in one call. Returns ERR_HISTORY_WIDE if there are more
- * than CHANGE_KEYS_SCAN_MAX keys, or an error of kv_page. */
+/* Joins the key ranges `a` and `b` by name, which is the key without its prefix. Calls `each` once
+ * per name, with the matching key from each range. Returns ERR_HISTORY_WIDE if there are more than
+ * CHANGE_KEYS_SCAN_MAX keys, or an error of kv_page. */
 enum err config_merge_join_key_ranges(const struct kv *kv, const struct change_walk *a,
                                       const struct change_walk *b, struct arena *arena,
                                       void (*each)(void *context, struct span rest,
@@ -594,20 +594,20 @@ struct batch {
     enum batch_state state;
     struct span kind; /* "import", "rollback" or "undo" */
     struct span environment, prefix, log;
-    /* The key prefix that the batch was planned from, used to detect overlapping batches. It is
-     * empty, and so overlaps everything, in a batch that an earlier release stored. */
+    /* The key prefix that the batch works on, used to detect overlapping batches. Batches from
+     * earlier releases have an empty prefix, which overlaps everything. */
     struct span scope;
     struct span why; /* the reason, if the batch is stopped */
     int64_t changes, unchanged;
     int64_t removed; /* deletions among the changes; 0 if an earlier release wrote the record */
     int64_t undoes;  /* id of the earlier batch that this batch undoes, or 0 */
-    /* True if the request did not set now=true, which bypasses rollouts. Batches stored before
-     * cluster version 11 do not record that setting, and have false here. */
+    /* True if the batch may not bypass required rollouts, because its request lacked now=true.
+     * Always false in batches stored before cluster version 11. */
     bool without_now;
-    /* True if the request did not set force=true, which allows deleting referenced keys. It is
-     * false in a batch that an earlier release stored. */
+    /* True if the batch may not delete referenced keys, because its request lacked force=true.
+     * Always false in batches that an earlier release stored. */
     bool without_force;
-    /* The revision at which the planner began to validate the changes; 0 if it was not stored. */
+    /* The store's revision when validation of the batch's changes began; 0 if not recorded. */
     int64_t validated_revision;
     const struct kv_version *head; /* the batch's metadata in the store */
 };
@@ -652,15 +652,13 @@ struct span batch_state_name(enum batch_state state);
  * metadata is still b->head, or is absent if b->head is NULL. */
 void batch_build_txn_to_store_metadata(const struct batch *b, struct arena *arena,
                                        struct kv_txn *out);
-/* Builds the transaction that stores a new batch's metadata, like
- * batch_build_txn_to_store_metadata. It also fails if another batch starts or changes its state
- * first, because that would invalidate the caller's check for overlapping batches
- * (batch_find_concurrent_overlapping_batch_id). */
+/* Builds the transaction that stores a new batch's metadata. The caller has checked that no other
+ * batch covers the same keys. To keep that check valid, the transaction fails if another batch
+ * starts or changes its state first. */
 void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct arena *arena,
                               struct kv_txn *out);
-/* Builds the transaction that stores the leading items as the batch's next step, and returns how
- * many items it used. The transaction fails if the batch's metadata is no longer at
- * `revision`. */
+/* Builds the transaction that stores a batch's next step, with as many of the changes in `items` as
+ * fit. Returns their number. The transaction requires the batch's metadata to be at `revision`. */
 size_t batch_build_txn_to_store_next_step(const struct batch *b, int64_t revision, int64_t step,
                                           const struct change *items, size_t n, struct arena *arena,
                                           struct kv_txn *out);
@@ -707,9 +705,9 @@ enum err batch_quota_check_next_txn(struct batch_quota_check *q, const struct ch
 /* Frees the quota check's resources. It is safe to call on a zeroed struct. */
 void batch_quota_check_close(struct batch_quota_check *q);
 
-/* An incremental planner for a change set of any size. The change set's arena and callbacks must
- * outlive the planner, and an import's items must already be filled in. Results are copied into the
- * arena and never point into the store. */
+/* Computes a change set's changes a few keys at a time, so that it can be of any size. The change
+ * set's arena and callbacks must outlive this object. For an import, the file must already be
+ * converted to changes. Results are copied into the arena and never point into the store. */
 struct batch_planner;
 struct batch_planner *batch_planner_open(struct change_set *c, struct arena *arena);
 /* Plans the changes for about `budget` more keys, and sets *more if keys remain. Returns
@@ -718,10 +716,10 @@ struct batch_planner *batch_planner_open(struct change_set *c, struct arena *are
  * the change set's `faults`. */
 enum err batch_planner_plan_next_keys(struct batch_planner *planner, const struct kv *kv,
                                       size_t budget, bool *more) MUST_CHECK;
-/* Sorts the items. This is slow but does not read the store, so it can run on another thread. */
+/* Sorts the changes. This is slow but does not read the store, so it can run on another thread. */
 void batch_planner_sort_changes(struct batch_planner *planner);
-/* Validates `budget` more items, each as if the whole set were applied, and sets *more if items
- * remain. Returns the errors of config_validate_txn and of the permits callback. */
+/* Validates the next `budget` changes against the state after the whole change set. Sets *more if
+ * changes remain. Returns a validation or permission error. */
 enum err batch_planner_validate(struct batch_planner *planner, const struct kv *kv, size_t budget,
                                 struct config_errors *errors, bool *more) MUST_CHECK;
 void batch_planner_close(struct batch_planner *planner);
@@ -744,8 +742,8 @@ enum err config_validate_txn(const struct config_callbacks *cb,
                              const struct config_write_options *options, const struct kv *kv,
                              struct kv_txn *txn, struct arena *arena, struct kv_txn *compares,
                              struct config_errors *errors) MUST_CHECK;
-/* Runs config_validate_txn on a request before it is proposed. set is the request's change set, or
- * NULL. For a dry run it also checks permissions and quotas. */
+/* Validates a request against schemas, guards and references before it is proposed. A dry run also
+ * checks permissions and quotas. `set` is the request's change set, or NULL. */
 void config_validate_request(const struct config_callbacks *cb,
                              const struct config_write_options *options,
                              const struct change_set *set, bool dry_run, const struct kv *kv,
@@ -913,7 +911,7 @@ struct span draft_author(const struct kv *kv, const struct kv_version *v);
 void draft_write_earlier_authors_json(struct jsonw *w, const struct draft *d,
                                       struct span extra_author);
 struct span draft_state_name(enum draft_state s);
-/* Parses the draft's changes into c's items, in their original order. */
+/* Parses the draft's changes into c->items, in their original order. */
 void draft_parse_changes(struct change_set *c, const struct draft *d, struct arena *arena);
 /* True if the key of change i was modified after the draft was proposed. */
 bool draft_base_key_was_modified(const struct draft *d, size_t i, const struct kv *kv,
