@@ -123,8 +123,8 @@ enum {
 };
 
 struct ca_regional_issuer {
-    /* The certificate hash of this issuer's counterpart among the intermediate CAs that all regions
-     * share. A regional issuer is trusted and removed together with its shared counterpart. */
+    /* The certificate hash of the shared issuer for which this regional issuer was created. A CA
+     * rotation starts and stops trusting the two issuers together. */
     int64_t parent;
     struct span certificate, key, revocations;
     /* The time from which this issuer may sign. It is 0 until all regions distribute this issuer's
@@ -192,16 +192,15 @@ struct ca_serial_list ca_list_revoked_serials(const struct ca_state *a,
                                               const struct ca_region_records *regions,
                                               struct arena *arena);
 
-/* Removes obsolete entries from one region's CA record, `regional`. The region has its own
- * intermediate CA for each intermediate CA in the shared state `ca`, and drops its own once the
- * shared one is gone. It drops a revoked certificate's serial number once the home region has
- * copied that number to `ca`. */
+/* Removes obsolete entries from a region's CA record, given the shared state `ca`:
+ * - regional issuers whose shared issuer no longer exists;
+ * - revoked serial numbers that the home region has already copied to `ca`. */
 void ca_prune_obsolete_issuers_and_serials(const struct ca_state *ca,
                                            struct ca_region_record *regional);
-/* Updates this region's progress in a CA rotation, from the shared CA state `ca` and the other
- * regions' records. A rotation step is done here once its waiting time is over and this region's
- * sidecars have received the change. Returns true if the waiting time is over but the step is not
- * marked as done yet. */
+/* Updates this region's progress in a CA rotation, from the shared state `ca` and the other
+ * regions' records. Each rotation step first waits for older certificates to expire. It is done
+ * once this region's sidecars have also received the change. Returns true if the wait is over but
+ * the step is not yet marked as done. */
 bool ca_update_local_region_rotation_state(const struct ca_state *ca,
                                            struct ca_region_records *regions, int64_t now_s);
 /* True if a rotation is waiting for this region. */

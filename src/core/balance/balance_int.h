@@ -27,9 +27,8 @@ struct balance_table {
     uint32_t n, n_points;
     struct balance_slot *slots;
     struct balance_point *points; /* sorted; for BALANCE_HASH and BALANCE_ROUND */
-    /* For the policy BALANCE_HASH, the hash ring is divided into equal buckets. For each bucket,
-     * this array holds the index in `points` at which a lookup starts: that of the first point at
-     * or after the bucket's start. */
+    /* Speeds up lookups for BALANCE_HASH. The hash ring is divided into equal buckets, and
+     * points[first[b]] is the first point at or after the start of bucket b. */
     uint32_t *first;
     int part_bits; /* how many high bits of a hash ring position select its bucket in `first` */
     /* A lookup table for a large hash ring: for each sector of the ring, the index in `slots` of
@@ -38,7 +37,7 @@ struct balance_table {
     /* The child tables of a table that splits traffic; such a table has no slots of its own. */
     struct balance_table *parts, *next_part;
     uint32_t part_share;
-    uint64_t shares; /* sum of the weights (shares) from which this table picks */
+    uint64_t shares; /* sum of the weights of this table's targets or child tables */
 };
 
 /* Hashes a number, so that similar inputs, such as user IDs, land far apart on the hash ring. */

@@ -72,8 +72,8 @@ static void make_alias(struct balance_table *t, struct alloc *alloc)
             work[small++] = high;
         }
     }
-    /* In the alias method, rounding can leave some slots without an alternative slot (`other`).
-     * Give those the highest threshold, so that a pick that lands on one always stays there. */
+    /* Rounding can leave some slots of the alias table without an alias. Give them the highest
+     * threshold, so that they always select their own target. */
     while (small)
         t->slots[work[--small]].threshold = UINT32_MAX;
     for (; large < t->n; large++)
@@ -115,11 +115,11 @@ static uint64_t gcd(uint64_t a, uint64_t b)
     return a;
 }
 
-/* Returns how many positions a target with this share of the calls gets on the hash ring or in the
- * round-robin cycle. On a ring, the number depends only on the target's own share, so adding a
- * target does not move the others. For round robin, shares are reduced to the smallest integers
- * with the same ratio. In either case the result is scaled down if `sum`, the total for all
- * targets, exceeds POINTS_MAX. */
+/* Returns how many positions a target gets on the hash ring or in the round-robin cycle.
+ * - Hash ring: the number depends only on the target's own `share` of the calls, so adding a target
+ *   does not move the others.
+ * - Round robin: the shares are reduced to lowest terms, so 200:100 gives 2 and 1 positions.
+ * `sum` is the total for all targets. If it exceeds POINTS_MAX, the result is scaled down. */
 static uint64_t points_of(const struct balance_table *t, uint32_t share, uint64_t unit,
                           uint64_t sum)
 {
