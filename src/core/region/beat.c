@@ -169,13 +169,12 @@ static bool record_is_unverified(const struct region_sync *y, uint32_t group, ui
            !sync_lookup_replication_log_checksum(y, group, origin, number, &chain);
 }
 
-/* True if a peer region and this region may hold different transactions under the same sequence
- * numbers of the writer `origin`. `tail` is the peer's last sequence number, with a cumulative hash
- * of the transactions up to it. Normally this function compares that hash with ours.
+/* True if a peer region and we may have different records under the same sequence numbers of the
+ * writer `origin`. `tail` is the peer's last sequence number and chain hash, which is compared with
+ * ours.
  *
- * If this region is the writer and no longer has its own hash for that position, the function
- * assumes that they differ. The reason is that our disk may have been rolled back, which no other
- * region could detect (see BRANCH_UNKNOWN in renew.c). */
+ * If we are the writer and no longer have that hash, assume a fork. Our disk may have been rolled
+ * back, and no other region could detect that (see BRANCH_UNKNOWN in renew.c). */
 static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_t origin,
                             struct history_position tail)
 {
@@ -472,11 +471,10 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
         all = all && g->counted_epoch == t->epoch;
         lower_to(v, y->alloc, &g->counted);
     }
-    /* After a forced move of the home region, a stored user, role or other entry can still grant
-     * access that was revoked concurrently. Only the home region removes such access. Until it has
-     * done so, keep the tombstone that records the revocation (its marker), because this region may
-     * become the home in the meantime and need it. If no marker is waiting to be enforced, do not
-     * delay dropping tombstones, because there may be no home region to wait for. */
+    /* After a forced move of the home, keep each revocation marker until the home region has
+     * enforced it. We may become the home before then, and would need the marker. If all markers
+     * are enforced, do not hold any tombstones back, because there may be no home region to wait
+     * for. */
     if (group == AUTH_GROUP && !revocation_is_enforced_by_local_region(*y->state) &&
         regions_get_key_version_range_index((*y->state)->table, REGION_OWN_RULE) &&
         !version_vector_dominates(&(*y->state)->groups[group].stable, v) &&

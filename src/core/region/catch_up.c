@@ -44,9 +44,8 @@ void region_sync_allow_catch_up_from_lagging_peer(struct region_sync *sync, stru
         sync->peers.items[i]->trusted = span_equal(region, name_of(&sync->peers.items[i]->name));
 }
 
-/* True if this region lacks replication records that were written under a writer id which is no
- * longer in use, such as that of a removed region. If `v`, a peer's version vector, is not NULL, an
- * id counts only if that peer has all of its records. */
+/* True if we lack records of a retired writer id, such as a removed region's. If a peer's version
+ * vector `v` is given, that peer must also have all records of the id. */
 static bool lacks_final_records(const struct region_state *s, uint32_t group,
                                 const struct version_vector *v)
 {
@@ -65,10 +64,9 @@ static bool is_usable_source(const struct region_sync *y, const struct sync_peer
     return sync_peer_has_same_region_table(y, p, group) && (g->source || p->trusted) && !g->forked;
 }
 
-/* True if the region `source` is too outdated to copy data from. The sign is a replication record
- * that all regions once had, according to a recent heartbeat, but that both `source` and this
- * region now lack. Then `source` was restored from a backup too, and a third region has newer
- * data. */
+/* True if `source` is too outdated to copy from, because it was restored from a backup like this
+ * region. The sign is that we both lack a record that all regions once had, according to a recent
+ * heartbeat. A third region then has newer data. */
 static bool is_outdated_source(const struct region_sync *y, const struct peer_group *source,
                                uint32_t group)
 {

@@ -86,10 +86,9 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
     return c->prefix.len && region_prefix_has_leases(s, c->prefix) ? ERR_REGION_LEASE : ERR_OK;
 }
 
-/* While a key prefix is moving out of a replication group, the group's regions still answer reads
- * for that prefix. A region that is added to the group then would not have the prefix's keys. If
- * the change `c` would add such a region, this sets c->force, which puts the prefix that `c` shares
- * into a different group instead. */
+/* Keeps the change `c` from adding a region to a replication group that a prefix is just leaving.
+ * The group's regions still serve reads of that prefix, but the added region would lack its keys.
+ * Setting c->force makes the change use a different group. */
 static void protect_previous_groups(const struct region_state *s, struct region_change *c)
 {
     if (region_has_copy_recovery(s) &&
@@ -150,12 +149,10 @@ static enum err do_table(struct execution *x)
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
         region_reconfigure_replication_for_new_table(
             s, s->features.data_loss_recovery ? before : (struct state_before_table_change){ 0 });
-    /* A cluster that was restored from a backup must pause its replicated writes until it has a new
-     * writer id, under which it numbers them. Record "restored" as the reason for that pause.
-     *
-     * If the backup predates the region's current writer id or its last rejoin, the code above may
-     * have recorded "diverged history" instead. That reason is wrong, because the restored cluster
-     * has not written anything. */
+    /* A restored cluster pauses its replicated writes until it has a new writer id. Make sure that
+     * the recorded reason is "restored". The new table may have set it to "forked", if the backup
+     * predates our current writer id or our last rejoin. But a restored cluster has written
+     * nothing, so it cannot have forked. */
     if (s->table->restore_rules && (new_cluster || before.restored) &&
         s->table->renewing != REGION_END_RESTORED &&
         region_self_is_in_replication_group(s, AUTH_GROUP))
@@ -217,9 +214,8 @@ static enum err do_move(struct execution *x)
 static enum err do_drain(struct execution *x)
 {
     struct regions *r = x->s->table;
-    /* If this region is drained for all shared keys and a change to the region table is pending, do
-     * not relax that to a partial drain. The change may be this region's removal, after which it
-     * must write nothing. */
+    /* A region that has stopped all replicated writes must not resume just some of them while a
+     * table change is pending. The change may remove this region, which must then write nothing. */
     bool may_be_leaving = r->drained == REGION_DRAIN_ALL && regions_proposed_table(r);
     if (!x->c->flag)
         r->drained = REGION_DRAIN_NONE;

@@ -29,10 +29,10 @@ enum region_command_kind {
     REGION_DO_RECORD,
     /* Moves a prefix's home region. `bytes` is the move, encoded by region_home_move_encode. */
     REGION_DO_MOVE,
-    /* Stops or resumes this region's writes to shared keys. `flag` is true to refuse them, and
-     * false to accept them again. If `number` is 1, the region keeps publishing its service catalog
-     * and mesh CA record (from cluster version 29 on). If it is 2, the region also keeps writing
-     * rollout reports (from version 30 on). */
+    /* Stops this region's writes to shared keys if `flag` is set, and otherwise resumes them.
+     * `number` selects the writes that continue during the stop:
+     * - 1: the service catalog and the mesh CA record (from cluster version 29 on)
+     * - 2: the same, plus rollout reports (from version 30 on) */
     REGION_DO_DRAIN,
     /* Recovers from a wrong clock: writes that no other region has applied yet are replicated again
      * with corrected timestamps. */
@@ -70,15 +70,14 @@ enum region_command_kind {
      * from ours. `number` is the sequence number of the last such record that the peer has. `flag`
      * is true if the peer's cumulative hash of those records differs from ours. */
     REGION_DO_FORKED,
-    /* Switches this region to a new writer id for its replication records, for example after a
-     * restore. `number` is the change count of the region table state
-     * (regions_get_gossip_sequence_number) for which the command was built. For each replication
-     * group, `bytes` names the last record under the old id, and the discarded records that other
-     * regions may nevertheless have.
+    /* Switches this region to a new writer id, for example after a restore.
+     * - `number`: the region table's change counter when the command was built.
+     * - `bytes`: for each replication group, the old id's last record, and which discarded records
+     *   other regions may have.
      *
-     * If the switch corrects timestamps from a wrong clock (restamp.c), the fields `chain` and
-     * `origin` hold timestamps, despite their names. `chain` is the highest timestamp that remains
-     * valid. The corrected timestamps start above `origin`, which may be 0. */
+     * A clock correction (restamp.c) also passes two timestamps:
+     * - `chain`: the highest timestamp that remains valid.
+     * - `origin`: corrected timestamps start above this one. It may be 0. */
     REGION_DO_ORIGIN,
     /* Resumes replicated writes, which were paused while this region changed the id under which it
      * numbers them, for example after a restore. `origin` is the new id. */

@@ -339,11 +339,10 @@ static bool needs_command(const struct region_state *s, const struct comparison 
                       : !entry_is_in_vector(e, &s->groups[c->group].applied);
 }
 
-/* Call this before anti-entropy merges `theirs`, the other region's entry for a key.
- *
- * Suppose that write B overwrote value A here, and B's replication record was later discarded.
- * `theirs` must then compete with A. So if A is newer than `theirs`, this proposes to restore A
- * first. `theirs` then loses, and is stored as a conflict unless we had already seen it. */
+/* Call before anti-entropy merges the source region's entry `theirs`. If our latest write of the
+ * key was discarded, `theirs` must compete with the key's previous value. So this proposes to
+ * restore the previous value first, if it is newer than `theirs`. The merge then stores `theirs` as
+ * a conflict, unless we had already seen it. */
 static void restore_hidden_winner(struct region_sync *y, const struct region_entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -376,14 +375,12 @@ static void keep_unverified_entry(struct region_sync *y, const struct region_ent
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
-/* If our entry for the key is a deletion whose replication record was discarded, this may save the
- * deletion as a conflict. Call it before `theirs`, the entry of the region that we copy from,
- * replaces ours.
+/* Saves our discarded deletion of a key as a conflict if the key could silently come back. Call it
+ * before the source region's entry `theirs` replaces our tombstone.
  *
- * If that region has no value for the key either, nothing is lost and normally no conflict is
- * needed. But the region may lag, and lack a third region's earlier write of the key. That write
- * would later bring the key back, and without a saved conflict nothing would report the lost
- * deletion. */
+ * Normally no conflict is needed if the source has no value for the key either. But a lagging
+ * source may just be missing a third region's earlier write, which would recreate the key when it
+ * arrives. */
 static void keep_discarded_deletion(struct region_sync *y, const struct region_entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -480,10 +477,9 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
     struct region_entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
-    /* The region that we are copying from lacks our entry. If the entry was replicated before the
-     * prefix's sharing rule changed, every region that shared the prefix once had it, so the key
-     * must have been deleted there. That is not a conflict. Store a tombstone, so that no conflict
-     * is recorded; reshare.c removes the tombstone later. */
+    /* The source region lacks our entry. If the entry predates the last change of its prefix rule,
+     * the source once had it, and so must have deleted it. Store a tombstone, so that no conflict
+     * is recorded. reshare.c removes the tombstone later. */
     if (region_entry_predates_replication_rule_change(*y->state, &here) && c->theirs.n &&
         !region_prefix_data_may_be_from_backup(*y->state,
                                                region_entry_find_prefix_rule(*y->state, &here))) {
@@ -525,11 +521,10 @@ static bool visit_prune(void *context, const struct region_entry *e)
         keep_discarded_deletion(y, &next);
         region_entry_encode(&next, sync_get_scratch_buffer(y));
         c->entries++;
-        /* The source region, from which we are copying, lacks our value. Either it deleted the
-         * value, or it never had it. After a deletion, the source would keep a tombstone at least
-         * until all regions have confirmed receiving the value. There is no tombstone, so if some
-         * region has not confirmed the value yet, the source never had it. Our histories have then
-         * diverged unnoticed, and the value is saved as a conflict. */
+        /* The source region has neither our value nor a tombstone for it. It may have deleted the
+         * value and dropped the tombstone, but only after all regions confirmed the value. If they
+         * have not, the source never had the value. The histories have then diverged unnoticed, so
+         * save the value as a conflict. */
         bool never_had = !e->fate && !entry_is_in_vector(e, &c->their_stable);
         propose_for(y, e, REGION_DO_ENTRY, never_had, buf_all(&y->bytes));
     }
@@ -556,10 +551,9 @@ static enum progress step_join(struct region_sync *y, struct comparison *c)
 
 /* ---- stepping ---- */
 
-/* Called when anti-entropy finds that we and the other region hold different histories of one
- * writer's transactions. Proposes to discard our history if theirs is known to be right. That is
- * known only for a writer id that is no longer in use: the region table then has the hash of its
- * agreed history, which theirs must match. */
+/* Call when anti-entropy finds that the source region and we have different records from one
+ * writer. Proposes to discard ours if the source's chain hash matches the agreed hash in the region
+ * table. The table has such a hash only for retired writer ids. */
 static void abandon_branch(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
@@ -611,10 +605,10 @@ static void finish(struct region_sync *y, struct comparison *c)
         return;
     }
     y->status.comparisons++;
-    /* Schedule a repair if this anti-entropy run may have left wrong values behind. That is
-     * possible in two cases. First, we had discarded writes to undo (`voids`), and the source
-     * region may have lacked the values that those writes overwrote. Second, we could not verify
-     * that the source's replication records are identical to ours. */
+    /* Schedule a repair if this anti-entropy run may have left wrong values behind:
+     * - We had to undo discarded writes (`voids`), and the source region may have lacked the keys'
+     *   previous values.
+     * - We could not verify that the source's records are identical to ours. */
     if (c->voids || c->verification.unverified.n)
         region_sync_schedule_repair(y, SPAN_NONE);
     y->needy_ms[c->group] = 0;

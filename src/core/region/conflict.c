@@ -233,9 +233,9 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
         (lost->space == REGION_PART &&
          !crdt_describe_lost_write_as_json_op(s, &write, won, may_exist)))
         return;
-    /* The losing value was written before its key was shared between regions, and other regions may
-     * lose their own unshared values of the same key. Label the value with this region's writer id
-     * and the time of the write, so that each region's conflict gets a different id. */
+    /* The losing value is from before its prefix was shared. Other regions may lose their own local
+     * values of this key too. Give the value our writer id and its write time, so that each
+     * region's conflict gets a different id. */
     if ((!why || !lost->hlc) && region_key_existed_before_prefix_was_shared(s, lost)) {
         why = "local";
         write.hlc = region_hlc(lost->time_ms);
@@ -243,10 +243,9 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
         write.number = 0;
     }
     arena_open_small(&arena, s->alloc);
-    /* If the losing write is a secret, erase its destroyed versions, so that their data does not
-     * survive in the conflict record. The replicated list of revocations says which versions were
-     * destroyed (revocation.c). Skip this if a revocation itself caused the conflict (`revoked`),
-     * because the list then also names versions that the conflict record must keep. */
+    /* Erase a secret's destroyed versions, so that their data does not survive in the conflict. The
+     * revocation markers say which versions these are. Skip this if a revocation caused the
+     * conflict, because the markers then also list versions that the conflict must keep. */
     if (!revoked)
         revocation_erase_destroyed_secret_versions(s, &write, &arena);
     struct region_entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);

@@ -154,12 +154,9 @@ int region_entry_compare_write_order(const struct region_state *s, const struct 
                            a->number };
     const uint64_t y[] = { region_home_generation_when_entry_written(s, b), b->hlc, b->origin,
                            b->number };
-    /* Element 0 is the number of times that the home region had moved before the write, so a write
-     * by a later home region normally wins regardless of timestamps.
-     *
-     * For revocation markers, skip element 0, so that the later timestamp wins. A region that was
-     * removed from the federation resends its revocations when it is no longer the home. Their
-     * element 0 is then too low, so they could lose to older revocations. */
+    /* Normally the write of the later home region wins (element 0). Revocation markers skip that
+     * test, so that the later timestamp wins. A removed region resends its markers when it is no
+     * longer the home, and they must not lose to older markers. */
     for (size_t i = s->features.rejoin_after_failover && entry_is_marker(a) ? 1 : 0; i < 4; i++)
         if (x[i] != y[i])
             return x[i] < y[i] ? -1 : 1;
@@ -208,11 +205,10 @@ static void store_part(struct region_state *s, const struct region_entry *e)
     crdt_flush_merged_value_if_key_differs(s, crdt_get_owning_key_of_component(e->key));
 }
 
-/* True if storing `e` would erase a revocation that this region must still send again, because its
- * replication record was discarded. A revocation is stored as the tombstone of a special key.
- *
- * `e` can erase it in two ways. It may remove that tombstone, because the other regions lack it. Or
- * it may replace it with an older one, because this region revoked the same access twice. */
+/* True if storing `e` would erase a revocation marker that we must still resend because its record
+ * was discarded. There are two cases:
+ * - `e` is empty, because the other regions lack the marker.
+ * - `e` is an older version of the marker, because we revoked the same access twice. */
 static bool would_lose_revocation(const struct region_state *s, const struct region_entry *e)
 {
     if (!entry_is_marker(e) || !revocation_is_waiting_to_be_replicated_again(s, e->key))

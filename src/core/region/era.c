@@ -18,9 +18,9 @@ enum {
     ERA_MAX = 90000000,
 };
 
-/* Returns `prefix` plus a NUL byte. Forced failovers of the prefix's home region are recorded under
- * this name, so that they can be counted apart from planned handovers. If there is no room for the
- * extra byte, returns `prefix` itself, and planned handovers then count as forced too. */
+/* Returns the name under which forced moves of the prefix's home are counted: `prefix` plus a NUL
+ * byte. A prefix of the maximum length is returned unchanged, so its planned moves count as forced
+ * too. */
 static struct span marker_name(struct span prefix, uint8_t bytes[REGION_PREFIX_MAX])
 {
     if (prefix.len >= REGION_PREFIX_MAX)
@@ -89,18 +89,14 @@ static const struct region_prefix_rule *rule_with_eras(const struct regions *r, 
     return row < 0 || keys_rows[row].region == KEYS_REGION_HOME ? rule : NULL;
 }
 
-/* Returns the key's era, which selects the range of version numbers that its home region uses
- * (era.h). The era combines three values.
- *
- * The number of home takeovers gives a new home a higher era than any earlier home whose writes it
- * has received. That works because a region receives a write only after the takeovers and the
- * region table that the writer knew of.
- *
- * The region table's version keeps the era rising when an expelled region's takeovers are
- * discarded.
- *
- * The rank of the home's name among all region names gives different eras to two homes that do not
- * know of each other. */
+/* Returns the key's era: the index of the range from which its home region takes version numbers
+ * (era.h). The era is computed from three values:
+ * - The number of home takeovers, so that a new home has a higher era than any write that it has
+ *   received. A write arrives only after the takeovers and the region table that its writer knew.
+ * - The region table's version, so that the era still rises if an expelled region's takeovers are
+ *   discarded.
+ * - The home's position in the sorted region names, so that the two homes of a split brain get
+ *   different eras. */
 int64_t regions_get_key_version_range_index(const struct regions *r, struct span key)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
@@ -121,9 +117,9 @@ static void write_takeover(struct region_state *s, uint32_t group, struct region
         s, &op, region_write_replication_record(s, group, region_next_hlc(s), &op, 1, &about));
 }
 
-/* Makes each home region of the prefix take key version numbers from a separate range, so that two
- * regions never assign the same number (era.h). Separate ranges are used only once a prefix has had
- * a forced failover. So if this prefix has had none, this function records one. */
+/* Turns on separate ranges of key versions for the prefix's home regions, so that two homes never
+ * assign the same number (era.h). The first forced move of a prefix turns them on, so this records
+ * a dummy move if there has been none. */
 static void start_eras(struct region_state *s, const struct region_prefix_rule *rule,
                        int64_t now_ms)
 {
@@ -145,12 +141,11 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
     return false;
 }
 
-/* If the prefix's home region may have lost writes, moves its keys' version numbers to an unused
- * range (era.h), so that the lost writes' numbers are not reused.
+/* If the prefix's home region may have lost writes, moves its key versions to an unused range
+ * (era.h), so that the lost numbers are not reused.
  *
- * If the numbers were moved before, start_eras does nothing, but they still move to a new range.
- * The range depends on the region table's version, and that version rose when the table recorded
- * the data loss by retiring the region's writer id. */
+ * If the prefix already uses ranges, nothing needs to be recorded. The data loss has raised the
+ * region table's version, by retiring a writer id, and a new table version selects a new range. */
 void key_version_range_advance_if_writes_may_be_lost(struct region_state *s,
                                                      const struct region_prefix_rule *rule,
                                                      struct span earlier_home, int64_t now_ms)
@@ -216,11 +211,11 @@ key_version_range_save_before_sharing_change(const struct region_state *s, struc
                                           count_takeovers(s->table, prefix) };
 }
 
-/* Keeps the version numbers of a prefix's keys rising after a change to how the prefix is shared.
- * Each forced failover of the prefix's home region moves its versions to a higher range (era.h),
- * but changing the sharing resets the count of failovers to 0. To restore the count, the region
- * that shares the prefix records `saved.takeovers` dummy failovers before its first write. They
- * look like real failovers, so that regions on older releases apply them too. */
+/* Keeps a prefix's key versions rising after its prefix rule changes.
+ *
+ * The range of version numbers depends on how often the home has moved (era.h), and a rule change
+ * resets that count to 0. So before its first write, the region that shares the prefix records
+ * `saved.takeovers` dummy moves. They look like real moves, so older releases apply them too. */
 void key_version_range_restore_after_sharing_change(struct region_state *s,
                                                     struct saved_failover_epoch saved,
                                                     int64_t now_ms)
@@ -251,13 +246,12 @@ static bool note_version(void *context, struct span key, const struct kv_version
     return true;
 }
 
-/* Makes the future version numbers of the prefix's keys start above every version that they already
- * have. Otherwise, in a split brain, two home regions could increment the same version and produce
- * the same number.
+/* Makes new versions of the prefix's keys start above every stored version. Otherwise the two homes
+ * of a split brain could increment the same version and get the same number.
  *
- * The starting number is derived from the number of times that the prefix's home region has moved
- * (era.h). That count is lost while a prefix has no home region. This function therefore finds the
- * highest stored version, and records dummy moves until the starting number exceeds it. */
+ * The starting number grows with each move of the home (era.h), but the count of moves is lost
+ * while a prefix has no home. So this records dummy moves until the starting number is high
+ * enough. */
 void key_version_range_advance_to_unused(struct region_state *s,
                                          const struct region_prefix_rule *rule, int64_t now_ms)
 {
@@ -289,20 +283,18 @@ void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, in
             regions_get_key_version_range_index(r, rule->prefix) ||
             !span_equal(regions_get_home_region_status(r, rule).region, regions_local_name(r)))
             continue;
-        /* `heir` equals `founder` if the region that was copying the prefix's keys to the others
-         * has failed, and this region has taken over. The failed region may still be writing. Take
-         * key version numbers from a separate range, so that the two regions never assign the same
-         * one. */
+        /* If `heir` equals `founder`, we have taken over sending the prefix's keys from a region
+         * that failed. That region may still be writing. Use a separate range of key versions, so
+         * that we never assign the same number as it does. */
         if (span_equal(rule->heir, rule->founder))
             start_eras(s, rule, now_ms);
         key_version_range_advance_to_unused(s, rule, now_ms);
     }
 }
 
-/* `rival` is another region's takeover of a prefix whose home is this region. Returns true if
- * `rival` is the prefix's latest forced move, and lost only because of a tie-break. In a tie-break,
- * this region raises the prefix's generation (its count of home moves) although it is already the
- * home; see region_resolve_concurrent_home_takeovers. */
+/* True if the operator's latest forced move, `rival`, failed to take the prefix from this region
+ * only because of an earlier tie-break. A tie-break is an extra takeover that this region records
+ * while it is already the home. */
 static bool has_overtaken_forced_move(const struct regions *r, struct home_generation rival)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
@@ -315,10 +307,10 @@ static bool has_overtaken_forced_move(const struct regions *r, struct home_gener
            earlier && earlier + 1 == h->turn;
 }
 
-/* This region and another one (`rival`) have both taken over as a prefix's home, with the same
- * generation (count of home moves). Returns the operation that breaks the tie by raising the
- * generation. If the rival region was the operator's most recent choice, the operation hands the
- * prefix over to it. Otherwise this region takes the prefix over again. */
+/* Builds the operation that breaks a tie between two homes of a prefix: this region and `rival`. If
+ * the operator chose the rival last, the operation hands the prefix over to it. Otherwise this
+ * region takes the prefix over again. Either way the count of home moves rises, which ends the
+ * tie. */
 static struct region_op build_tie_break(struct region_state *s, struct home_generation rival)
 {
     const struct regions *r = s->table;
@@ -336,13 +328,13 @@ static struct region_op build_tie_break(struct region_state *s, struct home_gene
     return takeover_of(r, move.prefix, rival.turn + 1, &s->out);
 }
 
-/* Raises a prefix's generation (its count of home moves) if this region and another one both became
- * its home with the same generation.
+/* Breaks the tie if this region and another one became a prefix's home with the same generation
+ * (count of home moves).
  *
- * Without this, the two regions' writes would be ordered by timestamp. A late write from the losing
- * home could replace one of ours and lower the key's version, and we would then assign a version
- * number twice. Writes of the new generation win against such late writes, and use a range of
- * version numbers (era) above the numbers that we have used. */
+ * During a tie, timestamps decide between the two homes' writes. A late write of the other home
+ * could then replace ours and lower the key's version, so that we would use a version number twice.
+ * Raising the generation prevents that. New writes then win over late ones, and get version numbers
+ * from a higher range. */
 void region_resolve_concurrent_home_takeovers(struct region_state *s, int64_t now_ms)
 {
     const struct regions *r = s->table;

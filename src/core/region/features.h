@@ -103,20 +103,17 @@ struct region_features {
      * during a split brain are saved as conflicts (keyring.c), because the other region may have
      * encrypted data with them. */
     bool saves_deleted_transit_keys;
-    /* Enables the rules of cluster version 25. The rules matter when a home was moved by force
-     * and the old home region returns, because both regions may have acted as the home.
+    /* Enables the rules of cluster version 25, for an old home region that returns after a forced
+     * move.
      *
-     * Either region may have encrypted data with versions of a transit key that the other has
-     * destroyed. To keep that data recoverable, keyring.c stores such versions as a conflict in
-     * three more cases:
+     * One home may have encrypted data with versions of a transit key that the other home has
+     * destroyed. To keep the data recoverable, keyring.c stores the versions as a conflict when:
+     * - a write of the key loses a conflict, and a deletion marker lists some of its versions;
+     * - a trim raises min_available_version, even if it destroys only archived versions;
+     * - a deletion marker lists versions in the key archive, which makes them unusable.
      *
-     * - A write of the key loses a conflict, and a deletion marker lists some of its versions.
-     * - A trim raises the key's min_available_version, even if it destroys only archived
-     *   versions.
-     * - A deletion marker lists versions that are in the key archive, which makes them unusable.
-     *
-     * Also, a region that revokes the same access twice writes the same revocation marker twice.
-     * The later marker now always wins, so that the second revocation is not lost (entry.c). */
+     * Also, if a region revokes the same access twice, its later revocation marker always wins, so
+     * that the second revocation is not lost (entry.c). */
     bool rejoin_after_failover;
     /* Enables the tiebreak for two regions that became the home of a prefix concurrently. The
      * region that remains the home records one more takeover, so that its further writes win
@@ -131,10 +128,8 @@ struct region_features {
      * correction completes, the anti-entropy run that follows removes that access. With this
      * rule, the region also removes it if the correction is canceled. */
     bool revokes_after_cancel;
-    /* Enables a rule for conflicts during anti-entropy. A received entry can lose to an entry
-     * that was copied by an anti-entropy run that has not finished, and the winner may yet be
-     * discarded. With this rule the loser is saved, so that it can be restored in that case
-     * (hidden.c). */
+    /* Enables backups of received entries that lose to an entry from an unfinished anti-entropy
+     * run. If the winner is later discarded, the loser is restored (hidden.c). */
     bool saves_anti_entropy_losers;
     /* Enables the rule that, after a prefix's list of regions changes, a put of a CRDT key is
      * refused until the anti-entropy run that copies the prefix has finished. */

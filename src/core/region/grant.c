@@ -491,10 +491,10 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
         erase_versions(&e, kv_value(now), false, arena);
     if (!s || !winning_secret_was_removed(s, c, revision))
         return e.value;
-    /* The secret has been removed since the conflicting write, and restoring the conflict must not
-     * bring removed data back. If the conflict was recorded before the removal, the user who
-     * removed the secret could have seen it, so erase all versions in the conflict's value.
-     * Otherwise erase only the versions that the secret had when it was removed. */
+    /* The secret has been removed, and restoring the conflict must not bring removed data back.
+     * - If the conflict is older than the removal, erase all its versions. The user could have seen
+     *   the conflict before removing the secret.
+     * - Otherwise erase only the versions that the secret had when it was removed. */
     find_removal(s->kv, c->key, removal);
     if (c->recorded_ms && !region_conflict_is_for_deleted_secret(s, c, revision))
         erase_versions(&e, c->value, true, arena);

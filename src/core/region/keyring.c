@@ -41,12 +41,12 @@ static struct entry_list entries_below(struct region_state *s, struct span prefi
     return list;
 }
 
-/* True if any version of the Vault transit key in `value` is listed as deleted under
- * KEYRING_DELETED. Saving a copy of such a version would not keep it usable.
+/* True if a deletion marker lists any version of the transit key in `value`. Archiving such a
+ * version would not keep it usable.
  *
- * The list is up to date even if another region has deleted a transit key and created it again,
- * because the KEYRING_DELETED entry always arrives before the new transit key. Normal replication
- * sends the older write first, and anti-entropy copies the store's keys in ascending order. */
+ * If another region deletes and recreates a transit key, the marker always arrives before the new
+ * key. Records arrive in write order, and anti-entropy copies in key order, where the marker comes
+ * first. */
 static bool has_deleted_version(struct region_state *s, struct span ring_key, struct span value)
 {
     struct secret_keys keys;

@@ -204,16 +204,14 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
     return false;
 }
 
-/* Finds the value that `discarded_write` overwrote, so that it can be restored. Looks first among
- * the values that anti-entropy saved before overwriting them (hidden.c), and then in the key's MVCC
- * history.
+/* Finds the value that `discarded_write` overwrote, so that it can be restored. Tries
+ * anti-entropy's backups first (hidden.c), and then the key's MVCC history.
  *
- * The history is used only if its newest version has the time and author of `discarded_write`. This
- * check is needed because the history may lack that write: deleting an already deleted key stores
- * no version.
+ * The history may lack the discarded write, because deleting a deleted key stores no version. So
+ * its newest version must have that write's time and author.
  *
- * If the overwritten version is a deletion, it is assumed to be still valid, because the history
- * does not say which replicated transaction it came from. */
+ * An earlier deletion in the history is assumed not to be discarded, because the history does not
+ * say which record it came from. */
 bool anti_entropy_find_value_before_discarded_write(const struct region_state *s,
                                                     const struct region_entry *discarded_write,
                                                     struct region_entry *overwritten_out)
@@ -250,10 +248,9 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
         keyring_back_up_keys_destroyed_in_split_brain(s, here, theirs);
 }
 
-/* True if the source region's entry `theirs` is an old deletion from the key's history, and the key
- * is already deleted here. Our tombstone must then be kept instead of being replaced by `theirs`.
- * The source sends a newer value next, and if our deletion loses to that value, our deletion must
- * be saved as a conflict. */
+/* True if `theirs` is an old deletion from the source region's history of a key that we have
+ * deleted too. We then keep our own tombstone. The source sends a newer value next, and if that
+ * value wins, our tombstone is needed to record the conflict. */
 static bool is_redundant_past_deletion(const struct region_state *s,
                                        const struct region_entry *here,
                                        const struct region_entry *theirs)
@@ -282,11 +279,10 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
     } else if (here.fate) {
         replace(s, group, &here, theirs, false);
     } else if (!here.there) {
-        /* We have neither a value nor a tombstone for the key. If the other region's write is new
-         * to us, store it. If we have applied it before, the key must have been deleted since, so
-         * we normally skip the write. The exception (`gave_up`) is that we have discarded writes
-         * because a region's history diverged. The deletion may be one of the discarded writes, so
-         * we store the write again. */
+        /* We have neither a value nor a tombstone for the key. Store the source's write if it is
+         * new to us. If we have applied it before, the key was deleted afterwards, so skip it. But
+         * if we have discarded writes (`gave_up`), the deletion may be among them, so store the
+         * write anyway. */
         bool gave_up =
             g->voids && !theirs->past && version_vector_dominates(&g->theirs, &g->applied);
         if (!known_here || gave_up)
@@ -347,16 +343,14 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
 
 /* ---- repair ---- */
 
-/* True if anti-entropy should repair our copy of a key by replacing it with another region's copy,
- * `remote`.
+/* True if a repair should replace our copy of a key with another region's copy, `remote`.
  *
- * If this region has applied the transaction that wrote `remote`, its copy should be at least as
- * new, so an older or missing copy is corrupt. A missing copy cannot be explained by a later
- * deletion: that would have left a tombstone, and this region has dropped no tombstones since the
- * other region took its snapshot.
+ * Once we have applied the record that wrote `remote`, an older or missing copy is corrupt. A later
+ * deletion cannot explain a missing copy, because we have dropped no tombstones since the other
+ * region took its snapshot.
  *
- * If the timestamps are equal but the values differ, the greater value wins in all regions, and the
- * other is saved as a conflict. */
+ * If the timestamps are equal, the greater value wins in all regions. The other value is saved as a
+ * conflict. */
 bool anti_entropy_entry_needs_repair(const struct region_state *s,
                                      const struct region_entry *remote)
 {

@@ -54,10 +54,9 @@ static bool wrote_unaware(const struct region_state *s, const struct region_reti
     return e->origin == before.origin && e->origin != s->table->origin && !before.restored;
 }
 
-/* Detects a rollback of this region's disk, which shows as the other regions having more
- * replication records under our former writer id, e->origin, than we do. Our writes since the
- * rollback may have reused sequence numbers. In that case this discards each of our records that
- * has not been confirmed by all regions. */
+/* If our disk was rolled back, discards each of our records that some region has not confirmed,
+ * because it may have reused a sequence number. The sign of a rollback is that other regions have
+ * more records of our former writer id, e->origin, than we do. */
 static void rewind_own_if_rolled_back(struct region_state *s, const struct region_retired_writer *e,
                                       uint64_t applied, struct state_before_table_change before)
 {
@@ -72,15 +71,14 @@ static void rewind_own_if_rolled_back(struct region_state *s, const struct regio
         rewind_to(s, e->group, e->origin, stable, FATE_REVIEW);
 }
 
-/* Discards the replication records of the retired writer id `e` after the point where its history
- * forked. A disk rollback can leave two different histories under one writer id.
+/* Discards the records that the retired writer `e` wrote after its history forked.
  *
- * If the id is ours and we did not know that it had been retired, our disk was rolled back a second
- * time, perhaps to before the fork. The recorded fork point is then unreliable, so we keep only the
+ * If the writer id is ours and we did not know that it was retired, our disk was rolled back a
+ * second time. That rollback may reach back before the recorded fork. So we then keep only the
  * records that all regions have confirmed.
  *
- * If this region was restored from a backup, the discarded writes are not saved as conflicts,
- * because the other regions already have the writes of both histories. */
+ * A restored region saves no conflicts for the discarded writes, because the other regions already
+ * have the writes of both histories. */
 static void rewind_to_fork(struct region_state *s, const struct region_retired_writer *e,
                            struct state_before_table_change before)
 {
@@ -96,10 +94,9 @@ static void rewind_to_fork(struct region_state *s, const struct region_retired_w
               wrote_unaware(s, e, before) && stable.number < common.number ? stable : common, fate);
 }
 
-/* `e` describes a retired writer id, whose stream of replication records the regions have agreed to
- * end at e->last. Discards this region's records of that stream beyond e->last. Set `unverified`
- * if, after a disk rollback, our earlier records may differ from the other regions' copies too. In
- * that case only the records that all regions have confirmed are kept. */
+/* Discards the records of the retired writer `e` after its agreed final record, e->last. Set
+ * `unverified` if a disk rollback may have made our earlier records differ from other regions'
+ * copies. Only the records that all regions have confirmed are then kept. */
 static void rewind_to_end(struct region_state *s, const struct region_retired_writer *e,
                           bool unverified)
 {

@@ -8,10 +8,10 @@
 
 enum {
     SILENT_MS = 3000, /* a region that is silent for longer is not expected to vote */
-    /* Below cluster version 12, a region can run a GLOBAL_QUORUM put on data that is up to
-     * REGION_FRESH_MS old, and so miss a request that has just completed (quorum.h). While any
-     * region may be below that version, a request that has a majority of votes therefore waits up
-     * to this long for the remaining regions. The extra 100 ms allow for clock drift. */
+    /* How long a request that has a majority of votes waits for the remaining regions. It waits
+     * only while some region may be below cluster version 12. Such a region can run a put on data
+     * up to REGION_FRESH_MS old, and so miss a request that has just completed (quorum.h). The
+     * extra 100 ms allow for clock drift. */
     LINGER_MAX_MS = REGION_FRESH_MS + 100,
 };
 
@@ -359,13 +359,12 @@ static void begin_confirm_round(struct global_quorum_state *q, int64_t now_ms)
     begin_round(q, CONFIRMS, now_ms);
 }
 
-/* Called once a GLOBAL_QUORUM request has run locally. Normally the request now waits until a
- * majority of regions confirm that they have the writes that it depends on.
+/* Call once a GLOBAL_QUORUM request has run locally. The request then waits until a majority of
+ * regions confirm that they have the records that it depends on.
  *
- * If the request ran before this member had caught up with a majority of regions (q->early), the
- * member must catch up first. That is unnecessary if the request made a replicated write, because
- * the confirmations then give the same guarantee: a remote member that has applied the write has
- * also applied everything that its own region committed earlier. */
+ * A request that ran without catching up (q->early) must first catch up now, unless it made a
+ * replicated write. For a write, the confirmations give the same guarantee: a member that has
+ * applied the write has also applied everything that its region committed earlier. */
 void region_global_quorum_on_request_executed(struct global_quorum_state *q, bool whole,
                                               int64_t now_ms)
 {

@@ -4,13 +4,12 @@
 #include "core/region/reshare.h"
 #include "core/region/state_int.h"
 
-/* True if another region's transaction `r` must not be applied yet. That is the case if `r` revokes
- * access, this region is the home of users and roles, and it is giving new timestamps to writes
- * that it made with a wrong clock (restamp.c).
+/* True if the record `r` revokes access and must wait for our clock correction (restamp.c) to end.
+ * Only the home region of users and roles waits, for two reasons:
+ * - It cannot write during the correction, so it could not enforce the revocation.
+ * - Its corrected writes would look as if they were made with knowledge of the revocation.
  *
- * The region cannot write during that time, so it could not enforce the revocation. Also, the
- * corrected writes would look as if their author had known of the revocation. Anti-entropy delivers
- * the revocation later instead. */
+ * Anti-entropy delivers the revocation afterwards. */
 static bool must_follow_restamp(const struct region_state *s, const struct region_record *r)
 {
     if (!s->table->renewing || !span_equal(region_get_key_placement(s->table, REGION_OWN_RULE).home,
@@ -90,13 +89,11 @@ region_may_append_remote_record_to_raft_log(const struct region_state *s,
     return outcome == REGION_APPLIED ? REGION_PROPOSE : REGION_RESUBSCRIBE;
 }
 
-/* True if the region that wrote `op` had already applied `here`, our current entry for the key. The
- * two writes are then not concurrent.
+/* True if the writer of `op` had already applied `here`, our entry for the key, so that the two
+ * writes are not concurrent. The writer's version vector normally shows this.
  *
- * Normally it is enough to look up the sequence number of `here` in the version vector of op's
- * writer. But the writer of `here` may have reused sequence numbers, for example after a disk
- * rollback. If `op` was written before that was repaired and the number of `here` may be a reused
- * one, the lookup proves nothing, and the result is false. */
+ * After a disk rollback, however, two records can have the sequence number of `here`. A vector from
+ * before the recovery could mean either record, so the result is then false. */
 static bool had_seen(const struct region_state *s, uint32_t group, const struct region_entry *op,
                      const struct region_record *r, const struct region_entry *here)
 {

@@ -364,9 +364,9 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
                                              const struct region_conflict *c, int64_t revision,
                                              struct arena *arena);
 
-/* True if the conflict `c` is about a secret that another region had already removed when `c` was
- * recorded, although the removal had not arrived here yet. The result depends on a tombstone that
- * compaction drops, so the caller should save it in c->after_removal. */
+/* True if another region had already removed the secret when the conflict `c` was recorded here.
+ * The caller should save the result in c->after_removal, because it depends on a tombstone that
+ * compaction drops. */
 bool region_conflict_is_for_deleted_secret(const struct region_state *s,
                                            const struct region_conflict *c, int64_t revision);
 
@@ -378,10 +378,9 @@ int64_t region_parse_transit_key_min_version(struct span value, struct arena *ar
 
 /* True for the key of a revoked token or mesh certificate (denylist.c). */
 bool region_is_denylist_key(struct span key);
-/* Compares two values of a key that revokes a token or certificate (denylist.c). `losing_value` has
- * lost a conflict, and `current` is the key's value. Returns true if `losing_value` has not expired
- * and is stricter: either `current` is empty, or `current` only schedules a revocation that
- * `losing_value` makes at once. */
+/* True if `losing_value`, a revocation of a token or certificate that lost a conflict, is stricter
+ * than the key's `current` value (denylist.c). Any revocation is stricter than an empty value, and
+ * an immediate one is stricter than a scheduled one. False if `losing_value` has expired. */
 bool denylist_value_revokes_more_than_current(struct span losing_value, struct span current,
                                               int64_t now_ms);
 

@@ -25,13 +25,12 @@ static void reissue(struct region_sync *y, const struct region_entry *e)
                                                                      .bytes = e->key });
 }
 
-/* Writes that a region made after a disk rollback are normally replicated again. Returns true if
- * the write `e` must be stored as a conflict instead, because it could undo a revocation.
+/* True if `e`, written after a disk rollback, could undo a revocation. It is then stored as a
+ * conflict instead of being resent.
  *
- * For example, the rollback brings back a role that had been revoked from a user, and the user is
- * then edited. Replicating the edited user would restore the role everywhere, because the record of
- * the revocation may be gone. If the edit itself revoked some access, that revocation is not lost,
- * because revocations are replicated separately. */
+ * For example, the rollback gives a user a revoked role back, and the user is then edited.
+ * Resending the user could restore the role everywhere, because the revocation marker may be gone.
+ * Revocations that the edit itself made are not lost, because they are replicated separately. */
 static bool may_undo_revocation(const struct regions *t, const struct region_entry *e)
 {
     int row = e->space == REGION_KEY ? keys_find_reserved_prefix(e->key) : -1;
@@ -132,8 +131,8 @@ bool region_continue_rereplicating_entries(struct region_sync *sync)
         sync->status.doubtful_copy_epoch != state_table(s)->epoch &&
         region_prefix_data_may_be_from_backup(s, rule)) {
         sync->status.doubtful_copy_epoch = state_table(s)->epoch;
-        /* Return without sending the keys, so that the node can first report the possible data
-         * loss. */
+        /* The keys may come from an outdated backup. Do not send them until the next call, so that
+         * the node can first report the possible data loss. */
         return true;
     }
     if (move.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))

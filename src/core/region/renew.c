@@ -72,11 +72,10 @@ static bool end_is_verified(const struct region_sync *y, const struct region_ret
     if (e->last <=
         version_vector_get(region_get_fully_replicated_positions(s, e->group), e->origin))
         return true;
-    /* A region has stopped writing under the id e->origin, and we lack the last replication records
-     * with that id. If the id belongs to another region, the records will simply arrive later. If
-     * it is our own id, we could reuse those sequence numbers for different records before we adopt
-     * the new region table. Our history could then differ from that of the other regions, so return
-     * false for our own id. */
+    /* We lack the final records of the retired writer id e->origin. If that was another region's
+     * id, this is harmless: the records will arrive later. If it is our own id, return false. Until
+     * we adopt the new region table, we could write different records under the missing sequence
+     * numbers. */
     if (e->last > version_vector_get(region_applied_version_vector(s, e->group), e->origin))
         return e->origin != s->table->origin;
     return sync_lookup_replication_log_checksum(y, e->group, e->origin, e->last, &chain) &&
@@ -187,10 +186,9 @@ static const struct report *furthest_report(const struct region_sync *y, uint32_
     return best;
 }
 
-/* After a disk rollback, regions can hold different histories of our writes, and a binary search
- * finds where they diverge. This picks the next region to query, which must hold the history that
- * will be kept. It tries the regions' reported positions (regions.reports) from index `from` on.
- * Returns false if no region is left. */
+/* Picks the next region to query in the search for the point where our history forked. That region
+ * must have reported the history that will be kept. `from` is the first index of regions.reports to
+ * try. Returns false if no region is left. */
 static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t from)
 {
     const struct regions *t = (*y->state)->table;
@@ -238,11 +236,10 @@ static void end_group(struct region_sync *y, struct bisection *b)
     struct writer_final_position *e = &b->endings[b->group];
     e->common = (struct history_position){ b->common, e->last.chain };
     e->uncertain = b->high > b->common ? b->high : 0;
-    /* This region's history has diverged, and its discarded writes to users, roles and credentials
-     * are not sent again (reissue.c). Their replication group must therefore stay marked as holding
-     * discarded entries, which any nonzero e->uncertain ensures. Use the smallest such value, 1,
-     * because discarded records up to that sequence number become conflicts
-     * (review_uncertain_records). */
+    /* After a fork, our discarded writes to users, roles and credentials are not resent
+     * (reissue.c). The group must therefore stay marked as holding discarded writes. Any nonzero
+     * e->uncertain keeps the mark. Use 1, because discarded records up to that sequence number
+     * become conflicts. */
     if (!e->uncertain && b->group == AUTH_GROUP && t->renewing == REGION_END_FORKED &&
         regions_all_confirmed_min_cluster_version(t))
         e->uncertain = 1;
@@ -272,12 +269,12 @@ static uint64_t next_probe(const struct bisection *b, uint64_t serial)
     return serial == 1 ? b->high : b->low + (b->high - b->low + 1) / 2;
 }
 
-/* Runs one step of the binary search for the last replication record on which this region and a
- * peer agree. The step compares the two regions' cumulative hashes up to one record. If either
- * region no longer has that hash, the search moves on to later records, whose hashes are more
- * likely to be kept. A region that was restored from a backup knows only the hash at its last
- * record. Unless that hash is found to differ from the peer's, all records in the backup are
- * assumed to agree. */
+/* Runs one step of the binary search for the last record on which this region and a peer agree. The
+ * step compares their chain hashes at one record. If either hash has been dropped, the search moves
+ * on to later records, whose hashes are more likely to exist.
+ *
+ * After a restore, we know only the hash of the backup's last record. So we assume that the whole
+ * backup agrees with the peer, unless that hash differs. */
 static void narrow_bisection(struct region_sync *y, struct bisection *b)
 {
     const struct region_state *s = *y->state;

@@ -39,10 +39,10 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
     if (!s->features.failover || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
         e->there != THERE_VALUE || keys_is_reserved(e->key))
         return false;
-    /* A key without a replication timestamp existed before its prefix was shared between regions. A
-     * key with a timestamp can also be that old, if its prefix was shared, unshared and then shared
-     * again. In that case, only the region that shares the prefix again (rule->founder) replicates
-     * its old keys. Every other region treats its old keys as never replicated. */
+    /* A key without a replication timestamp predates the sharing of its prefix. A key with a
+     * timestamp may be left from an earlier period in which the prefix was shared. Only the region
+     * that shares the prefix again (rule->founder) replicates such leftover keys. Other regions
+     * treat theirs as local keys. */
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     return rule &&
            (!e->hlc || rule->type ||
@@ -80,11 +80,10 @@ bool region_conflict_loser_is_resent_duplicate(const struct region_state *s,
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, loser);
     if (is_copy(s, rule, loser))
         return winner->there && winner->hlc > loser->hlc;
-    /* After a prefix's sharing rule changes, one region resends the prefix's keys to the others.
-     * This region may have been removed from the federation while it was doing that, and the rule
-     * may have changed again since. `loser` can then be a copy that it resent under the previous
-     * rule, `was`. Such a copy is redundant, because the fallback region (was->heir) finished
-     * resending in our place, unless that region has failed since. */
+    /* `loser` may have been resent for the previous prefix rule, `was`. That happens if this region
+     * was removed while it was resending the keys, and the rule then changed again. The fallback
+     * region (was->heir) finished resending in our place. So `loser` is a duplicate, unless the
+     * fallback region has failed since. */
     const struct region_table *former = &s->table->former.table;
     const struct region_prefix_rule *was =
         rule ? region_get_prefix_rule(former, rule->prefix) : NULL;
@@ -167,10 +166,9 @@ void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t la
             region_pause_writes_to_replicated_keys(s->table, REGION_END_FORKED, now_ms);
 }
 
-/* After a prefix's sharing rule changes, the region rule->founder sends the prefix's keys to the
- * others. Returns true if the founder's data is known to be newer than ours. That is so if we were
- * restored from a backup or had a disk rollback, and the founder has not failed since. In that
- * case, a key that we have but the founder did not send must have been deleted. */
+/* True if rule->founder, the region that resends the prefix's keys after a rule change, has newer
+ * data than we do. We know that if we were restored or rolled back, and the founder has not failed
+ * since. Any key of ours that the founder did not send must then have been deleted. */
 static bool founder_has_newer_keys(const struct region_state *s,
                                    const struct region_prefix_rule *rule)
 {
@@ -219,16 +217,14 @@ bool region_sync_encode_restored_backup_id(struct region_sync *sync, struct buf 
     return true;
 }
 
-/* True if the region table shows no failure since `backup` was taken, other than this region's
- * restore from it.
+/* True if the only failure since `backup` was taken is this region's restore from it.
  *
- * This matters for a prefix that was region-local in the backup and is replicated now. Before
- * replication began, this region had to delete its keys under the prefix or send them to the other
- * regions. So unless something else has failed, the other regions have newer data, which can
- * replace the restored keys without a conflict.
+ * Suppose that a prefix was local in the backup and is shared now. Before the sharing began, this
+ * region had to delete or replicate its keys under the prefix. If nothing else has failed, the
+ * restored keys are therefore outdated, and can be replaced without a conflict.
  *
- * Another region's failure counts only if the prefix's replication settings have been changed,
- * because the failed region may then have had the only copy of the keys. */
+ * Failures of other regions count only if the prefix rule has changed. The failed region may then
+ * have had the only copy of the keys. */
 static bool restore_is_only_failure(const struct region_state *s, struct backup_note backup,
                                     const struct region_prefix_rule *rule)
 {
@@ -246,11 +242,10 @@ static bool restore_is_only_failure(const struct region_state *s, struct backup_
            writer_ids_are_of_same_region(backup.origin, s->table->origin);
 }
 
-/* True if the write `e` was discarded, but its value survives in another replication group.
- *
- * When a region is removed, its writes are discarded in each group in which it was the only region.
- * But e's key prefix may have moved to a different group since `e` was written. If the removed
- * region had already copied the prefix's keys to that group, nothing is lost. */
+/* True if the write `e` was discarded, but its value survives in another replication group. This
+ * happens as follows. A region writes `e` in a group that has no other region. The prefix moves to
+ * a new group, and the region resends its keys there. The region is then removed, which discards
+ * its writes in the old group. */
 bool region_entry_was_resent_after_sharing_change(const struct region_state *s,
                                                   const struct region_entry *e)
 {
@@ -419,10 +414,9 @@ static bool visit_leftover(void *context, const struct region_entry *e)
     return y->pending < REGION_SYNC_WINDOW / 2;
 }
 
-/* A change to which regions share a key prefix can leave obsolete entries behind. Returns the
- * replication groups in which such entries can now be deleted, as a mask with bit (id - 1) set for
- * each group. A group is included if at least one of its prefixes has had such a change, and this
- * region has completed all of those changes. */
+/* Returns the replication groups in which entries left over from old prefix rules can now be
+ * deleted. These are the groups that have had rule changes, all of which this region has completed.
+ * Bit (id - 1) of the result stands for a group. */
 static uint32_t settled_groups(const struct region_state *s)
 {
     const struct region_table *t = state_table(s);

@@ -22,10 +22,9 @@ static inline bool region_has_copy_recovery(const struct region_state *s)
 {
     return s->features.denylists;
 }
-/* True if this region may still lack the key after a change of its prefix's sharing rule. Such a
- * change causes the prefix's keys to be sent again. If this region has learned of that only through
- * an anti-entropy run that is still unfinished, the key may not have arrived yet. Always false
- * below cluster version 29. */
+/* True if the key was resent after its prefix rule changed, but may not have arrived here yet. That
+ * is the case while an anti-entropy run is still copying the resent keys. Always false below
+ * cluster version 29. */
 bool region_key_awaits_resync(const struct region_state *s, struct span key);
 /* True if the write `loser`, which lost to `winner`, need not be stored as a conflict. That is the
  * case if `loser` merely replicated an existing value again after a change of its prefix's sharing
@@ -39,11 +38,11 @@ bool region_conflict_loser_is_resent_duplicate(const struct region_state *s,
 bool region_resent_entry_is_older_than_local(const struct region_state *s,
                                              const struct region_entry *resent,
                                              const struct region_entry *local);
-/* After a prefix's sharing rule changes, one region sends the prefix's keys to the others, and a
- * fallback region takes over if the first one fails. Returns true if the keys that are sent may be
- * outdated: the fallback region has taken over, and it has itself been restored, rolled back or
- * removed. Such an event counts whenever it happened, because the region table does not say whether
- * it came before or after the rule change. */
+/* True if the keys that are resent after a change of the prefix rule may be outdated. Both of these
+ * must hold:
+ * - The original sender failed, and the fallback region took over.
+ * - The fallback region has ever been restored, rolled back or removed. The region table does not
+ *   say whether that was before or after the rule change. */
 bool region_prefix_data_may_be_from_backup(const struct region_state *s,
                                            const struct region_prefix_rule *rule);
 /* Every region must acknowledge a change to a prefix's replication settings. Returns the timestamp
@@ -57,9 +56,8 @@ uint64_t region_last_acked_prefix_rule_change_time(const struct region_state *s)
 void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
                                              int64_t now_ms);
 
-/* When a prefix's sharing rule changes, one region sends all of the prefix's keys to the others
- * again. Returns true if that region made the discarded write `e` before the change. The value of
- * `e` has then been sent again, and so is not lost. */
+/* True if the discarded write `e` is not lost, because its writer resent the value after a later
+ * change of the prefix rule. */
 bool region_entry_was_resent_after_sharing_change(const struct region_state *s,
                                                   const struct region_entry *e);
 

@@ -90,15 +90,13 @@ static bool is_intact_writer(const struct region_sync *y, uint32_t group, uint64
     return p && !p->groups[group].comparing;
 }
 
-/* Correcting the timestamps from a wrong clock needs an upper bound for all valid timestamps. The
- * highest timestamp in the other regions' heartbeats (region_sync_max_replicated_hlc) is such a
- * bound if every write that this region keeps is reported as applied in some heartbeat. Returns
- * true if that is the case.
+/* True if each record that we keep has been reported as applied in some region's heartbeat. The
+ * highest timestamp in the heartbeats is then an upper bound for all valid timestamps, which a
+ * clock correction needs.
  *
- * For each replication group, `endings` gives the last of this region's own writes that is kept.
- * Set `fresh` if every region has sent a heartbeat since this region stopped writing; the bound
- * then already covers each sender's own writes. Groups that only this region stores are skipped,
- * because no other region can report or write their records. */
+ * `endings` has our last kept record in each replication group. Set `fresh` if every region has
+ * sent a heartbeat since we stopped writing. Each sender's own writes then need no check. Groups
+ * that only we store are skipped, because no other region can report or write their records. */
 static bool floor_is_complete(const struct region_sync *y,
                               const struct writer_final_position *endings, bool fresh)
 {
@@ -202,10 +200,9 @@ bool clock_correction_propose_corrected_timestamps(struct region_sync *sync)
     bool any = r->queue.root != NULL;
     while (r->queue.root && sync->pending < REGION_SYNC_WINDOW / 2) {
         struct queued_write *w = (void *)tree_remove(&r->queue, tree_first(&r->queue));
-        /* Writes made with a wrong clock get their corrected timestamps from the counter r->hlc. If
-         * this leader does not know the counter's starting value, r->hlc is 0, so start it at the
-         * current time. If the replicated state does have a starting value, next_timestamp uses
-         * that value instead when the command is applied. */
+        /* r->hlc is the counter for corrected timestamps. If this leader does not know where it
+         * starts, use the current time. When the command is applied, a counter in the replicated
+         * state takes precedence, if there is one. */
         if (!r->hlc)
             r->hlc = region_next_hlc(*sync->state);
         r->hlc += w->hlc != r->replaced_hlc;
@@ -252,10 +249,9 @@ bool clock_correction_retimestamp_write(struct region_state *s, uint32_t group,
     }
     hlc = next_timestamp(s->table, e->hlc, hlc);
     if (region_find_backup_of_overwritten_entry(s, e, &rival)) {
-        /* Our write `e` won against `rival`, another write to the same key, perhaps only because
-         * our clock was ahead. `e` really came later if two conditions hold. Its wall clock time
-         * must be after the timestamp of `rival`. And its time must not be in the future, because
-         * that would mean that `e` was written while our clock was still ahead. */
+        /* Our write `e` may have won against `rival` only because our clock was ahead. So check by
+         * wall clock time whether `e` really came later. A time in the future proves nothing,
+         * because it comes from the wrong clock. */
         bool is_later = e->time_ms <= now_ms && e->time_ms > region_hlc_ms(rival.hlc);
         /* Our write may have won only because our clock was ahead, so let `rival` win and store
          * ours as a conflict. Never do this for a key under "confman/", because our write may

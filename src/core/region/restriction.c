@@ -247,10 +247,9 @@ static json_t *repeat_members(const struct change *c, json_t *current)
 
 /* ---- single values ---- */
 
-/* Applies the change `c` to `current`, the same field in a concurrently written Vault record. The
- * field is a string that a login must match, and an empty string matches every login. Returns
- * c->new if it is not empty, and `current` is empty or still equals c->old. Otherwise returns
- * `current`. */
+/* Reapplies the edit `c` to `current`, a concurrently written value of a string that logins must
+ * match. The new string replaces `current` if `current` is empty or still the old string. An empty
+ * string matches every login, so an edit that empties the string is ignored. */
 static json_t *repeat_text(const struct change *c, json_t *current)
 {
     bool replaced = !json_string_length(current) || json_equal(current, c->old);
@@ -490,8 +489,7 @@ static bool is_same(json_t *a, json_t *b)
     return a == b || json_equal(a, b);
 }
 
-/* Applies a change that was made to one field of another version of the record to c->record.
- * Returns true if c->record changed. */
+/* Reapplies a concurrent edit of one field to c->record. Returns true if the record changed. */
 static bool repeat(const struct change *c)
 {
     json_t *current = json_object_get(c->record, c->field->name);
@@ -535,13 +533,12 @@ static void find_denying_policies(const struct region_state *s, json_t *was, jso
     json_decref(old);
 }
 
-/* A concurrent write has added the policies in `names`, which contain deny rules, to another
- * version of a Vault role or user (`record`). If `record` lacks one of them, this blocks all its
- * logins, by setting token_bound_cidrs to match no address. Returns true if that changed the
- * record.
+/* Blocks all logins of a Vault role or user (`record`) that lacks one of the policies in `names`.
+ * These are policies with deny rules, which a concurrent write has added. Logins are blocked by
+ * making token_bound_cidrs match no address. Returns true if the record changed.
  *
- * Adding the missing policy instead would be unsafe: it may also grant access, and the write that
- * created it may have been discarded. */
+ * Adding the missing policy would be unsafe: it may also grant access, and the write that created
+ * it may have been discarded. */
 static bool require_policies(json_t *record, json_t *names)
 {
     json_t *listed = set_of(json_object_get(record, "token_policies"));

@@ -175,14 +175,14 @@ struct change {
     const struct region_entry *entry;
 };
 
-/* Call when a write grants the access `id` to the entry `e`, as when a user gets a role. Earlier
- * revocations of that access have left replicated markers. If this region were later expelled,
- * those markers would be replicated again and revoke the new grant. So they are replaced with a
- * REGRANTED marker.
+/* Call when a write gives the entry `e` the grant `id`, such as a role for a user. If the grant was
+ * revoked earlier, this replaces its revocation markers with a REGRANTED marker. Otherwise, if this
+ * region were expelled, the old markers would be resent and would revoke the new grant.
  *
- * Two kinds of marker are not removed. The marker of a deleted role still applies to other users.
- * The marker for the deletion of `e` itself keeps a recreated `e` from getting its old password or
- * keys back. */
+ * Two kinds of marker are kept:
+ * - A deleted role's marker, because it still applies to other users.
+ * - The marker for the deletion of `e`, so that a recreated `e` cannot get its old password or keys
+ *   back. */
 static void note_grant(struct region_state *s, const struct region_entry *e, uint64_t id)
 {
     struct items found = { 0 };
@@ -210,14 +210,15 @@ static void on_grant_changed(void *context, uint64_t id, bool revoked, struct sp
                                      .grant = grant_id_for_role_membership(c->entry->key) });
 }
 
-/* If a write tightens a Vault setting, such as a role's TTL, this queues a marker entry that
- * replicates the restriction separately. A concurrent write then cannot undo the restriction
- * (restriction.h). The marker's id is the write's timestamp in big-endian order, so that markers
- * are applied and resent in write order.
+/* Queues the markers for a write that tightens or relaxes a Vault setting, such as a role's TTL.
  *
- * If the write relaxes an earlier restriction, this queues a REGRANTED marker to show that the
- * change is deliberate. The earlier marker is kept, because it may also restrict other fields,
- * which must stay restricted if this region is removed from the federation. */
+ * Tightening queues a revocation marker, so that a concurrent write cannot undo it (restriction.h).
+ * The marker's id is the write's big-endian timestamp, so markers are applied and resent in write
+ * order.
+ *
+ * Relaxing queues a REGRANTED marker, which shows that the change is deliberate. The earlier
+ * revocation marker is kept. It may restrict other fields too, and those must stay restricted if
+ * this region is removed from the federation. */
 static void note_restrictions(struct region_state *s, const struct region_entry *before,
                               const struct region_entry *after, struct arena *arena)
 {
@@ -327,12 +328,11 @@ static bool was_regranted(const struct region_state *s, const struct region_entr
     return regranted;
 }
 
-/* True if the region that wrote `e` certainly did not know of the revocation `marker` when it made
- * that write.
+/* True if the region that wrote `e` certainly did not know of the revocation `marker` at the time.
  *
- * `before` is this region's version vector from just before the latest data arrived from another
- * region, or NULL. If `before` includes `e` but not the revocation, this region applied `e` first.
- * Writes are applied in causal order, so the writer of `e` cannot have seen the revocation. */
+ * `before` is an earlier version vector of this region, or NULL. If it covers `e` but not the
+ * marker, then `e` arrived here first. Writes arrive in causal order, so the writer of `e` had not
+ * seen the marker. */
 static bool was_unseen(const struct region_state *s, const struct region_entry *e,
                        const struct region_entry *marker, const struct version_vector *before)
 {
@@ -348,15 +348,15 @@ static bool was_unseen(const struct region_state *s, const struct region_entry *
                                region_writer_last_known_version_vector(s, AUTH_GROUP, e->origin));
 }
 
-/* True if the access that `marker` revokes must be removed from the entry `e`, because the region
- * that wrote `e` may not have known of the revocation.
+/* True if the revocation `marker` must be enforced on `e`, because the writer of `e` may not have
+ * known of it.
  *
- * A region that deliberately grants revoked access again must replicate a REGRANTED marker. Its
- * version vector does not prove that it knew of the revocation, because the vector may date from a
- * later write, or include writes that were still being copied.
+ * To restore revoked access on purpose, a region must send a REGRANTED marker. Its version vector
+ * is not proof that it knew of the revocation: the vector may be newer than `e`, or cover writes
+ * that were still being copied.
  *
- * Once all regions have the revocation, no REGRANTED marker is required, because a region may then
- * have forgotten the revocation and would not know that it has to send one. */
+ * No REGRANTED marker is required once all regions have the revocation. The writer may have dropped
+ * the revocation by then, and would see no reason to send one. */
 static bool applies(const struct region_state *s, const struct region_entry *e,
                     const struct region_entry *marker, uint64_t grant,
                     const struct version_vector *before)
@@ -380,14 +380,14 @@ static void find_parent_markers(const struct region_state *s, const struct regio
     arena_close(&arena);
 }
 
-/* True if the key `e` belongs to a deleted Vault mount or AppRole, and the region that wrote `e`
- * did not know of the deletion. Sets *cause to the replicated marker that records the deletion.
+/* True if the key `e` belongs to a deleted Vault mount or AppRole, and its writer did not know of
+ * the deletion. Sets *cause to the deletion's revocation marker.
  *
- * When in doubt, returns false. An older release may have recreated the mount without leaving a
- * marker, and a wrong guess would delete its secrets.
+ * Returns false when in doubt. An older release may have recreated the mount without leaving a
+ * marker, and a wrong guess would delete the new secrets.
  *
- * Only the replication record of `e` shows what the writing region knew. If anti-entropy copied `e`
- * ahead of that record, `e` is checked when the record arrives. */
+ * Only the record that wrote `e` shows what its writer knew. So a key that anti-entropy copied
+ * early is not checked until its record arrives. */
 static bool is_orphan(const struct region_state *s, const struct region_entry *e,
                       const struct version_vector *before, struct region_entry *cause)
 {
@@ -487,12 +487,11 @@ static bool is_removed_secret(const struct region_state *s, const struct region_
            map_get(revoked, secret_hash_settings_for_revocation(e, arena));
 }
 
-/* Removes revoked access from the user, role or key `e`. Revocations are recorded in replicated
- * entries called markers. If anything was removed, returns true and sets *cause to the newest
- * marker that applied.
+/* Removes revoked access from the user, role or key `e`. If anything was removed, returns true and
+ * sets *cause to the newest revocation marker that applied.
  *
- * When a region is expelled, some of its markers may be discarded. Those are normally ignored until
- * they are replicated again. If `foresee` is true, they are applied as well. */
+ * A marker can be discarded when a region is expelled, and is then ignored until it is resent. Set
+ * `foresee` to apply discarded markers too. */
 static bool remove_revoked(const struct region_state *s, struct region_entry *e,
                            const struct version_vector *before, bool foresee, struct arena *arena,
                            struct region_entry *cause)
@@ -759,13 +758,13 @@ static bool has_grant(const struct region_state *s, struct acl_restriction_check
                                       c->entry, m->grant, s->features.cascading_deletes, s->alloc);
 }
 
-/* Detects that another region's write `e` deliberately restores revoked access: `e` grants the
- * access although that region had already seen the revocation. Records this in a REGRANTED marker,
- * so that we do not revoke the access again. The other region normally sends that marker itself,
- * but cannot if it has already forgotten the revocation.
+/* Stores a REGRANTED marker if another region's write `e` restores revoked access on purpose, so
+ * that we do not revoke it again. The write is deliberate if its region had already seen the
+ * revocation. That region normally sends the marker itself, but cannot if it has dropped the
+ * revocation.
  *
- * The check uses our record of what the other region had seen when it wrote `e`. Call this before
- * applying that region's next transaction, which overwrites that record. */
+ * Call this before applying that region's next record. The check needs the version vector that came
+ * with `e`, and the next record overwrites it. */
 static void note_received_grants(struct region_state *s, const struct region_entry *e)
 {
     const struct version_vector *seen =
@@ -789,13 +788,11 @@ static void note_received_grants(struct region_state *s, const struct region_ent
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-/* Applies the revocations in `r`, a replication record from another region that has just been
- * applied, to the entries stored here.
+/* Enforces the revocations in another region's record `r`, which has just been applied.
  *
- * Writes arrive in causal order, so any write that arrived before `r` was made without knowledge of
- * these revocations. The variable `before` is the version vector of those writes. It is left empty
- * if anti-entropy had already copied the contents of `r`, because the order of arrival then proves
- * nothing. */
+ * Writes arrive in causal order, so those that arrived before `r` were made without knowing of its
+ * revocations. The version vector `before` covers those writes. It stays empty if anti-entropy had
+ * already copied the data of `r`, because the order of arrival then proves nothing. */
 static void enforce_new_markers(struct region_state *s, uint64_t origin,
                                 const struct region_record *r)
 {
@@ -836,14 +833,12 @@ void revocation_remove_revoked_grants_after_write(struct region_state *s, uint64
         enforce_new_markers(s, writer_id, r);
 }
 
-/* True if the replication record that carried the revocation `marker` was discarded, and the
- * revocation will be sent again. That is normally so for a discarded record.
+/* True if the revocation `marker` will be resent because its record was discarded.
  *
- * The exception arises because recovery from a disk rollback also discards records that the other
- * regions already have. A revocation in such a record is not sent again if it disables a Vault
- * mount or tightens a Vault setting. The other regions may since have enabled the mount again or
- * relaxed the setting. Repeating the revocation would undo that, and delete the mount's new
- * data. */
+ * Recovery from a disk rollback also discards records that the other regions already have. Two
+ * kinds of revocation in such records are not resent: disabling a Vault mount, and tightening a
+ * Vault setting. The other regions may have reversed them since. Resending would tighten the
+ * setting again, or delete the mount's new data. */
 bool revocation_is_waiting_to_be_replicated_again(const struct region_state *s, struct span marker)
 {
     struct region_entry e = region_find_replicated_entry_by_key(s, REGION_KEY, marker);

@@ -311,15 +311,15 @@ static bool peer_lacks_entry(struct anti_entropy_server *x, const struct region_
     return x->digests[comparison_bucket_index(hash, x->bits)] && !map_remove(&x->hashes, hash);
 }
 
-/* Sends a substitute for the entry `e`, whose write was discarded. Normally the key is sent without
- * a value, which tells the peer to keep its own entry.
+/* Sends a substitute for the discarded entry `e`. Normally that is the key without a value, which
+ * tells the peer to keep its own entry.
  *
- * If an unfinished anti-entropy run stored `e`, the entry that `e` overwrote (hidden.c) is sent
- * instead. The peer could not get that entry in any other way: it adopts our version vector, which
- * counts the entry as applied, so no replication record will deliver it.
+ * If `e` came from an unfinished anti-entropy run, this sends our backup of the key's previous
+ * entry (hidden.c). No record would deliver that entry to the peer, because the peer adopts our
+ * version vector, which counts it as applied.
  *
- * Overwritten entries are read from the current state instead of the snapshot, and may be dropped
- * once `e` has been replaced. The peer must then start over with a new snapshot. */
+ * Backups are read from the current state, not the snapshot. If `e` has been replaced since the
+ * snapshot, its backup may be gone, and the peer must start over. */
 static void send_hidden_entry(struct anti_entropy_server *x, const struct region_entry *e)
 {
     const struct region_state *s = x->pin->state;
@@ -333,10 +333,9 @@ static void send_hidden_entry(struct anti_entropy_server *x, const struct region
     region_entry_encode(&sent, &x->body);
 }
 
-/* An unfinished anti-entropy run may have overwritten an entry here with one that our version
- * vector does not cover yet. In that case this also sends the peer our saved copy of the
- * overwritten entry (hidden.c). The peer adopts our version vector, so it must be able to restore
- * that entry too. */
+/* Sends our backup of an entry that an unfinished anti-entropy run has overwritten (hidden.c). Our
+ * version vector covers the old entry, but not yet the new one. The peer adopts that vector, so it
+ * too must be able to restore the old entry. */
 static void send_backup(struct anti_entropy_server *x, const struct region_entry *item)
 {
     const struct region_state *s = x->pin->state;

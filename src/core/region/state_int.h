@@ -55,14 +55,12 @@ struct hash_run {
  * This keeps old and new records with equal numbers distinct. */
 struct writer_state {
     uint64_t origin, chain;
-    /* The version vector of the replication records that this writer had seen. It includes records
-     * that the writer had not applied yet, if anti-entropy had copied writes from them.
+    /* The version vector of the records that this writer had seen. That includes unapplied records
+     * whose writes it had copied by anti-entropy.
      *
-     * The field has another meaning if `fate` is FATE_REISSUE, that is, if this struct describes
-     * our own discarded records, which we will send again. It then holds the highest sequence
-     * number of those records that other regions may already have. Records up to that number are
-     * stored as conflicts instead of being sent again, because repeating a write could bring back a
-     * deleted key. */
+     * If `fate` is FATE_REISSUE, the vector instead covers our discarded records that other regions
+     * may already have. These become conflicts and are not resent, because repeating a write could
+     * bring back a deleted key. */
     struct version_vector seen;
     struct history_position
         ahead;    /* anti-entropy has copied data up to this record, which may not be applied yet */
@@ -340,10 +338,9 @@ void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_
 void anti_entropy_back_up_remote_conflict_loser(struct region_state *s, uint32_t group,
                                                 const struct region_entry *local,
                                                 const struct region_entry *loser);
-/* Saves `loser`, an entry that anti-entropy delivered and that lost to `winner`, so that `loser`
- * can be restored if `winner` is discarded. This is needed only if, once the current anti-entropy
- * run ends, our version vector will count `loser` as applied but not `winner`. Otherwise nothing is
- * saved. */
+/* Saves `loser`, an entry from anti-entropy that lost to `winner`, so that it can be restored if
+ * `winner` is discarded. Does nothing unless the current anti-entropy run will mark `loser` as
+ * applied while leaving `winner` unapplied. */
 void anti_entropy_back_up_received_conflict_loser(struct region_state *s, uint32_t group,
                                                   const struct region_entry *winner,
                                                   const struct region_entry *loser);
@@ -393,9 +390,9 @@ struct region_snapshot *region_snapshot_open(struct region_state *s, uint32_t gr
 bool region_snapshot_is_valid(const struct region_snapshot *snapshot);
 void region_snapshot_restart_scan(struct region_snapshot *snapshot);
 const struct non_kv_item *region_snapshot_next_non_kv_item(struct region_snapshot *snapshot);
-/* The callback of region_snapshot_visit_next_entries. It is called for each of the snapshot's
- * entries (including discarded ones) and conflicts, until it returns false or the step's budget is
- * used up. region_snapshot_visit_next_entries returns true if more entries remain. */
+/* Receives each entry and conflict of a snapshot, including discarded entries. Return false to
+ * stop. region_snapshot_visit_next_entries also stops when its budget for one step is used up, and
+ * returns true if entries remain. */
 typedef bool pin_visit(void *context, const struct region_entry *e);
 bool region_snapshot_visit_next_entries(struct region_snapshot *snapshot, pin_visit *visit,
                                         void *context);
@@ -410,10 +407,9 @@ static inline bool entry_is_conflict(const struct region_entry *e)
 void region_store_write_conflict(struct region_state *s, uint32_t group,
                                  const struct region_entry *loser,
                                  const struct region_entry *winner, const char *why);
-/* Appends to `out` the payload of a REGION_DO_ENTRY log command that stores the conflict between
- * the writes `loser` and `winner`. Returns false if no data is lost, if `loser` is a region's
- * contribution to a CRDT value, or if the conflict is too large. A discarded deletion counts as
- * lost even if `winner` has no value. */
+/* Encodes the conflict between `loser` and `winner` into `out`, as the payload of a REGION_DO_ENTRY
+ * command. Returns false if no data is lost, if `loser` is a CRDT part, or if the conflict is too
+ * large. A discarded deletion gets a conflict even if `winner` has no value either. */
 bool conflict_encode_command_to_store_loser(const struct region_state *s, uint32_t group,
                                             const struct region_entry *loser,
                                             const struct region_entry *winner, struct buf *out);
@@ -425,7 +421,7 @@ void conflict_save_write_undone_by_revocation(struct region_state *s,
                                               const struct region_entry *winner, uint64_t revoker);
 /* Deletes the stored conflict that holds the losing write `loser`, if there is one. */
 void region_remove_write_conflict(struct region_state *s, const struct region_entry *loser);
-/* Stores a conflict that was received from another region. */
+/* Stores the encoded conflict `e` under its key, unless that key already exists. */
 void region_store_write_conflict_from_remote(struct region_state *s, const struct region_entry *e);
 
 /* ---- keyring.c ---- */
@@ -436,12 +432,12 @@ void region_store_write_conflict_from_remote(struct region_state *s, const struc
 bool keyring_archive_keys_of_conflict_loser(struct region_state *s,
                                             const struct region_entry *loser,
                                             const struct region_entry *winner);
-/* Saves a conflict for each backup copy of a Vault transit key's versions that a deletion of the
- * transit key has made unusable. `key` is a store key that another region wrote. It is ignored
- * unless it holds such a copy or a list of deleted versions.
+/* Saves the archived versions of a deleted transit key as conflicts, because its deletion marker
+ * makes them unusable. `key` is a store key that another region wrote. It is ignored unless it
+ * holds archived versions or a deletion marker.
  *
- * Call this only after the whole transaction is applied. An ordinary deletion writes the list and
- * removes the copies in one transaction, and must leave no conflict. */
+ * Call this only after the whole transaction is applied. An ordinary deletion writes the marker and
+ * removes the archived versions together, and must leave no conflict. */
 void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct span key);
 /* Anti-entropy may copy archived versions of a Vault transit key that another region has deleted.
  * The deletion makes them unusable, so this saves them as conflicts. Call it when the anti-entropy
@@ -497,12 +493,12 @@ bool clock_correction_retimestamp_write(struct region_state *s, uint32_t group,
 /* Returns the operation that records a forced move of the prefix to this region. */
 struct region_op region_build_forced_failover_op(const struct regions *r, struct span prefix,
                                                  struct arena *arena);
-/* If writes to the prefix may have been lost, makes its keys' version numbers jump to a new range,
- * so that the lost writes' numbers are not reused (era.h). It considers losses in this region and
- * in the previous home region, `earlier_home`, which may be empty.
+/* Moves the prefix's key versions to a new range (era.h) if this region or `earlier_home` may have
+ * lost writes. The lost writes' version numbers are then never reused. `earlier_home` is the
+ * previous home region, or empty.
  *
- * Call this while applying the Raft command that lets this region write as the prefix's home
- * region. It does nothing in any other region. */
+ * Call this while applying the command that lets this region write as the home. It does nothing in
+ * other regions. */
 void key_version_range_advance_if_writes_may_be_lost(struct region_state *s,
                                                      const struct region_prefix_rule *rule,
                                                      struct span earlier_home, int64_t now_ms);
@@ -527,18 +523,16 @@ key_version_range_save_before_sharing_change(const struct region_state *s, struc
 void key_version_range_restore_after_sharing_change(struct region_state *s,
                                                     struct saved_failover_epoch saved,
                                                     int64_t now_ms);
-/* Makes this home region number the prefix's future key versions from a new range (era.h). The
- * range lies above all version numbers that the keys received under earlier replication
- * settings. */
+/* Makes new versions of the prefix's keys start above all version numbers that were assigned under
+ * earlier prefix rules (era.h). Call this in the home region. */
 void key_version_range_advance_to_unused(struct region_state *s,
                                          const struct region_prefix_rule *rule, int64_t now_ms);
 /* Calls key_version_range_advance_to_unused for each prefix that this region is about to
  * start replicating as the home region. New writes then get higher version numbers than the
  * prefix's existing keys. */
 void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, int64_t now_ms);
-/* Raises the generation (the count of home moves) of each prefix whose home is this region, if
- * another region has also become its home with the same generation. This region's further writes
- * then win over those of the other region. */
+/* Breaks the tie if this region and another one became a prefix's home concurrently. It records one
+ * more move of the home, so that the remaining home's new writes win. */
 void region_resolve_concurrent_home_takeovers(struct region_state *s, int64_t now_ms);
 
 /* ---- revocation.c ---- */
@@ -605,9 +599,8 @@ void revocation_remove_revoked_grants_after_write(struct region_state *s, uint64
 void revocation_enforce_all_and_resend_discarded(struct region_state *s,
                                                  const struct version_vector *before);
 bool revocation_is_enforced_by_local_region(const struct region_state *s);
-/* True if there is a revocation of access that a home region may not have enforced yet. That is the
- * case if the replication record with the revocation's marker has not reached all regions, and is
- * not covered by the version vector `enforced`. */
+/* True if the home region may still have to enforce some revocation marker. A marker counts as
+ * enforced once all regions have it, or once the version vector `enforced` covers it. */
 bool revocation_any_not_yet_enforced_by_home_region(const struct region_state *s,
                                                     const struct version_vector *enforced);
 
