@@ -45,10 +45,9 @@ struct kv_compare config_build_prefix_unchanged_precondition(const struct kv *kv
  * Compares for referenced keys are not included. */
 enum { CONFIG_RULE_COMPARES = 2 };
 
-/* The value type that marks a write as an import, rollback or undo. Some writes also put an empty
- * value at the key "confman/fence", so that concurrent writes can detect them (fence.c). Imports,
- * rollbacks and undos use this type for that value, and other writes use KV_BYTES. The key's
- * history therefore shows which revisions were imports, rollbacks or undos. */
+/* Imports, rollbacks and undos put the fence key (fence.c) with this value type, while other writes
+ * use KV_BYTES. The key's history therefore shows which revisions were imports, rollbacks or
+ * undos. */
 #define FENCE_IMPORT_TYPE KV_STRING
 
 /* Iterates over the names of the schemas or guards that can apply to a config key: the key itself,
@@ -192,8 +191,8 @@ bool link_parse_store_key(struct span key, enum reference_kind *kind, struct spa
 bool link_flag_may_refer(struct span value);
 /* Builds an index that covers only guards, not references. The caller must close it. */
 struct links *links_open_for_guards(const struct kv *kv, struct alloc *alloc);
-/* True if some guard has "refuse_raw". This function and the next two need the index `l` to answer
- * exactly. If `l` is NULL, they return true, which is the safe answer. */
+/* True if some guard has "refuse_raw". If the index `l` is NULL, this function and the links_may_*
+ * functions return true, which is the safe answer. */
 bool links_guard_may_refuse_raw(const struct links *l);
 /* True if some reference explicitly names the environment of the config that it points to. */
 bool links_may_cross_environments(const struct links *l);
@@ -405,12 +404,12 @@ bool batch_key_changed_since_batch_was_planned(struct pending_writes *index, str
 
 /* ---- check.c: incremental validation, a limited number of changes per step ---- */
 
-/* An incremental validator that checks a large transaction against schemas, guards and references.
- * The transaction must be sorted by key and contain only puts and deletes.
+/* Validates a large transaction in steps, against schemas, guards and references. The transaction
+ * must be sorted by key and contain only puts and deletes.
  *
- * If `reads` is not NULL, it receives the keys that the transaction's references point to, so that
- * concurrent writes to them can be detected. If any schema or guard exists, it does not receive
- * them, because concurrent writes are then detected through the key "confman/fence" (fence.c). */
+ * The optional set `reads` collects the referenced keys, so that concurrent writes to them can be
+ * detected. It is unused if any schema or guard exists, because the fence key then detects such
+ * writes (fence.c). */
 struct config_validator;
 struct config_validator *config_validator_open(const struct config_callbacks *cb,
                                                const struct config_write_options *options,

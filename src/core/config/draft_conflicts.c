@@ -85,9 +85,9 @@ bool draft_needs_state_update_after_rollout_end(const struct kv *kv, const struc
 {
     if (d->rollout == r->id)
         return true;
-    /* The draft no longer names this rollout. That can happen if the home region has moved, and one
-     * home region aborted the rollout while the other finished it. The draft's changes are then
-     * written, so it counts as published, unless it was edited after the rollout started. */
+    /* The draft no longer names this rollout. After a move of the home region, one home may have
+     * aborted the rollout while the other finished it. The changes were written in that case. So
+     * the draft counts as published, unless it was edited after the rollout started. */
     const struct kv_version *plan =
         kv_get(kv, rollout_build_store_key(KEYS_ROLLOUT, r->id, "", arena), 0);
     return done && d->state == DRAFT_FAILED && plan && !draft_key_is_newer(d->record, plan);

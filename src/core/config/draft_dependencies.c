@@ -1,17 +1,16 @@
-/* Protects the values that a pending change (a draft or a running rollout) brings under a guard.
+/* Protects the new dependencies that a draft or a running rollout gives a guarded value.
  *
- * A change can make a guarded value depend on values that it does not write: through a new
- * reference, prerequisite, shared rule or parent, or by deleting an override. That value's guards
- * do not cover these new dependencies until the change is stored. So:
- * - an approval stores their digest, and counts only while the digest is the same;
- * - the publishing transaction compares their keys;
- * - a write to one is refused while a rollout serves the change to clients.
+ * A dependency can come from a new reference, prerequisite, shared rule or parent, or from deleting
+ * an override. The value's guards do not cover it until the change is stored. Until then:
+ * - an approval stores a digest of the new dependencies, and counts only while the digest matches;
+ * - the publishing transaction fails if a dependency is written concurrently;
+ * - writes to a dependency are refused while a rollout serves the change.
  *
- * Each guarded value has its own dependencies, because another value may have weaker guards.
+ * Dependencies are tracked for each guarded value, because another value may have weaker guards.
  *
- * A pending change can also come to reach a guarded value, for example when an override that
- * hid it is deleted. So an approval also stores the values that the change reached. A new override
- * can likewise hide a part of the change, which leaves a combination that nobody has reviewed. */
+ * An approval also stores which values the change affects, because that set can change after the
+ * review. Deleting an override can expose one more guarded value to the change. Adding an override
+ * can hide a part of the change, which leaves a combination that nobody has reviewed. */
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
@@ -94,10 +93,9 @@ static void on_reference(void *context, const struct reference *r)
     add_target(c, LINK_CONFIG, r->environment, r->key);
     if (!(reader->spring || c->current->uncovered) || r->environment.len)
         return;
-    /* For a Spring client, the reference can resolve in other environments too, so add the
-     * referenced config in each of them as a dependency. A reference in an application's root
-     * config, such as "shop/", resolves in the client's own environment. If the client's
-     * environment has no parent, any reference can resolve in that environment or in "default". */
+    /* Also depend on the other places where a Spring client may resolve the reference:
+     * - the client's environment, if the reference is in an application's root config ("shop/");
+     * - the client's environment and "default", if the client's environment has no parent. */
     bool alone = reader->environment->levels[c->side] == 1;
     if (alone || impact_key_holds_spring_app_properties(reader->name))
         add_target(c, LINK_CONFIG, reader->environment->name, r->key);
@@ -549,10 +547,9 @@ static void on_staged_reference(void *context, const struct reference *r)
     s->named = s->named || map_get(&s->names, hash_bytes(r->key, 0));
 }
 
-/* Returns false if a rollout's new values (`staged`) certainly do not depend on the write that is
- * being checked. This quick test looks only at the values' direct references. It misses no indirect
- * dependency, because it compares them with all configs that the write affects, directly or through
- * references. */
+/* A quick test that returns false if a rollout's new values (`staged`) certainly do not depend on
+ * the write. Checking their direct references is enough, because s->names already includes the
+ * configs that the write affects indirectly. */
 static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *staged,
                                 struct arena *arena)
 {

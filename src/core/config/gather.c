@@ -329,8 +329,8 @@ enum err batch_planner_plan_next_keys(struct batch_planner *planner, const struc
 void batch_planner_sort_changes(struct batch_planner *planner)
 {
     struct change_set *c = planner->c;
-    /* Build the operations with an empty change set, so that no puts of change log messages are
-     * added. The operations are used only for validation. */
+    /* These operations are only validated, so they need no change log entries. Building them with
+     * an empty change set leaves those entries out. */
     const struct change_set plain = { .n = 0 };
     size_t kept = 0;
     for (size_t i = 0; i < c->n; i++)

@@ -13,9 +13,10 @@
 /* Cost of merging one rollout plan for one value, charged to the work budget. */
 enum { MERGE_COST = 1024 };
 
-/* How two guards' values for one rollout setting are merged. LARGEST and SMALLEST say which value
- * is stricter and wins. SAME means that neither is stricter, so the guards must agree unless one
- * takes precedence. OPTIONAL is like SAME, but a value that is set wins over one that is not. */
+/* How two guards' values for one rollout setting are merged:
+ * - LARGEST, SMALLEST: the larger or the smaller value is stricter, and wins.
+ * - SAME: the values must be equal, unless one guard takes precedence.
+ * - OPTIONAL: like SAME, but a guard may leave the setting unset. */
 enum preference { LARGEST, SMALLEST, OPTIONAL, SAME };
 static const struct {
     const char *name;
@@ -82,9 +83,9 @@ struct merged_plan {
      * writes directly. */
     struct setting written;
     struct wave_list *lists; /* the wave lists prescribed for the values, without duplicates */
-    /* Two guards to name in error messages. Both have "rollout": true, which requires a rollout
-     * with minimum precautions but prescribes no plan. `minimum` is any such guard. `unplanned` is
-     * one that protects a config or flag for which no guard at all prescribes a plan. */
+    /* Guards to name in error messages. `minimum` is any guard that requires a rollout without
+     * prescribing a plan ("rollout": true). `unplanned` is such a guard on a value that gets no
+     * plan from other guards either. */
     struct origin minimum, unplanned;
     struct jdoc gates; /* the merged "gates" array; its elements are in `items` */
     struct jdoc items[ROLLOUT_GATES_MAX + 1];
@@ -164,12 +165,10 @@ static bool is_within(const struct jdoc *a, const struct jdoc *b, bool flags)
            (!flags || jdoc_compare(own, size, &steps, UINT64_MAX) <= 0);
 }
 
-/* True if the rollout waves `a` are at least as cautious as the waves that a guard requires: no
- * wave is larger than the required wave at the same position.
+/* True if no wave in `a` is larger than the required wave at the same position.
  *
- * A NULL list means the default waves, whose sizes depend on the clients and are not known here.
- * The default waves satisfy only a guard that also uses them, or one that allows all clients in a
- * single wave. */
+ * NULL means the default waves, whose sizes depend on the clients and are unknown here. They
+ * satisfy a guard only if it also uses the default waves, or allows all clients in one wave. */
 static bool is_as_gradual(const struct jdoc *a, struct setting required)
 {
     const struct jdoc *b = required.json;
@@ -195,12 +194,11 @@ static bool selects_by_label(const struct jdoc *waves)
     return false;
 }
 
-/* True if a rollout with the waves `a` satisfies a guard that requires the waves `b`.
+/* True if the waves `a` satisfy a guard that requires the waves `b`. Any waves do if `b` allows all
+ * clients at once. Otherwise `a` must be at least as gradual as `b`.
  *
- * Normally `a` only has to be at least as gradual as `b`. That cannot be decided for waves that
- * select clients by label: if no client of the guarded value had the label, all clients would
- * change together in the last wave. So if either list selects by label, the lists must be equal,
- * unless `b` allows all clients at once. */
+ * If either list selects clients by label, the lists must be equal. A label may match no client of
+ * the guarded value, and all its clients would then change together in the last wave. */
 static bool can_replace(const struct jdoc *a, struct setting b)
 {
     return is_equal(a, b.json) || (b.json && covers_all(b.json->items)) ||
@@ -362,13 +360,12 @@ static void list_environment(struct merged_plan *all, const struct impact_value 
 /* Merges into `all` the rollout plans that guards require for the value `v`. Returns an error
  * message, or NULL.
  *
- * If guards on "shop/" and "shop/db/" both have plans, the more specific plan can only make the
- * other one stricter. All plans are combined in that way if at least one of the guards matches the
- * name of `v`.
+ * Normally the guards are treated as nested, like "shop/" and "shop/db/": the inner plan can only
+ * make the outer one stricter.
  *
- * A guard can also apply indirectly, because clients read `v` merged with the guarded configs
- * (guard_covers). If all the guards apply indirectly, they may belong to unrelated applications.
- * Two plans are then combined in that way only if one guard's name is a prefix of the other's. */
+ * The exception is a value that no guard with a plan matches by name. Its guards apply only because
+ * clients read it merged with guarded configs, and they may belong to unrelated applications. Two
+ * of them count as nested only if one's name is a prefix of the other's. */
 static const char *merge_value(struct merged_plan *all, const struct impact_value *v)
 {
     struct value_guards found = find_guards(all, v);
@@ -407,13 +404,10 @@ bool guard_rollout_wave_qualifies_as_canary(const struct rollout_wave *w)
            (w->where || w->each.len || w->share <= ROLLOUT_SHARE_SCALE / 2);
 }
 
-/* Handles a change in which one value's guard prescribes a rollout plan, while another value's
- * guard only requires some rollout ("rollout": true). The user would normally choose the settings
- * for the second value, but cannot override the prescribed plan. So this merges the default rollout
- * settings into the plan in place of the user's choice.
- *
- * The wait after each wave (bake time) is not merged, because apply_minimum enforces its
- * minimum. */
+/* Merges the default rollout settings into the plan if some value's guards require a rollout but
+ * prescribe no plan. The user would normally choose that value's settings, but cannot here, because
+ * another value's guard prescribes the plan. The bake time is skipped, because its minimum is
+ * enforced separately. */
 static const char *merge_unplanned(struct merged_plan *all)
 {
     const char *why = NULL;
@@ -425,10 +419,9 @@ static const char *merge_unplanned(struct merged_plan *all)
     return why;
 }
 
-/* Two guards can apply to one change: one prescribes the rollout plan `p`, and the other has
- * "rollout": true, which demands a small first wave and time to observe it. This tightens `p` to
- * satisfy the second guard too. Returns an error message if the prescribed waves make that
- * impossible. */
+/* Tightens the prescribed plan `p` so that it also satisfies a guard with "rollout": true. Such a
+ * guard requires a small first wave and time to observe it. Returns an error message if the
+ * prescribed waves make that impossible. */
 static const char *apply_minimum(const struct merged_plan *all, struct rollout_plan *p)
 {
     size_t first = 0;
@@ -439,10 +432,9 @@ static const char *apply_minimum(const struct merged_plan *all, struct rollout_p
          * requires several stages. Clear the list to get the default waves, which satisfy both
          * guards. */
         p->n_waves = 0;
-    /* Find the wave that must be small enough to serve as a canary. Normally it is the first wave.
-     * But if the rollout includes a value for which no guard prescribes a plan, that value's
-     * clients may lack the labels that the waves select. In that case, use the first wave that does
-     * not select by label. */
+    /* Find the canary wave, which must be small. Normally it is the first wave. If some value has
+     * no prescribed plan of its own, skip the waves that select by label, because that value's
+     * clients may lack the labels. */
     while (all->unplanned.value && first < p->n_waves && p->waves[first].where)
         first++;
     if (!p->n_waves ||

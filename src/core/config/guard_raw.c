@@ -123,14 +123,13 @@ bool guards_must_check_raw_kv_write(const struct links *references, const struct
            links_guard_may_refuse_raw(references);
 }
 
-/* Combines the writes from all branches of an etcd transaction into one list for checking guards.
- * The list is sorted by key, with one operation per key.
- *
- * Sets w->over (too complex to analyze) in two cases where one list cannot represent all outcomes.
- * The first is that an environment's definition or shared flag rules are written twice. The second
- * is that a transaction with branches changes an environment's parent and also writes another key.
- * In the list, that key could override a value inherited from the new parent, and so hide that
- * change from the guards, although the key's branch may never run. */
+/* Combines the writes from all branches of an etcd transaction into one sorted list, with one
+ * operation per key. Sets w->over (too complex to analyze) if one list cannot represent all
+ * outcomes:
+ * - An environment's record or shared rules are written twice.
+ * - A transaction with branches changes an environment's parent and writes another key. The other
+ *   key could override a newly inherited value. Guards would then miss that value, although the
+ *   override's branch may never run. */
 static struct kv_txn flatten(struct raw_write *w)
 {
     const struct change_set *c = w->changes;
@@ -145,9 +144,8 @@ static struct kv_txn flatten(struct raw_write *w)
         else if (span_starts(key, keys_prefix(KEYS_ENV)) ||
                  span_starts(key, keys_prefix(KEYS_FLAGSET)))
             w->over = true;
-        /* For any other key that is written twice, keep the put instead of the deletion. If the key
-         * does not exist yet, its deletion would look like no change, and guards would miss the
-         * put. */
+        /* If a config or flag is both put and deleted, keep the put. Deleting a key that does not
+         * exist yet would look like no change, so guards would miss the put. */
         else if (!c->items[i].deletes)
             (void)change_append_kv_ops(c, &c->items[i], w->arena, &ops[n - 1]);
     }

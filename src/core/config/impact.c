@@ -538,9 +538,9 @@ static struct span find_isolated_environment(struct impact *m)
     return links_may_have_children(m->world->links, only, &m->scratch) ? SPAN_NONE : only;
 }
 
-/* Loads the environments whose values the transaction could affect. That is all of them, unless it
- * writes to a single environment that no other can inherit from or refer to. That environment's
- * ancestors are then loaded on demand. */
+/* Loads the environments that the transaction could affect, which is normally all of them. If it
+ * writes to just one, which no other can inherit from or refer to, only that one is loaded. Its
+ * ancestors are loaded on demand. */
 static void load_environments(struct impact *m)
 {
     struct span records = keys_prefix(KEYS_ENV), only = find_isolated_environment(m);

@@ -73,8 +73,8 @@ struct impact_value {
     struct span cause; /* a key written by the transaction that affects this value */
     /* The changed values that this value referred to before the transaction. */
     const struct impact_dependency *dependencies;
-    /* The changed values that are referred to by an ancestor environment's config which this value
-     * overrides. They matter because Spring clients also receive overridden configs. */
+    /* If this config overrides an ancestor's config, these are the changed values that the
+     * ancestor's config refers to. Spring clients receive both configs. */
     const struct impact_dependency *hidden_dependencies;
     enum impact_change change;
     bool direct;    /* the transaction writes this key in this environment */
@@ -101,10 +101,9 @@ struct impact {
      * transactions, where it is not known which branch will run.
      */
     bool ignore_values;
-    /* The running rollouts, or NULL. They are used only if `ignore_values` is set and the
-     * transaction gives an environment a new ancestor. The environment will then inherit each key
-     * that a rollout is changing in that ancestor. Such a key therefore counts as changed in the
-     * environment, even if the rollout has not created it yet. */
+    /* The running rollouts, or NULL. Used only with `ignore_values`. If an environment gets a new
+     * ancestor, it will inherit the keys that are being rolled out there. Those keys count as
+     * changed in the environment, even if they are not stored yet. */
     const struct rollout_set *rollouts;
     const struct guard *new_guard; /* a guard that is about to be stored, or NULL */
 
@@ -185,7 +184,7 @@ bool impact_caller_may_read_key(const struct impact *m, struct span key);
 /* True if the caller can read the value in its environment and in the one that defines it. */
 bool impact_caller_may_read_value(const struct impact *m, const struct impact_value *v,
                                   struct arena *arena);
-/* True if the flag or rule refers to the shared rule directly. */
+/* True if `v`, a flag or a targeting rule, refers directly to the shared rule `name`. */
 bool impact_flag_references_shared_targeting_rule(const struct fval *v, struct span name);
 /* Returns the named environment with its ancestors loaded. Call it only during
  * impact_find_values_affected_by_txn. */
@@ -205,9 +204,8 @@ void impact_add_values_affected_for_spring_clients(struct impact *m);
  * properties for a whole application. A Spring client gets it from every ancestor environment, not
  * only the nearest, with the references resolved in the client's environment. */
 bool impact_key_holds_spring_app_properties(struct span name);
-/* Resolves a config's references as for a Spring client. This differs from
- * impact_resolve_config_without_acl_check for an environment without a record: here it falls back
- * to the configs of "default". */
+/* Resolves a config's references as for a Spring client, without checking permissions. An
+ * environment that has no record falls back to the configs of "default". */
 bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side side,
                                              struct span source,
                                              const struct impact_environment *reader,
@@ -234,13 +232,11 @@ struct staged_config {
     bool hidden;
 };
 typedef void staged_config_callback(void *context, const struct staged_config *x);
-/* Calls `visit` for each config that may depend both on a key that is being written and on a key
- * that is being rolled out.
- *
- * Both impact arguments list the values that the write affects. `worst_case_impact` treats every
- * written key as changed, even if its value stays the same; compute it with `ignore_values` and
- * `rollouts` set. `write_impact` is the normal result. This function charges its work to
- * `write_impact`, and records there the keys that it reads. */
+/* Calls `visit` for each config that may depend both on a written key and on a key that is being
+ * rolled out. It needs two analyses of the write:
+ * - `write_impact` is the normal one. The work done and the keys read are added to it.
+ * - `worst_case_impact` treats every written key as changed. Compute it with `ignore_values` and
+ *   `rollouts` set. */
 void impact_visit_configs_also_affected_by_rollout(struct impact *write_impact,
                                                    struct impact *worst_case_impact,
                                                    staged_config_callback *visit, void *context);
@@ -290,9 +286,11 @@ struct guard_iterator {
 };
 bool guard_walk_next(struct guard_iterator *w);
 /* True if the guard `g`, stored under `name`, applies to the value `v`. Normally `name` must be the
- * value's name or a prefix of it. A guard that requires approvals or a rollout, or refuses raw
- * writes, also applies indirectly: to any config that is merged with the guarded ones when clients
- * read them as one document or as Spring properties. */
+ * value's name or a prefix of it.
+ *
+ * Clients can also read `v` merged with the guarded configs, as one document or as Spring
+ * properties. The guard then applies to `v` too, if it requires approvals or a rollout, or refuses
+ * raw writes. */
 bool guard_covers(struct impact *m, const struct guard *g, struct span name,
                   const struct impact_value *v, struct arena *scratch);
 
@@ -365,13 +363,12 @@ void impact_collect_guarded_config_dependencies(struct impact *m);
  * analysis of that rollout. `v` and `staged` are valid only during the call. */
 typedef void staged_reader_callback(void *context, const struct rollout *r, struct impact *staged,
                                     const struct impact_value *v);
-/* A write can change a guarded value for only those clients that get a running rollout's new
- * values. For example, the rollout makes config A refer to config B, and the write changes B. Calls
- * `visit` for each such value, possibly twice.
+/* Calls `visit` for each guarded value that a write changes only for the clients of a running
+ * rollout. For example, the rollout makes config A refer to config B, and the write changes B. A
+ * value may be visited twice.
  *
- * `write_impact` is the analysis of the write, and must have been computed with its fields
- * `ignore_values` and `rollouts` set. If its field `over` is set afterwards, a limit was exceeded
- * and values may have been missed. */
+ * Compute `write_impact` with `ignore_values` and `rollouts` set. If write_impact->over is set
+ * afterwards, a limit was exceeded and values may have been missed. */
 void impact_visit_values_affected_only_under_rollout(struct impact *write_impact,
                                                      staged_reader_callback *visit, void *context);
 /* True if a value being rolled out (write->rollouts) may depend on a value that the write
@@ -405,15 +402,12 @@ bool impact_txn_makes_value_depend_on_leased_key(struct impact *m, const struct 
 const struct rollout *impact_find_rollout_changing_new_dependency(struct impact *m,
                                                                   const struct impact_value *v,
                                                                   struct arena *arena);
-/* Returns a running rollout that conflicts with the write on the value `v`, or NULL. A rollout and
- * a write conflict if one would mask the other's change. For example, a rollout changes an
- * inherited config, and the write overrides that config with its old value. In the reverse case,
- * the rollout adds such an override, so its clients do not see a write to the inherited config.
- * Switching a flag off is never a conflict.
+/* Returns a running rollout that conflicts with the write on the value `v`, or NULL. They conflict
+ * if one would hide the other's change. For example, one changes an inherited config, while the
+ * other overrides that config with its old value. Switching a flag off is never a conflict.
  *
- * `write` lists the values that the write affects. `worst_case` is the same analysis, but treats
- * every written key as changed. It contains `v`, and must be computed with `ignore_values` and
- * `rollouts` set. */
+ * `write` is the normal analysis of the write. `worst_case`, which contains `v`, treats every
+ * written key as changed. Compute it with `ignore_values` and `rollouts` set. */
 const struct rollout *impact_find_conflicting_rollout(struct impact *write,
                                                       struct impact *worst_case,
                                                       const struct impact_value *v,
@@ -457,8 +451,9 @@ enum { FENCE_COMPARES_MIN = 2 };
 size_t impact_build_race_detecting_txn_compares(const struct impact *m, struct kv_txn *txn,
                                                 struct kv_compare *out, size_t capacity,
                                                 struct arena *arena);
-/* Like impact_build_race_detecting_txn_compares, for a raw write. deleted..deleted_end must cover
- * all ranges that the write deletes. The compares also fail if a key is created in that range. */
+/* Builds the compares that make a raw write fail if a concurrent write invalidates its analysis
+ * `m`. [deleted, deleted_end) must cover all ranges that the write deletes. The compares also fail
+ * if a key is put in that range. */
 void impact_build_race_detecting_raw_write_compares(const struct impact *m, struct span deleted,
                                                     struct span deleted_end,
                                                     struct request_fence *out, struct arena *arena);

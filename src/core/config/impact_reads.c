@@ -172,10 +172,9 @@ static const struct rollout *find_dropped_rollout(struct impact *m, const struct
     return NULL;
 }
 
-/* True if the transaction changes the value `v` or writes that config directly. In both cases the
- * normal guard checks already cover `v`. `write` is the transaction's impact analysis, which lists
- * the affected values. `v` comes from another analysis, so it is matched by environment and name
- * instead of by pointer. */
+/* True if the analyzed write changes the value `v` or writes that config directly. The normal guard
+ * checks then cover `v`. It is looked up by environment and name, because it belongs to a different
+ * analysis than `write`. */
 static bool changes_stored_value(struct impact *write, const struct impact_value *v)
 {
     impact_analysis_consume_cpu_budget(write, write->n);

@@ -139,9 +139,9 @@ static bool has_reference(const struct jdoc *a)
  * be an object with fields. An empty object or list is one property, like a scalar. */
 static bool hides(const struct jdoc *override, const struct jdoc *a)
 {
-    /* A non-empty object as the override yields property names such as "db.port", which do not
-     * replace `a`, whose name is just "db". An empty object does replace `a`, unless `a` contains a
-     * reference, because that could resolve to a non-empty object. */
+    /* An override such as {"port": 1} yields the property "db.port", so it does not replace the
+     * property "db". The override {} does replace "db". The exception is an `a` with a reference,
+     * which could resolve to an object with fields. */
     if (jdoc_is(override, JDOC_OBJECT))
         return !override->n && !has_reference(a);
     return override && (override->type != JDOC_ARRAY || !override->n || a->type == JDOC_ARRAY);
@@ -207,10 +207,9 @@ static const struct jdoc *parse(struct impact *m, const struct impact_value *v,
     return parse_value(m, read_value(m, v, side, reader, &m->scratch), &m->scratch);
 }
 
-/* Parses `v`, an ancestor environment's config that the reader's environment overrides. Spring
- * clients can receive such a config despite the override; the result is NULL if the server would
- * not send it to them. A config in "default" is always sent, because clients request that
- * environment separately. For other ancestors, the rules here must match is_left_out in
+/* Parses `v`, an ancestor's config that the environment `reader` overrides. Returns NULL unless the
+ * server still sends `v` to Spring clients. A config in "default" is always sent, because clients
+ * request that environment separately. The rules for other ancestors must match is_left_out in
  * api/rest/config/spring.c. */
 static const struct jdoc *parse_if_sent(struct impact *m, const struct impact_value *v,
                                         enum impact_side side,
@@ -281,10 +280,8 @@ static void check_override(struct impact *m, const struct impact_environment *e,
 static void visit_overrides(struct impact *m, const struct impact_value *hidden)
 {
     if (!hidden->direct && !span_equal(hidden->environment->name, BASE))
-        /* This function handles a config in a parent environment (`hidden`) only if the transaction
-         * writes it directly, or if it is in the environment "default". Any other config changes
-         * through a reference or a new ancestor environment, and visit_overridden handles those
-         * cases. */
+        /* The transaction does not write this config, so it changed through a reference or a new
+         * ancestor. Outside "default", visit_overridden handles such changes. */
         return;
     for (struct impact_environment *e = m->environments; e && !m->over; e = e->next) {
         if (!has_ancestor(e, IMPACT_AFTER, hidden->environment))
@@ -309,10 +306,10 @@ static bool exposes_reference(const struct jdoc *a, const struct jdoc *override,
     return has_reference(a) && memmem(a->text.data, a->text.len, name.data, name.len);
 }
 
-/* Marks the config `own` as changed if the transaction affects it through `hidden`, the ancestor
- * environment's JSON object that it overrides. Spring clients merge the two objects. For example,
- * if only `hidden` has the field "url", they still get that field, with its references resolved in
- * their own environment. So they see a change to any value that "url" refers to. */
+/* Marks the config `own` as changed if the JSON object that it overrides, `hidden`, refers to a
+ * changed value. Spring clients merge the two objects. For example, if only `hidden` has the field
+ * "url", they get that field, resolved in their own environment. So they see a change to any value
+ * that "url" refers to. */
 static void visit_hidden_referrer(struct impact *m, const struct impact_value *v,
                                   struct impact_value *own, struct impact_value hidden)
 {
@@ -323,10 +320,9 @@ static void visit_hidden_referrer(struct impact *m, const struct impact_value *v
     const struct impact_dependency *d = v->hidden_dependencies;
     for (; d && !m->over && !exposes_reference(object, override, d->value->name); d = d->next)
         impact_analysis_consume_cpu_budget(m, hidden.stored[IMPACT_AFTER].value.len);
-    /* If `d` is NULL, the child environment seems to override every field that refers to a changed
-     * value, so its Spring clients would see no change. But a reference may resolve to a JSON
-     * object. Spring merges such an object with its override, so some of the object's fields can
-     * still reach the clients. So check again with the references resolved. */
+    /* If `d` is NULL, every field that refers to a changed value is overridden. Spring clients may
+     * still see the change, because a reference can resolve to an object, which Spring merges with
+     * the override. So check again with the references resolved. */
     if (!d && (m->ignore_values || !shows_through(m, &hidden, own, v->environment)))
         return;
     hidden.dependencies = d ? d : v->hidden_dependencies;
@@ -360,13 +356,12 @@ static bool ancestor_moves(const struct impact_environment *e, enum impact_side 
     return !found;
 }
 
-/* Checks whether Spring clients see a change in the config `v` although `v` itself is unchanged.
- * That is possible because Spring merges `v` with the configs of the same name in ancestor
- * environments.
+/* Checks whether Spring clients see a change in the unchanged config `v`. Spring merges `v` with
+ * the ancestors' configs of the same name, so two things can change the result:
+ * - An ancestor is added, removed or reordered.
+ * - An ancestor's config refers to a changed value.
  *
- * The transaction can affect such an ancestor's config in two ways. It can add, remove or move the
- * ancestor in the inheritance chain, or it can change a value that the ancestor's config refers to.
- * `side` selects the chain before or after the transaction. */
+ * `side` selects the ancestors before or after the transaction. */
 static void visit_overridden(struct impact *m, const struct impact_value *v, enum impact_side side)
 {
     const struct impact_environment *e = v->environment;

@@ -493,13 +493,9 @@ size_t flag_build_txn_compares_for_prerequisite_acl(const struct prerequisite_ch
         out[n++] =
             config_build_no_puts_in_range_precondition(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
-    /* Until here, the compare out[0] fails if any flag or shared rule is written. The relevant
-     * flags have just been given their own compares, so narrow out[0] to the shared rules, which
-     * sort after the flags.
-     *
-     * The range starts at the flag prefix plus 0xff, and not at the prefix of the shared rules.
-     * That is because is_fence_compare looks for the flag prefix to exempt the compare from the
-     * check of read permission. */
+    /* The flags now have their own compares, so narrow out[0] to the shared rules, which sort after
+     * all flags. Its start key must still have the flag prefix. Otherwise the compare would need
+     * read permission (see is_fence_compare). */
     out[0].key = ARENA_JOIN(arena, flags, SPAN("\xff"));
     return n;
 }
