@@ -81,8 +81,8 @@ void consul_kv_entry_from_kv_version(const struct kv *kv, const struct kv_versio
                                      struct arena *arena, struct consul_kv_entry *out);
 
 /* True if a deleted key has left metadata behind: flags, a lock, or a lock delay without a lease.
- * consul_kv_plan_txn ignores all of it except the delay, and consul_kv_plan_lock_release cleans it
- * up. */
+ * Transactions ignore leftover flags and locks, but honor the delay. Use
+ * consul_kv_plan_lock_release to clean up. */
 bool consul_kv_key_has_orphaned_metadata(const struct kv *kv, struct span key, struct arena *arena);
 
 /* ---- transactions ---- */

@@ -18,10 +18,9 @@ enum {
     NESTED_OPS_MAX = 32,
     /* These two limits keep a transaction's compares and nested operations within KV_OPS_MAX.
      *
-     * If a key is written without being read, a concurrent change of its value need not fail the
-     * transaction. Tolerating such a change takes three compares: on the key's create revision,
-     * lease and Consul metadata. If the transaction has more than BLIND_SLOTS_MAX keys, each key
-     * gets a single compare instead, which fails on any change.
+     * A key that is written but not read normally gets three compares, which tolerate a concurrent
+     * change of its value. With more than BLIND_SLOTS_MAX keys, each gets one compare instead,
+     * which fails on any change.
      *
      * At most SESSION_GUARDS_MAX sessions get a compare that checks that they still exist. */
     BLIND_SLOTS_MAX = 8,
@@ -401,8 +400,8 @@ static enum err add_next_slot(struct plan *p, struct overlay *o)
 }
 
 /* Adds the stored key `v` to the results of a get-tree, unless this transaction has changed or
- * deleted it. To keep the results sorted, it first adds the transaction's own in-memory copies of
- * keys (`o`), up to and including the key of `v`. */
+ * deleted it. `o` holds the keys that the transaction has touched. Those up to and including `v`
+ * are added first, to keep the results sorted. */
 static enum err add_stored(struct plan *p, struct overlay *o, const struct kv_version *v)
 {
     struct span key = span_from(kv_key(v), sizeof(COORDINATE_KEYS) - 1);

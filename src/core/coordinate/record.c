@@ -165,9 +165,8 @@ bool consul_kv_key_has_orphaned_metadata(const struct kv *kv, struct span key, s
      * still exists. */
     if (about.session.len)
         return kv_get(kv, consul_session_store_key(about.session, arena), 0) != NULL;
-    /* The key is gone, so its flags and lock index are orphaned. A lock delay is still needed and
-     * is normally kept. Without a lease it counts as orphaned too, because nothing would ever
-     * delete it. */
+    /* The key is gone, so any flags or lock index are orphaned. A lock delay is orphaned only if it
+     * has no lease, because nothing would then delete it. */
     struct span place = consul_kv_build_prefixed_store_key(COORDINATE_ABOUT, key, SPAN_NONE, arena);
     return about.flags || about.lock_index || !kv_lease(kv_get(kv, place, 0));
 }

@@ -95,9 +95,9 @@ static bool has_same_long_integers(struct span a, struct span b)
     return true;
 }
 
-/* True if `object` has a field with the same name and value as `m`. Two integers count as different
- * even if they round to the same double, because clients receive variants and metadata exactly as
- * they were written. */
+/* True if `object` has a field with the same name and value as `m`. Long integers are compared
+ * digit by digit, not as doubles, because clients receive variants and metadata exactly as
+ * written. */
 static bool has_same_field(const struct fval *object, const struct fval_member *m)
 {
     const struct fval_member *old = NULL;
@@ -188,9 +188,8 @@ bool flagset_change_only_switches_off(struct span before, struct span after, str
         return false;
     if (only_switches_off(before, after, arena))
         return true;
-    /* The change still only switches the flag off if it also drops duplicate JSON fields. It must
-     * not add a duplicate field, because clients receive the text unchanged, and some JSON parsers
-     * use the first of the duplicates. */
+    /* A switch-off may also remove duplicate JSON fields. It may not add any, because clients
+     * receive the text unchanged, and some JSON parsers use the first duplicate. */
     struct span plain = flagset_drop_repeated_fields(before, arena);
     return plain.len != before.len && only_switches_off(plain, after, arena);
 }
@@ -315,10 +314,10 @@ static bool may_leave_variants(const struct fval *rule, const struct fval *varia
     return false;
 }
 
-/* `s` and `other` are the two definitions of a flag, old and new, which are merged into one that
- * has the variants of both. The targeting rule of `s` might compute a variant name that only
- * `other` defines. That was an evaluation error before the merge, so this wraps the rule to make it
- * an error afterwards too. */
+/* Wraps the targeting rule of `s` so that it fails if it computes a variant that only `other`
+ * defines. `s` and `other` are a flag's old and new definitions, in either order. The merged flag
+ * has the variants of both, so without the wrapper an evaluation error would become a valid
+ * result. */
 static void exclude_foreign_variants(struct side *s, const struct side *other, struct arena *arena)
 {
     const struct fval *rule = fval_find(&s->plain, SPAN("targeting"));

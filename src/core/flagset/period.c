@@ -17,11 +17,10 @@ static bool is_timestamp(const struct fval *v)
     return name && span_is(fval_span(name), "$flagd.timestamp");
 }
 
-/* Finds the times at which the targeting rule `v` may change its result, and adds them to `p`. Any
- * number in the same argument list as the current timestamp counts as such a time. Depending on its
- * operator, a comparison changes its result in that second or in the next, so both are added. This
- * also covers a flag's schedule during a rollout, when the schedule is served as a targeting
- * rule. */
+/* Adds to `p` the times at which the targeting rule `v` may change its result. These are the
+ * numbers that share an argument list with the current timestamp. Both that second and the next are
+ * added, because ">=" and ">" change one second apart. During a rollout a flag's schedule is served
+ * as a targeting rule, so it is covered too. */
 static void add_rule_bounds(struct flagset_period *p, const struct fval *v, int64_t now_ms)
 {
     bool timed = false;

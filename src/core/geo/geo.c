@@ -34,9 +34,9 @@ struct trie {
     uint32_t root;
 };
 
-/* A trie node that consumes four address bits at once, and so has 16 child links. A lookup may need
- * fewer than those four bits to reach a leaf. The leaf's link then also holds the number of address
- * bits that were not needed, shifted left by SPARE_SHIFT. */
+/* A trie node that consumes four address bits at once, and so has 16 child links. A leaf may depend
+ * on only some of the four bits. Its link stores the number of unused bits, shifted left by
+ * SPARE_SHIFT. */
 struct stride {
     uint32_t link[1 << STRIDE_BITS];
 };

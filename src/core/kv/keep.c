@@ -175,9 +175,9 @@ static int64_t newest_day(const struct kv *kv)
 
 /* Starts keeping key histories beyond compaction. Versions that were already compacted stay gone.
  *
- * Normally a recreated key continues the version numbers of the deleted one. That is turned off for
- * a key that was deleted exactly at the compact revision: some members may already have freed that
- * deletion, and all members must assign the same numbers. */
+ * A recreated key normally continues its old version numbers, but not if it was deleted exactly at
+ * the compact revision. Some members may have freed that tombstone already, and all must assign the
+ * same numbers. */
 void kv_enable_history_retention(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;

@@ -36,13 +36,15 @@ static struct span move_below(struct span root, struct span key, struct keys_buf
     return span_of(out->bytes, root.len + len);
 }
 
-/* True if the caller can access these change reasons (keys below "confman/log/") only by accident,
- * through a permission from an earlier release.
+/* True if the caller can access these change log keys only through a permission that an earlier
+ * release granted by mistake.
  *
- * Those releases granted "confman/log/ENV/PREFIX" along with "confman/config/ENV/PREFIX". But
- * reasons are stored in "confman/log/KIND/ENV/", where KIND is for example "config" or "flag". So
- * the grant for an environment named "config" covers the reasons of all environments. Returns false
- * if the caller has permission on the changed keys themselves, or on all reasons. */
+ * Those releases granted "confman/log/ENV/PREFIX" along with "confman/config/ENV/PREFIX". But the
+ * log's layout is "confman/log/KIND/ENV/", where KIND is for example "config". So the grant for an
+ * environment named "config" covers the logs of all environments.
+ *
+ * Returns false if the caller has permission on the changed keys themselves, or on the whole
+ * log. */
 static bool relies_on_obsolete_grant(const struct needs *needs, enum auth_right right,
                                      struct span key, struct span end)
 {
