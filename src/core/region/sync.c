@@ -148,9 +148,9 @@ void region_sync_on_disconnect(struct region_sync *sync, struct span region)
 
 /* ---- maintaining the table ---- */
 
-/* True if another region of the replication group has authentication enabled. Each region reports
- * that in its heartbeats. For a region that has not sent this member one yet, uses the value that
- * an earlier leader stored in the replicated state (auth_groups). */
+/* True if another region of the replication group has authentication enabled, according to its
+ * heartbeats. Until a region's first heartbeat arrives, the answer comes from auth_groups, which an
+ * earlier leader stored in the replicated state. */
 static bool peer_has_auth(const struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;

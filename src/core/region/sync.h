@@ -47,17 +47,20 @@ struct region_settings {
     size_t answer_bytes;    /* size limit of a reply; 0 means REGION_ANSWER_BYTES */
 };
 
-/* The state of this module on one member. region_sync_open takes a pointer to the machine's state
- * pointer (&machine->region), because the state can be NULL, and loading a checkpoint can replace
- * it at any time. */
+/* One member's state for coordinating with other regions.
+ *
+ * It reaches the replicated state through a double pointer (&machine->region), because that state
+ * can be NULL, and loading a checkpoint can replace it at any time. */
 struct region_sync;
 struct region_sync *region_sync_open(struct alloc *alloc, struct region_state *const *state,
                                      const struct region_io *io,
                                      const struct region_settings *settings);
 void region_sync_close(struct region_sync *sync);
-/* Records that this region was restored from a backup. Call it before any write. The backup may
- * hold region-local keys under a prefix that has since been shared between regions. Replacing those
- * outdated values must not be reported as a conflict. */
+/* Records that this region was restored from a backup. Call it before any write.
+ *
+ * This prevents false conflicts. A prefix may have become shared after the backup was taken.
+ * Replication then overwrites the backup's outdated keys under that prefix, which is not a
+ * conflict. */
 void region_sync_on_backup_restored(struct region_sync *sync);
 /* The local key that stores what region_sync_on_backup_restored recorded, so that it survives
  * restarts and is included in later backups. */
@@ -111,26 +114,28 @@ bool region_sync_may_accept_records_from(const struct region_sync *sync, struct 
 void region_sync_mark_peer_log_unavailable(struct region_sync *sync, struct span region,
                                            uint32_t group);
 
-/* Returns a bit mask of the replication groups in which our data may have diverged from other
- * regions' data. Call it before proposing the message `gossip` as REGION_DO_GOSSIP.
+/* Returns a bit mask of the replication groups in which our data may differ from other regions'
+ * data. Call it before proposing the message `gossip` as REGION_DO_GOSSIP.
  *
- * The message may report that a region has retired its writer id, as after a disk rollback. Our
- * copy of that writer's records could then hold different writes under the same record numbers. A
- * group's bit is set unless the history hashes prove that the copies match. */
+ * The message lists the retired writer ids. The history of such a writer may have forked, as after
+ * a disk rollback. Its group's bit is set unless the chain hashes prove that we have the same
+ * records as the other regions. */
 uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *sync,
                                                    struct span gossip);
 /* True if adopting the region table in `gossip` would silently bring back deleted data or revoked
- * access. After a split brain, adopting the other side's table discards the writes that our side
- * has made since the split. If those include deletions or revocations whose tombstones we have
- * already dropped, they would be undone without any report. */
+ * access.
+ *
+ * After a split brain, adopting the other side's table discards our side's writes since the split.
+ * That undoes our deletions and revocations. We cannot report an undone deletion if we have already
+ * dropped its tombstone. */
 bool region_new_table_would_resurrect_deleted_data(const struct region_sync *sync,
                                                    struct span gossip);
 
 /* ---- operator requests ---- */
 
-/* Returns the highest hybrid logical clock timestamp of any write that another region has applied.
- * New writes must get a higher timestamp than the result, even if the result came from a wrong
- * clock. A timestamp can no longer be corrected (REGION_DO_RESTAMP) once it has been replicated. */
+/* Returns the highest hybrid logical clock timestamp that another region has applied. New writes
+ * must get a higher timestamp. This holds even if a wrong clock produced the returned one, because
+ * a replicated timestamp can no longer be corrected. */
 uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync);
 /* Schedules an anti-entropy repair against the named region, or against every region if the name is
  * empty. */
@@ -147,8 +152,9 @@ struct region_sync_status {
      * which indicates a disk rollback. */
     uint64_t rollbacks;
     uint64_t unverified; /* anti-entropy runs that could not rule out diverged histories */
-    /* The region table's epoch when this region last found that the keys of a prefix that it is
-     * about to replicate may come from a backup. An increase raises a data loss alarm. */
+    /* Increases when this region is about to replicate keys that may be outdated, because they may
+     * come from a backup. Each increase raises a data loss alarm. The value is the region table's
+     * version at the last such event. */
     uint64_t doubtful_copy_epoch;
     uint64_t entries; /* entries received by anti-entropy comparisons and repairs */
 };
@@ -162,14 +168,15 @@ struct region_peer_status {
     bool drained;     /* true if an operator has stopped the peer's writes */
     bool other_seal;  /* the peer has a different seal key */
     uint64_t lost;    /* records that the peer wrote and that no remaining region received */
-    /* Number of replication records that the peer region wrote before it was removed, and that no
-     * other region received. They are not counted in `lost`, because the peer keeps them as
-     * conflicts if it rejoins with its data. A rejoin does not reset the count, because we cannot
-     * know whether the peer kept its data or was restored from a backup. */
+    /* Number of replication records that only the peer region had when it was removed. They do not
+     * count as `lost`: if the peer rejoins with its data, it keeps them as conflicts.
+     *
+     * The count is not reset by a rejoin, because the peer may have been restored from a backup
+     * that lacks the records. */
     uint64_t left_behind;
-    /* True if the record counts `lost` and `left_behind` may overstate the data loss. The peer was
-     * sending the existing keys of a prefix to other regions, so some of the counted replication
-     * records may hold only copies and no new writes. */
+    /* True if `lost` and `left_behind` may overstate the data loss. Some of the records that they
+     * count may hold no client writes, only existing keys that the peer was copying to other
+     * regions. */
     bool counts_copies;
 };
 struct region_peer_status region_sync_get_peer_status(const struct region_sync *sync,

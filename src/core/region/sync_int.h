@@ -11,8 +11,8 @@ enum {
     SYNC_SILENT_MS = 5000,  /* a region that is silent for longer gets no requests */
     SYNC_ANSWER_MS = 30000, /* timeout for the reply to a request */
     /* Timeout for the first request of an exchange with another region, such as an anti-entropy
-     * run. It can be short because that request is cheap to answer. It should be short because the
-     * request is lost if the region is not connected. */
+     * run. The timeout is short, to notice quickly that the region is not connected. A connected
+     * region needs little time to answer this request. */
     SYNC_OPEN_MS = 3000,
     SYNC_RETURN_S = 60, /* how long a pending rejoin may block other table changes */
     /* The maximum number of times that we ask a peer to repair its wrong entries and then check it
@@ -54,10 +54,9 @@ struct peer_group {
      * scheduled another comparison with it. At most SYNC_RECHECKS. */
     int rechecks;
     int64_t recheck_ms;
-    /* The peer's replication progress, as version vectors of the records that it has applied.
-     * `counted` is the vector that decides which tombstones can be dropped. `waiting` holds a
-     * newer, encoded vector from a heartbeat. It replaces `counted` once this region has applied
-     * all the records that it covers. */
+    /* Two version vectors of the records that the peer has applied. The vector from a heartbeat is
+     * first stored, encoded, in `waiting`. It moves to `counted` once this region has applied the
+     * same records. Only `counted` is used to decide which tombstones can be dropped. */
     struct buf waiting;
     struct version_vector counted;
     uint64_t counted_epoch;
@@ -68,13 +67,12 @@ struct peer_group {
     /* The number of the last replication record that the peer region reports having written, for
      * each id that it has written under. */
     struct version_vector wrote;
-    /* The peer region's writer id, if the peer was still sending the existing keys of a prefix when
-     * it last reported a write; otherwise 0. While it is set, the peer's latest replication records
-     * may be mere copies of old data, so losing those records does not necessarily lose client
-     * writes. */
+    /* Nonzero if the peer region was copying a prefix's existing keys to other regions when it last
+     * reported a write. Its latest records may then hold only old data, so their loss need not be a
+     * loss of client writes. The value is the peer's writer id. */
     uint64_t copying_origin;
-    /* This region has applied every write that the peer region had at this time. 0 if no such time
-     * is known. */
+    /* The time up to which we have caught up with the peer region: we have applied every write that
+     * the peer had by then. 0 if unknown. */
     int64_t covered_ms;
 };
 
@@ -108,7 +106,7 @@ struct exchange {
  * common.
  */
 struct bisection {
-    /* Version of the region table when the search began; 0 if no search is running. */
+    /* Our gossip sequence number when the search began; 0 if no search is running. */
     uint64_t version;
     uint32_t group;
     bool begun;
@@ -125,8 +123,8 @@ struct bisection {
     struct writer_final_position endings[REGION_GROUPS_MAX + 1];
 };
 
-/* State of the scan that runs after a prefix's replication settings have changed. It deletes old
- * entries that were not replicated again under the new settings (reshare.c). */
+/* State of the cleanup scan that runs after a prefix rule has changed. The scan deletes old entries
+ * that were not resent under the new rule (reshare.c). */
 struct sweep {
     struct region_snapshot *pin;
     uint64_t version; /* regions_get_gossip_sequence_number when the scan began */
@@ -137,7 +135,7 @@ struct sweep {
 };
 
 struct restamp {
-    uint64_t version; /* the region table's change count when we began to fix wrong timestamps */
+    uint64_t version; /* our gossip sequence number when the clock correction began */
     int64_t since_ms; /* when the current wait for heartbeats began */
     /* The last corrected timestamp that was assigned. Writes made while the clock was ahead get new
      * timestamps one by one (restamp.c), counting up from the highest timestamp of any unaffected
@@ -152,12 +150,12 @@ struct region_sync {
     struct region_state *const *state;
     struct region_io io;
     struct region_settings set;
-    /* A version vector of the auth records (AUTH_GROUP) whose revocations are fully enforced: a
-     * home region has removed the revoked grants, and this region has applied those removals.
+    /* Tracks which revocations of access are fully enforced, as a version vector of AUTH_GROUP. A
+     * revocation is enforced once a home region has removed the revoked grants, and this region has
+     * applied the removal.
      *
-     * Each peer's heartbeat has a stable vector, which lists the records that all regions have.
-     * This field is the maximum of those vectors, taken over the heartbeats accepted into
-     * peer_group.counted. */
+     * Once we have applied and verified the records that a peer's heartbeat lists, this vector is
+     * raised to the stable vector in that heartbeat. */
     struct version_vector enforced;
     /* Identifies the backup that this region was restored from. It is zero if there was no restore,
      * or once it has been stored in REGION_BACKUP_KEY. */
@@ -197,8 +195,8 @@ void region_sync_propose_raft_command(struct region_sync *sync, struct region_co
 struct buf *sync_get_scratch_buffer(struct region_sync *sync); /* clears and returns sync->bytes */
 /* Proposes a change of the region table, at most once per SYNC_RETRY_MS. */
 void sync_propose_region_table_change(struct region_sync *sync, struct region_change c);
-/* Starts a new sequence of requests and replies with the region `peer_or_null`, dropping the
- * current one. NULL only ends the current one. */
+/* Abandons the current request-reply exchange with another region. Starts a new exchange with
+ * `peer_or_null`, unless it is NULL. */
 void sync_reset_rpc_session_with_peer(struct region_sync *sync, struct sync_peer *peer_or_null);
 /* Begins a request and returns the buffer for its body. sync_send_request_to_peer sends it. */
 struct buf *sync_begin_request_to_peer(struct region_sync *sync, enum message_kind kind);
@@ -232,10 +230,11 @@ bool sync_lookup_replication_log_checksum(const struct region_sync *sync, uint32
  */
 bool sync_peer_log_checksum_differs_from_local(const struct region_sync *sync, uint32_t group,
                                                uint64_t writer_id, struct history_position tail);
-/* Compares the cumulative hashes in a peer region's `positions` with ours. Returns the id of a
- * writer whose replication log differs between the two regions, or 0 if none does. If several
- * differ, this region's own writer id is preferred. That id is also returned if this region no
- * longer has the hash needed to check its own writes. */
+/* Detects a fork by comparing our chain hashes with those in a peer region's `positions`. Returns
+ * the id of a writer whose records differ, or 0 if there is none.
+ *
+ * Our own writer id takes priority over the others. Our own records also count as different if we
+ * no longer have the hash to check them. */
 uint64_t sync_find_writer_whose_log_diverged(const struct region_sync *sync, uint32_t group,
                                              const struct replication_positions *positions);
 /* True if another region can catch up by copying this region's data for the replication group. */
@@ -246,12 +245,12 @@ void region_sync_propose_stable_version_vector(struct region_sync *sync, uint32_
 
 enum restamp_step { RESTAMP_WAIT, RESTAMP_SWITCH, RESTAMP_CANCEL };
 
-/* Decides whether a region that is correcting wrong timestamps (restamp.c) may switch to its new
- * writer id. Sets *valid_hlc to the highest timestamp that needs no correction, which is computed
- * from the other regions' heartbeats.
+/* Decides the next step of a clock correction (restamp.c): wait, cancel, or switch to the new
+ * writer id. Sets *valid_hlc to the highest timestamp that needs no correction.
  *
- * If those heartbeats do not arrive in time, the correction is cancelled. Before cluster version 24
- * it is not cancelled: the region switches to the new id without correcting any timestamp. */
+ * Computing *valid_hlc requires the other regions' heartbeats. If the wait for them times out, the
+ * correction is cancelled. Before cluster version 24, a timeout instead switches to the new id and
+ * leaves the timestamps uncorrected. */
 enum restamp_step
 clock_correction_decide_next_step(struct region_sync *sync,
                                   const struct writer_final_position *last_record_by_group,
@@ -293,15 +292,13 @@ struct fork_check {
  * Call it only while no request is waiting for a reply. Returns true once all writers have been
  * checked. */
 bool anti_entropy_continue_log_divergence_check(struct region_sync *sync, struct fork_check *check);
-/* Makes further anti-entropy requests go to the source region again, that is, the region whose data
- * we are copying. While checking that the source's replication records match ours, we may have sent
- * requests to the region that originally wrote those records instead. */
+/* Points anti-entropy's requests back at the region that we are copying from. The check for forked
+ * histories may have redirected them to another region. */
 void anti_entropy_restore_original_source_peer(struct region_sync *sync,
                                                const struct fork_check *check);
-/* Our entry `e` came from the replication log of some region. Returns true if anti-entropy could
- * not verify that this region and the peer have identical copies of that log. The same sequence
- * number may then mean different records on the two sides, so the peer may never have had `e`, even
- * if its version vector covers it. */
+/* True if the history of the writer of our entry `e` may have forked, because anti-entropy could
+ * not verify it. After a fork, two regions can have different records with the same number. So the
+ * peer's version vector does not prove that the peer ever had `e`. */
 bool anti_entropy_entry_may_be_from_forked_log(const struct region_sync *sync,
                                                const struct fork_check *check,
                                                const struct region_entry *e);
@@ -323,9 +320,9 @@ static inline size_t comparison_bucket_index(uint64_t hash, unsigned bits)
     return bits ? (size_t)(hash >> (64 - bits)) : 0;
 }
 
-/* True if anti-entropy compares the entry's hash to decide whether to send the entry. False for
- * tombstones, which are always sent, and for values that replication treats as absent (e->fate is
- * set). */
+/* True if anti-entropy compares hashes to decide whether to send the entry. False for a tombstone,
+ * which is always sent. Also false for an invalidated value (e->fate is set), which counts as
+ * absent. */
 static inline bool comparison_uses_hash_for(const struct region_entry *e)
 {
     return e->there == THERE_VALUE && !e->fate;

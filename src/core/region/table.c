@@ -152,8 +152,8 @@ static bool read_groups(struct span *s, struct arena *arena, struct region_table
     return true;
 }
 
-/* Decodes the fields of `r` that are set when a prefix's replication settings change: the time of
- * the change, the fallback region for copying the keys, and the previous replication group. */
+/* Decodes the fields that a prefix rule has if it replaced an earlier rule. They are the time of
+ * the change, the fallback region for resending the keys, and the previous replication group. */
 static bool read_replacement(struct span *s, struct region_prefix_rule *r)
 {
     uint64_t group;

@@ -5,7 +5,7 @@
  *
  *  1. A region logs its proposal for the next epoch, which counts as its own confirmation.
  *  2. The other regions log their confirmations, for one proposal at a time. Of two competing
- *     proposals, the one with the lower origin wins.
+ *     proposals, the one with the lower writer id wins.
  *  3. When all have confirmed, the proposer logs that the table is in force. The others adopt it.
  *
  * The protocol has a single gossip message, which describes the table state in the sender's log.
@@ -93,30 +93,29 @@ struct region_prefix_rule {
     /* The timestamp at which this rule replaced the prefix's earlier rule, or 0 if there was none.
      * Entries with timestamps up to this one were written under the earlier rule. */
     uint64_t since;
-    /* After a change to how the prefix is shared, the region `founder` sends the prefix's existing
-     * keys to the other regions again. `heir` is a fallback region that also has those keys. If
-     * `founder` is removed or loses data, `heir` takes over, and both fields then name that
-     * region. */
+    /* The fallback region for resending the prefix's existing keys after a rule change. The region
+     * `founder` normally sends them. If `founder` is removed or loses data, `heir` becomes the new
+     * `founder`, so the two fields are then equal. */
     struct span heir;
     uint32_t previous_group; /* the group of the rule that this one replaced, or 0 */
 };
 
-/* Why an origin (a region's writer id) was retired. Stored: append, never renumber. */
+/* Why a writer id was retired. The values are stored: append, never renumber. */
 enum writer_retirement_reason {
     REGION_END_NONE,
     REGION_END_LEFT, /* the region removed itself */
     /* An operator in another region removed this one. It rejoins only on request. */
     REGION_END_REMOVED,
     REGION_END_EXPELLED, /* removed automatically; the region rejoins by itself */
-    /* The region was restored from a backup. For this reason and the next two, the region stays in
-     * the region table and continues under a new writer id. */
+    /* The region was restored from a backup. With RESTORED, FORKED and RESTAMPED, the region stays
+     * in the region table and continues under a new writer id. */
     REGION_END_RESTORED,
     REGION_END_FORKED,    /* the region's disk was rolled back */
     REGION_END_RESTAMPED, /* the region's clock was wrong, so its writes get new timestamps */
     REGION_ENDS
 };
 
-/* A retired origin (writer id): no region writes under it any more. */
+/* A retired writer id: no region writes under it any more. */
 struct region_retired_writer {
     uint64_t origin;
     uint32_t group;
@@ -127,15 +126,15 @@ struct region_retired_writer {
     struct span name; /* name of the region that used this writer id */
     uint8_t why;      /* why the writer id was retired (enum writer_retirement_reason) */
     uint64_t epoch;   /* the version of the region table that retired the writer id */
-    /* If this writer's history diverged after record number `common`, these are the regions that
-     * received the losing branch and must discard the later records. Bit i stands for region i in
-     * the version of the region table that retired the writer id. */
+    /* Bit mask of the regions that must discard this writer's records after number `common`,
+     * because they received the losing branch of a fork. The bits are indexes into the region table
+     * that retired the writer id. */
     uint32_t rewinds;
     uint64_t common, common_chain;
 };
-/* The value of region_retired_writer.last while the writer's final record is unknown. The final
- * record is known once every region has confirmed the proposed region table and reported the last
- * record that it has from that writer. */
+/* Stands for the last record of a retired writer until the regions have agreed on it. To agree,
+ * every region reports the last record that it has from the writer when it confirms the new region
+ * table. */
 #define REGION_LAST_OPEN UINT64_MAX
 
 struct region_table {
@@ -154,8 +153,8 @@ struct region_table {
     /* A pending rule that will replace the current rule of its prefix; the prefix is empty if there
      * is none. A rule of kind REGION_LOCAL stops sharing the prefix. See reshare.c. */
     struct region_prefix_rule target;
-    /* Timestamp at which the replication settings of any prefix were last replaced. All later
-     * writes have higher timestamps. */
+    /* Timestamp of the most recent replacement of any prefix rule. All later writes have higher
+     * timestamps. */
     uint64_t cut;
 };
 
@@ -202,7 +201,7 @@ struct span regions_local_name(const struct regions *r);   /* this region's name
 uint64_t regions_local_writer_id(const struct regions *r); /* this region's writer id, or 0 */
 /* Returns why this region is not in the table, or REGION_END_NONE. */
 enum writer_retirement_reason regions_local_region_removal_reason(const struct regions *r);
-/* Returns why this region is switching to a new origin (writer id), or REGION_END_NONE. */
+/* Returns why this region is switching to a new writer id, or REGION_END_NONE. */
 enum writer_retirement_reason regions_get_reason_for_new_writer_id(const struct regions *r);
 /* True if this region is listed first in the replication group. The first region does the tasks
  * that must run in only one region. */
@@ -223,27 +222,26 @@ enum region_drain {
 };
 enum region_drain regions_local_drain_mode(const struct regions *r);
 /* True once every region has confirmed that all its members support cluster version 12. Only then
- * may a region write something that an older release would misread. The result never becomes false
- * again, and regions with an older release are refused from then on. It is false if there is no
- * region table.
+ * may a region write something that an older release would misread. The upgrade is permanent:
+ * regions with an older release are refused from then on. False if there is no region table.
  *
- * Regions learn of the upgrade at different times, but always before they apply a record that was
- * written after it. That is because a region applies a record only once it has the table version
- * that the record's writer had. */
+ * A region always knows of the upgrade before it applies a record written after the upgrade. This
+ * is because each record waits for the version of the region table that its writer had. */
 bool regions_all_confirmed_min_cluster_version(const struct regions *r);
 /* Returns the other regions that have yet to confirm our proposed change to the region table. Bit i
  * stands for region i of the proposed table. Returns 0 if we have no proposal pending. */
 uint32_t regions_get_bitmask_of_missing_table_acks(const struct regions *r);
-/* Lists the regions that must receive a deletion before its tombstone can be dropped: those of the
- * replication group, in both the current and the proposed region table. `out` gets the id under
- * which each region writes, at most 2 * REGIONS_MAX in all. A region that has not reported its id
- * yet is listed as 0, and has no records. */
+/* Lists the writer ids of the regions that must receive a deletion before its tombstone can be
+ * dropped. These are the group's regions in the current region table, plus those in the proposed
+ * one. `out` must hold 2 * REGIONS_MAX ids. A region that has not reported its id yet has no
+ * records, and is listed as 0. */
 size_t regions_list_writers_that_must_ack_deletes(const struct regions *r, uint32_t group,
                                                   uint64_t *out);
-/* True if this region may accept transaction `number` from the writer `writer_id`. When a region is
- * removed or restored, the regions agree on the last valid transaction of its writer id, and refuse
- * any later one. While they are still agreeing, a region that has acknowledged the proposal refuses
- * all transactions of that id. */
+/* True if this region may accept record `number` from the writer `writer_id`.
+ *
+ * When a writer id is retired, as after a restore, the regions agree on its last valid record.
+ * Later records are refused. While that agreement is pending here, all of the writer's records are
+ * refused. */
 bool regions_may_accept_replication_record(const struct regions *r, uint32_t group,
                                            uint64_t writer_id, uint64_t number);
 
@@ -314,8 +312,8 @@ enum err regions_build_op_to_change_home_region(const struct regions *r,
  * it. REGION_MOVE_OPEN lets other regions write a newly shared prefix; the caller must delay it
  * until all existing keys below the prefix have been replicated. */
 bool regions_next_home_move_to_propose(const struct regions *r, struct region_home_move *out);
-/* Returns the number of times that the key's home region had moved when the given record was
- * written, as far as the record's writer knew. */
+/* Returns how many moves of the key's home region the writer knew of when it wrote the given
+ * record. */
 uint64_t regions_count_key_home_moves_as_of_record(const struct regions *r, struct span key,
                                                    uint64_t writer_id, uint64_t record_number);
 
@@ -386,9 +384,8 @@ enum region_change_kind {
      * regions_all_confirmed_min_cluster_version). The server proposes this change automatically. */
     REGION_CHANGE_UPGRADE,
     REGION_CHANGE_UNSHARE, /* ends the sharing of `prefix` */
-    /* Activates a prefix's new replication settings, which have been waiting in
-     * region_table.target. The change's `id` field is the timestamp at which they take effect. The
-     * server proposes this by itself. */
+    /* Activates the pending prefix rule (region_table.target). The change's `id` field is the
+     * timestamp at which the rule takes effect. The server proposes this change automatically. */
     REGION_CHANGE_SWITCH,
     REGION_CHANGE_KINDS
 };

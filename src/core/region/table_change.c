@@ -208,13 +208,13 @@ static uint64_t last_failure(const struct region_table *t, struct span name)
     return 0;
 }
 
-/* Returns a version of the region table in which the sharing rule `rule` was already in force, or
- * UINT64_MAX if none is known.
+/* Returns a version of the region table in which `rule` was already in force, or UINT64_MAX if none
+ * is known.
  *
- * The table does not record when a rule took effect, but it does record when a region failed. After
- * a rule change, the region rule->founder sends the prefix's keys to the other regions. If that
- * region fails, rule->heir becomes the founder. Equal fields therefore show that a region failed
- * while this rule was in force, and the table version of that failure is returned. */
+ * The table records when a region failed, but not when a rule took effect. So this returns the
+ * version of a failure that happened under the rule. Such a failure is evident if rule->founder
+ * equals rule->heir: the fallback region (heir) has then replaced the region that was resending the
+ * prefix's keys. */
 static uint64_t epoch_after_change(const struct region_table *t,
                                    const struct region_prefix_rule *rule)
 {
@@ -227,12 +227,13 @@ static uint64_t epoch_after_change(const struct region_table *t,
     return UINT64_MAX;
 }
 
-/* Chooses a region to finish copying a prefix's keys to its new replication group, after the
- * copying region has failed. The default is the designated fallback, rule->heir. But that region
- * may have failed too, so every region in both the old and the new group is considered.
+/* Chooses a replacement for a region that failed while it was copying a prefix's keys to a new
+ * replication group.
  *
- * The one whose last failure is oldest wins, because its data is the most likely to be intact.
- * Regions that failed at region table version `before` or later are passed over. */
+ * A candidate must be in both the old and the new group. It must not have failed at region table
+ * version `before` or later. The candidate that has gone longest without a failure wins, because
+ * its data is the most likely to be intact. The default is the rule's fallback region,
+ * rule->heir. */
 static struct span choose_heir(const struct regions *r, const struct region_table *t,
                                const struct region_prefix_rule *rule, uint64_t before)
 {
@@ -251,10 +252,9 @@ static struct span choose_heir(const struct regions *r, const struct region_tabl
     return best;
 }
 
-/* Reassigns the work of the removed region `name`. For each shared prefix, one region
- * (rule->founder) sends the existing keys to the others. Where that was `name`, a fallback region
- * (rule->heir) takes over. If `name` had begun to change how a prefix is shared, that change is
- * cancelled. */
+/* Reassigns the work of the removed region `name`. If it was responsible for sending a prefix's
+ * existing keys to the other regions, a fallback region takes over. If it had started to change a
+ * prefix rule, that change is cancelled. */
 static void replace_founder(const struct regions *r, struct draft *d, struct span name)
 {
     for (struct region_prefix_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++)
@@ -280,9 +280,9 @@ static enum err remove_region(const struct regions *r, const struct region_chang
             (span_equal(home.region, name) || span_equal(home.handed, name)))
             return ERR_REGION_HOME;
     }
-    /* Refuse to remove a region that has the last copy of some prefix. Members with an older
-     * release would apply the command without this check. So until all regions are upgraded, it is
-     * skipped here and made only by the leader. */
+    /* Refuse to remove a region that has the last copy of some prefix. Until all regions are
+     * upgraded, only the leader checks this. Checking it here would make the members disagree,
+     * because older releases apply the command without the check. */
     if (t->upgraded && !c->force && region_find_prefix_losing_last_replica(t, UINT32_C(1) << at, 0))
         return ERR_REGION_LAST_COPY;
     replace_founder(r, d, name);
@@ -328,10 +328,9 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
     return weight > was->n_regions ? ERR_OK : ERR_REGION_MINORITY;
 }
 
-/* When a prefix gets a new sharing rule, one region must send the prefix's existing keys to the
- * others. After a restore or a disk rollback, this region should not be the sender, because its
- * keys may be outdated. So for each prefix that it has not finished sending, this passes the job to
- * a fallback region (`heir`), if there is one. */
+/* If this region is still resending a prefix's keys after a rule change, passes that job to a
+ * fallback region. This is needed after a restore or a disk rollback, because our copy of the keys
+ * may be outdated. A prefix without a fallback region stays with us. */
 static void hand_over_copies(const struct regions *r, struct draft *d)
 {
     for (struct region_prefix_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++) {
@@ -341,9 +340,9 @@ static void hand_over_copies(const struct regions *r, struct draft *d)
         if (region_is_in_replication_group(&d->table, heir, rule->group))
             rule->founder = rule->heir = heir;
         else if (r->restore_rules && heir.len)
-            /* No other region can send the prefix's existing keys, so we must send ours, although
-             * they may be outdated. Record that by naming the sending region (`founder`) as its own
-             * fallback (`heir`), which is what region_prefix_data_may_be_from_backup tests for. */
+            /* No other region can send the prefix's existing keys, so we must send our own copy.
+             * Mark that copy as possibly outdated. The mark is that the fallback region (`heir`)
+             * equals the sending region (`founder`). */
             rule->heir = rule->founder;
     }
 }
@@ -361,10 +360,9 @@ static enum err renew(const struct regions *r, const struct region_change *c, st
     return err;
 }
 
-/* For each retired writer id, such as a removed region's, the regions have agreed on its last valid
- * transaction. If this region lacks that transaction, this marks the last transaction as unknown in
- * the new region table, so that the regions agree on one again. That is needed when the only region
- * that had the last transactions has lost them or left. */
+/* Makes the regions agree again on the last valid record of a retired writer. This is needed when
+ * the only region that had the writer's last records has lost them or left. It applies to each
+ * retired writer whose agreed last record is missing in this region. */
 static enum err reopen_ended_origins(const struct regions *r, struct draft *d,
                                      const struct regions_callbacks *around)
 {
@@ -465,9 +463,8 @@ static enum err check_changeable(const struct region_table *t,
     return t->target.prefix.len ? ERR_REGION_PENDING : ERR_OK;
 }
 
-/* Makes `target` the pending replacement for `rule`, which says how a prefix is shared between
- * regions. After the switch, this region must send the prefix's existing keys to the others. So
- * this fails unless it has all of those keys. */
+/* Schedules `target` to replace the prefix rule `rule`. Fails unless this region has all keys of
+ * the prefix, because it must resend them to the other regions under the new rule. */
 static enum err set_target(const struct regions *r, struct draft *d,
                            const struct region_prefix_rule *rule, struct region_prefix_rule target)
 {
@@ -680,9 +677,10 @@ static enum err build_draft(struct regions *r, const struct region_change *c, st
     }
 }
 
-/* True if the proposed region table `t`, which removes a region, may replace the pending proposal.
- * It may replace our own proposal, which may be stuck waiting for that region's confirmation. It
- * may also replace a proposal from the region that it removes. */
+/* True if the new region table `t`, which removes a region R, may replace the pending
+ * proposal. It may in two cases:
+ * - The pending proposal is ours. It may be stuck waiting for R's confirmation.
+ * - The pending proposal comes from R. */
 static bool replaces_proposal(const struct regions *r, const struct region_table *t)
 {
     return r->proposer == r->origin || region_find_retired_writer_id(t, 0, r->proposer);

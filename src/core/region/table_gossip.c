@@ -201,9 +201,9 @@ static bool expels_sender(const struct regions *r, const struct gossip *w)
     return w->origin != r->proposer && was_removed(&r->next.table, w->origin);
 }
 
-/* True if this region, which was removed and is proposing to rejoin, must give way to a competing
- * change of the region table in the gossip message `w`. The competing change wins if it removes
- * regions, or if it comes from another rejoining region with a lower writer id. */
+/* True if our proposal to rejoin the federation loses to the proposal in the gossip message `w`.
+ * Ours loses to any proposal that removes regions. Between two rejoining regions, the lower writer
+ * id wins. */
 static bool rejoin_must_yield(const struct regions *r, const struct gossip *w)
 {
     return regions_local_region_removal_reason(r) && w->next.epoch == r->next.table.epoch &&
@@ -219,8 +219,8 @@ static bool sender_has_priority(const struct regions *r, const struct gossip *w)
     size_t theirs = w->next.n_regions < now ? w->next.n_regions : now;
     size_t ours = r->next.table.n_regions < now ? r->next.table.n_regions : now;
     bool first = theirs != ours ? theirs < ours : w->origin < r->origin;
-    /* The sender's proposal also wins if the sender is a removed region that wants to rejoin. Our
-     * proposed table does not list the sender, so the sender would be unable to confirm it. */
+    /* A removed region's proposal to rejoin also wins over ours. That region could not confirm our
+     * proposal, because our table does not list it. */
     return first || (ours == now && region_find_index_by_name(&r->now.table, w->from) < 0 &&
                      !regions_local_region_removal_reason(r));
 }
@@ -253,8 +253,8 @@ static enum step evaluate_as_confirmer(const struct regions *r, const struct gos
 {
     bool stands = w->next.epoch && w->proposer == r->proposer && w->serial == r->serial;
     if (!r->now.table.epoch && w->now.epoch >= r->next.table.epoch)
-        /* We are still joining, and the proposal to add us is obsolete: a different table has taken
-         * effect with the proposed version number or a later one. */
+        /* The proposal to add us to the federation is obsolete. The other regions have activated a
+         * different region table, with the same or a higher version. */
         return STEP_WITHDRAWN;
     if (w->origin == r->proposer)
         return stands || w->version <= r->seen  ? STEP_NOTHING
@@ -266,9 +266,9 @@ static enum step evaluate_as_confirmer(const struct regions *r, const struct gos
                : STEP_NOTHING;
 }
 
-/* True if our region table records that all regions have reached a minimum cluster version, but the
- * table in the gossip message `w` does not. Adopting that table would undo the upgrade. This can
- * happen after a split brain. */
+/* True if our region table is marked as upgraded, but the table in the gossip message `w` is not.
+ * This can happen after a split brain. The mark means that all regions support cluster version 12,
+ * and it must not be undone. */
 static bool would_downgrade(const struct regions *r, const struct gossip *w)
 {
     return regions_all_confirmed_min_cluster_version(r) && !w->now.upgraded;
@@ -334,10 +334,9 @@ static void drop_next(struct regions *r)
         r->self.len = 0;
 }
 
-/* A proposed region table can retire writers, for example the writer of a removed region. For each
- * retired writer, this stores in r->lasts the last record that this region has applied, so that the
- * regions can agree on that writer's final record. If the final record is already agreed, that
- * position is stored instead. */
+/* Stores in r->lasts the last record of each writer that is retired in the proposed region table.
+ * If the regions have yet to agree on a writer's last record, stores the last one that this region
+ * has applied. */
 static void record_last_positions(struct regions *r, const struct regions_callbacks *around)
 {
     r->lasts.n = r->reports.n = 0;
@@ -371,8 +370,8 @@ static enum err refusal_reason(const struct regions *r, const struct gossip *w,
         return ERR_REGION_SEAL;
     int named = region_find_index_by_name(&w->next, w->to);
     if (!r->now.table.epoch && w->next.regions[named].origin)
-        /* We have never joined other regions, but the proposed region table gives our name to a
-         * region that has already joined. */
+        /* We are joining for the first time, but our name already belongs to another region of the
+         * federation. */
         return ERR_REGION_FOREIGN;
     int at = region_find_index_by_writer_id(&w->next, r->origin);
     return at >= 0 && !span_equal(w->next.regions[at].name, w->to) ? ERR_REGION_COPY : ERR_OK;
@@ -419,9 +418,9 @@ bool region_new_writer_id_is_acked_by_all_regions(const struct regions *r)
     return proposes_new_origin(r) && !regions_get_bitmask_of_missing_table_acks(r);
 }
 
-/* Copies the proposed region table to *t, and fills in what the other regions reported when they
- * confirmed it. That is the writer id of each new region, and the last replication record of each
- * writer id that is taken out of use. Returns t->ended, in modifiable form. */
+/* Copies the proposed region table to *t, and completes it from the other regions' confirmations.
+ * They supply the writer id of each new region and the last record of each retired writer. Returns
+ * the copy's list of retired writers, which the caller may modify. */
 static struct region_retired_writer *fill_in_proposal(const struct regions *r, struct arena *arena,
                                                       struct region_table *t)
 {
@@ -444,10 +443,10 @@ static struct region_retired_writer *fill_in_proposal(const struct regions *r, s
     return ended;
 }
 
-/* Puts the proposed region table into effect once all regions have acknowledged it. The exception
- * is a table that gives this region a new id for its writes, as after a disk rollback. The leader
- * must first find where the regions' copies of our earlier writes diverge, and
- * region_activate_new_writer_id then activates the table. */
+/* Activates the proposed region table once all regions have confirmed it.
+ *
+ * A table that gives this region a new writer id is not activated here, because the leader must
+ * first find where our history forked. region_activate_new_writer_id activates it afterwards. */
 static void activate_if_confirmed(struct regions *r, struct arena *arena, int64_t now_ms)
 {
     struct region_table t;

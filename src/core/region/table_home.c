@@ -1,14 +1,16 @@
-/* Determines which region may write a key, from the prefix rules and the operations that move a
- * prefix's home region (REGION_OP_HAND and REGION_OP_HOME).
+/* Determines which region may write a key, from the prefix rules and the moves of each prefix's
+ * home region.
  *
- * Such a move holds the prefix, the new home region, and a generation number that increases with
- * each move. The move with the highest generation wins, and timestamps break ties.
+ * A move is a replicated operation (REGION_OP_HAND or REGION_OP_HOME). It holds the prefix, the new
+ * home region, and a generation number that increases with each move. The highest generation wins,
+ * and timestamps break ties.
  *
- * Until all regions have the winning move, its replication record may still be discarded, for
- * example if its writer is expelled. An earlier move then applies again, but its record would not
- * be delivered a second time. So superseded moves are kept until all regions have the winner.
- * Anti-entropy copies them too, because the receiving region adopts a version vector that marks
- * their records as received. */
+ * Superseded moves are kept until all regions have the winner. Until then the winner can still be
+ * discarded, for example if its region is expelled. An earlier move then applies again, and
+ * replication would not deliver it a second time.
+ *
+ * Anti-entropy also copies the superseded moves, because the receiving region skips the records
+ * that carried them. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 #include "core/keys/keys.h"
@@ -41,9 +43,9 @@ struct prefix_home *region_find_home_of_prefix(const struct regions *r, struct s
     return NULL;
 }
 
-/* Each move of a prefix's home region has a number, called its generation. Returns the generation
- * of the last move that made the writer `origin` the home, or 0 if there is none. Only moves up to
- * that writer's replication record `number` count. */
+/* Finds the last move that made the writer `origin` the prefix's home, looking only at the writer's
+ * records up to `number`. Returns the move's sequence number (its generation), or 0 if there is no
+ * such move. */
 static uint64_t generation_at(const struct regions *r, const struct prefix_home *h, uint64_t origin,
                               uint64_t number)
 {
@@ -72,9 +74,8 @@ bool region_must_send_existing_keys_of_shared_prefix(const struct regions *r,
     return span_equal(rule->founder, name_of(&r->self)) && !region_is_initial_sync_done(r, rule);
 }
 
-/* True if this region has been made the prefix's home, but has yet to announce that to the others
- * with REGION_OP_HOME. An announcement is tied to the id under which this region writes. It must be
- * repeated when that id changes, for example after a restore. */
+/* True if this region is the prefix's new home, but has yet to announce that with REGION_OP_HOME.
+ * The region must announce it again whenever its writer id changes, as after a restore. */
 static bool must_take_over(const struct regions *r, const struct region_prefix_rule *rule)
 {
     const struct prefix_home *h = region_find_home_of_prefix(r, rule->prefix);

@@ -42,9 +42,8 @@ static inline struct span home_prefix(const struct prefix_home *h)
     return span_of(h->prefix, h->prefix_len);
 }
 
-/* One move of a key prefix's home region. `origin` is the id under which the new home writes its
- * replication records, and `number` is the record in which it became the home. `turn` increases
- * with each move. */
+/* One move of a prefix's home region. `turn` is the move's sequence number. `origin` is the new
+ * home's writer id, and `number` is the record in which it became the home. */
 struct home_generation {
     size_t home; /* index into regions.homes */
     uint64_t turn, origin, number;
@@ -62,14 +61,14 @@ struct report {
     struct history_position tail;
 };
 
-/* After a restore, a disk rollback or a clock correction, a region numbers its transactions under a
- * new writer id. This struct says which transactions under the previous id remain valid in one
- * replication group. The fields correspond to those of struct region_retired_writer. */
+/* Where the valid records of this region's old writer id end, in one replication group. It is used
+ * when the region takes a new id after a restore, a disk rollback or a clock correction. struct
+ * region_retired_writer explains the fields. */
 struct writer_final_position {
     struct history_position last, common;
-    /* After a disk rollback, our replication records diverge from the copies that other regions
-     * have. Those after `common`, up to this record number, may or may not be the same on both
-     * sides. 0 if the point of divergence is known exactly. */
+    /* The end of the range in which our history forked after a disk rollback, or 0 if the exact
+     * point is known. Our records after `common` and up to this number may differ from the other
+     * regions' copies. */
     uint64_t uncertain;
     uint32_t rewinds;
 };
@@ -95,10 +94,9 @@ struct regions {
     /* True if the cluster version supports recovery from repeated restores
      * (region_features.repeated_restores). Not saved in checkpoints. */
     bool restore_rules;
-    /* These track the correction of writes that were made while the clock was ahead (restamp.c).
-     * `restamp_hlc` is the new timestamp of the last corrected write, and `restamp_replaced_hlc` is
-     * its original one. Before the first correction, `restamp_hlc` is the highest timestamp of any
-     * unaffected write. */
+    /* The progress of a clock correction (restamp.c). The last corrected write had the timestamp
+     * `restamp_replaced_hlc`, and now has `restamp_hlc`. `restamp_hlc` starts at the highest
+     * timestamp that needs no correction. */
     uint64_t restamp_hlc, restamp_replaced_hlc;
 
     uint64_t proposer;  /* writer id of the region that proposed the table `next` */
@@ -107,9 +105,8 @@ struct regions {
     uint32_t confirmed; /* if we proposed the table `next`: bit i is set once its region i agrees */
     uint64_t origins[REGIONS_MAX]; /* the writer ids that the confirming regions reported */
     VEC(struct report) reports;
-    /* A proposed region table can end a writer's stream of replicated writes, for example by
-     * removing its region. For each stream in next.table.ended, this holds the furthest position
-     * that any region reports having applied. The stream will end at that position. */
+    /* For each retired writer in the proposed region table (next.table.ended), the highest record
+     * that any region reports having applied. It will become the writer's last valid record. */
     VEC(struct history_position) lasts;
 
     uint64_t refused;        /* writer id of the region whose proposal this region refused */
@@ -125,8 +122,9 @@ struct regions {
     /* Earlier home region assignments that the ones in `homes` have superseded. The `prefix` of
      * each points to memory owned by the entry in `homes` for the same prefix. */
     VEC(struct prefix_home) superseded;
-    /* If true, the loser of two competing moves of a home region is kept, in case the winning move
-     * is discarded (region_features.keeps_superseded_home_moves). This field is not saved. */
+    /* True if superseded moves of a home region are kept, so that one can apply again if the newer
+     * move is discarded. Copied from region_features.keeps_superseded_home_moves, and not saved in
+     * checkpoints. */
     bool keeps_superseded;
 };
 
@@ -153,14 +151,14 @@ void region_table_propose(struct regions *r, const struct region_table *t, struc
 enum err region_table_withdraw_proposal(struct regions *r) MUST_CHECK;
 struct prefix_home *region_find_or_add_home_of_prefix(struct regions *r, struct span prefix);
 
-/* ---- switching to a new origin (writer id) ---- */
+/* ---- switching to a new writer id ---- */
 
 uint64_t region_generate_writer_id(const struct regions *r, int64_t now_ms);
 /* True if two writer ids are numerically close enough to have belonged to one region. A region's
  * new id is always slightly greater than its old id. */
 bool writer_ids_are_of_same_region(uint64_t a, uint64_t b);
-/* Pauses writes to shared keys until this region has a new origin (writer id), for the reason
- * `why`. */
+/* Pauses writes to shared keys until this region has a new writer id. `why` is the reason for
+ * retiring the old id. */
 void region_pause_writes_to_replicated_keys(struct regions *r, enum writer_retirement_reason why,
                                             int64_t now_ms);
 bool region_new_writer_id_is_acked_by_all_regions(const struct regions *r);
@@ -176,15 +174,17 @@ struct span region_get_name_of_region_asking_to_rejoin(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
 void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group);
 
-/* True if the proposed region table `next` must be refused because a prefix's keys are being copied
- * from one replication group to another, and `next` would put a region that lacks those keys in
- * both groups. Any region in both groups is assumed to have the keys: it answers reads during the
- * copy, and may have to finish the copy. */
+/* True if the proposed region table `next` must be refused, because it would rely on a region for
+ * keys that the region lacks.
+ *
+ * While a prefix moves between two replication groups, every region in both groups is assumed to
+ * have its keys. Such a region answers reads, and may have to finish copying the keys. So no region
+ * without the keys may be added to both groups during the move. */
 bool region_table_would_add_replica_lacking_keys(const struct regions *r,
                                                  const struct region_table *next);
-/* True if the change `c` only adds regions to a replication group that some prefix has moved out
- * of. This matters because the members of a prefix's previous group are assumed to have the
- * prefix's keys, and the added regions would not have them. */
+/* True if the change `c` only adds regions to a prefix's former replication group. That is unsafe:
+ * all regions of the former group are assumed to have the prefix's keys, but the added regions do
+ * not. */
 bool region_change_adds_regions_to_vacated_group(const struct region_table *t,
                                                  const struct region_change *c);
 
@@ -198,17 +198,15 @@ void region_add_home_move_to_history(struct regions *r, struct span prefix,
 /* Undoes the home region changes that the writer `writer_id` made after the given record number. */
 void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint64_t writer_id,
                                          uint64_t record_number);
-/* Forgets the superseded home region moves of each prefix in the replication group, once all
- * regions have the prefix's current move. `stable` is the version vector of the records that all
- * regions have. */
+/* Forgets a prefix's earlier home region moves once its latest move has reached all regions, as
+ * shown by the version vector `stable`. Does so for each prefix in the replication group. */
 void region_prune_superseded_home_region_changes(struct regions *r, uint32_t group,
                                                  const struct version_vector *stable);
 /* Forgets the home region, and its past moves, of each key prefix that the new region table `t`
  * stops sharing or shares under a different rule. */
 void region_clear_home_regions_of_changed_prefixes(struct regions *r, const struct region_table *t);
-/* `body` is a replicated operation that gives a prefix a new home region. Returns true if it is
- * outdated, because the rule for sharing that prefix between regions has been replaced since it was
- * written. */
+/* True if the home region move encoded in `body` was written under a prefix rule that has since
+ * been replaced. */
 bool region_home_move_is_for_outdated_prefix_rule(const struct regions *r, struct span body,
                                                   uint32_t group, uint64_t hlc);
 /* Encodes the home regions of a group's prefixes, or of all prefixes if group is 0. */
@@ -221,8 +219,8 @@ void region_update_prefix_home_if_newer(struct regions *r, struct span prefix,
                                         const struct prefix_home *home);
 bool region_prefix_is_in_replication_group(const struct regions *r, const struct prefix_home *home,
                                            uint32_t group);
-/* True if the key would be replicated between regions once the pending change to the region table
- * takes effect. Sets *shared_by_this_region if this region started the sharing of the key's prefix,
- * and the prefix does not hold CRDT values. */
+/* True if the key will be replicated once the proposed region table takes effect.
+ * *shared_by_this_region reports whether this region started sharing the key's prefix. It is always
+ * false for a CRDT prefix. */
 bool region_proposed_table_replicates_key(const struct regions *r, struct span key,
                                           bool *shared_by_this_region);

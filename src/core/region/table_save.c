@@ -18,10 +18,12 @@ static void save_table(struct buf *out, const struct region_owned_table *c)
     buf_close(&bytes);
 }
 
-/* Encodes two lists. The first has the current and the superseded moves of each prefix's home
- * region. The second is the history of when each region became a prefix's home. The byte 1 precedes
- * each item, and the byte 0 ends each list. Older releases keep only the newest move of a prefix,
- * so they ignore the superseded ones. */
+/* Encodes two lists:
+ * - The current and superseded moves of each prefix's home region. Older releases ignore the
+ *   superseded ones.
+ * - The history of which writer became a prefix's home in which record.
+ *
+ * The byte 1 precedes each item, and the byte 0 ends each list. */
 void region_encode_home_region_assignments(const struct regions *r, uint32_t group, struct buf *out)
 {
     for (size_t i = 0; i < r->homes.n + r->superseded.n; i++) {
@@ -225,8 +227,8 @@ static bool load_status(struct regions *r, struct span *s)
         in.bad = in.bad || report.place >= r->next.table.n_regions;
         VEC_PUSH(&r->reports, r->alloc, report);
     }
-    /* Load any superseded moves of home regions that the checkpoint contains. Whether they are kept
-     * normally depends on the cluster version, but that setting is applied only after loading. */
+    /* Keep the checkpoint's superseded home region moves while decoding them. The cluster version
+     * normally determines keeps_superseded, but it is applied only after loading. */
     r->keeps_superseded = true;
     region_decode_and_merge_home_region_assignments(r, &in);
     r->keeps_superseded = false;

@@ -216,13 +216,12 @@ void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group)
 
 /* ---- origins ---- */
 
-/* A region numbers its transactions under a writer id, which it replaces after events such as a
- * restore. The new id is the previous one plus a pseudo-random step of at most ORIGIN_STEP_BITS
+/* A region's new writer id is its old id plus a pseudo-random number of at most ORIGIN_STEP_BITS
  * bits. Ids less than 2^LINEAGE_BITS apart are assumed to belong to the same region.
  *
- * The step is small for two reasons. Writer ids break ties between writes, so a new id should not
- * change the order of regions. And a region must be able to tell its own later ids from those of
- * another cluster with the same name. */
+ * A region's ids stay close together for two reasons:
+ * - Writer ids break ties between writes, and a new id should not change which region wins.
+ * - A region must be able to tell its own ids from those of another cluster with the same name. */
 enum { ORIGIN_STEP_BITS = 32, LINEAGE_BITS = 44 };
 
 uint64_t region_generate_writer_id(const struct regions *r, int64_t now_ms)
@@ -236,12 +235,11 @@ bool writer_ids_are_of_same_region(uint64_t a, uint64_t b)
     return (a > b ? a - b : b - a) >> LINEAGE_BITS == 0;
 }
 
-/* Stops writes to shared keys until this region has a new id under which to number its replication
- * records.
+/* Stops writes to shared keys until this region has a new writer id.
  *
- * Also raises r->version, the sequence number of our gossip messages, to at least the current time.
- * After a disk rollback, other regions may remember a higher number, and would ignore our messages
- * as outdated. */
+ * Also raises the sequence number of our gossip messages (r->version) to at least now_ms. A disk
+ * rollback may have lowered that number, and other regions would then ignore our messages as
+ * outdated. */
 void region_pause_writes_to_replicated_keys(struct regions *r, enum writer_retirement_reason why,
                                             int64_t now_ms)
 {

@@ -7,9 +7,9 @@
 #pragma once
 #include "core/region/state_int.h"
 
-/* Upper bounds on the bytes that an operation adds to a replication record besides its key and
- * value. The bound is larger for one stored part of a CRDT value, which also carries a set element,
- * two ids and up to two region names. */
+/* The most bytes that one operation adds to a replication record, besides its key and value.
+ * PART_OVERHEAD_BYTES is for a CRDT part, which also carries a set element, two ids and up to two
+ * region names. */
 enum { OP_OVERHEAD_BYTES = 40, PART_OVERHEAD_BYTES = REGION_ELEMENT_MAX + 256 };
 
 /* The kinds of part that a CRDT value consists of. Stored in the parts' names. */
@@ -21,17 +21,17 @@ enum crdt_tag {
     TAG_TRANSFER = 'g',
     TAG_MEMBER = 'm', /* an element of a set, held in `text` */
     TAG_TOTAL = 'n',  /* a counter's total: `amount` sums one writer's additions */
-    /* Resets one writer's running total of a counter. A counter is the sum of one total per writer
-     * id, and a region that has changed its id can have several totals. `id` identifies the writer
-     * whose total is canceled. `amount` and `serial` are that total's values at the time of the
-     * reset. */
+    /* Records a reset of a counter. A counter is the sum of one running total per writer id, and
+     * this part cancels the total of the writer `id`. `amount` and `serial` are copied from that
+     * total at the time of the reset. */
     TAG_RESET = 'r',
     TAG_VALUE = 'v', /* one writer's value for the key, kept until a later write replaces it */
 };
 
-/* One component of a CRDT value, such as a set element or one region's total in a counter. Each is
- * replicated as its own key-value entry. That entry's key encodes the CRDT's key, `tag`, `text`,
- * `id` and `origin`. Its value encodes `serial`, `amount`, `region` and `value`. */
+/* One part of a CRDT value, such as a set element or one region's total in a counter. Each part is
+ * replicated as a separate entry:
+ * - The entry's key encodes the key that clients use, plus `tag`, `text`, `id` and `origin`.
+ * - The entry's value encodes `serial`, `amount`, `region` and `value`. */
 struct crdt_part {
     uint8_t tag;
     struct span text;
@@ -60,15 +60,15 @@ struct crdt {
 
 bool crdt_deserialize_state_component(const struct region_entry *e, struct span *key,
                                       struct crdt_part *out);
-/* Encodes one component of the CRDT value at `key`, such as a set element, as an entry that can be
+/* Encodes one part of the CRDT value at `key`, such as a set element, as an entry that can be
  * replicated. The result's key and value point into s->scratch. */
 struct region_entry crdt_serialize_state_component(struct region_state *s, struct span key,
                                                    const struct crdt_part *p);
 struct crdt *crdt_load_state_of_key(const struct region_state *s, struct span key,
                                     struct arena *arena);
-/* Finds or adds one component of a CRDT value, such as a set element or one writer's counter total,
- * and marks it as changed. The tag, text, id and writer id of `name` identify the component. The
- * pointer is valid until another component is added. */
+/* Finds or adds one part of a CRDT value, such as a set element, and marks it as changed. The tag,
+ * text, id and writer id of `name` identify the part. The pointer is valid until another part is
+ * added. */
 struct crdt_part *crdt_find_or_add_component_for_update(struct crdt *crdt, struct crdt_part name);
 
 /* ---- typed_view.c ---- */
@@ -84,24 +84,26 @@ struct span crdt_format_concurrent_value_id(const struct crdt *crdt, const struc
 /* Computes a CRDT key's value from all regions' contributions, for example by summing a counter's
  * totals. Stores the value and its type in `out`. Returns false if the key does not exist. */
 bool crdt_compute_merged_value(struct region_state *s, const struct crdt *crdt, struct kv_put *out);
-/* Recomputes and stores the value of the CRDT key from the previous call, if `next_key` is a
- * different key. A CRDT key's value is derived from several stored entries, such as a set's
- * elements, and this avoids recomputing it for each entry that a command changes. Call it before
- * storing an entry of `next_key`, and with an empty span at the end of the command. */
+/* Updates a CRDT key's merged value once after a series of changes to its parts, instead of after
+ * each change.
+ *
+ * Before storing a part, call this with the part's CRDT key as `next_key`. When `next_key` changes,
+ * the previous key's value is recomputed and stored. At the end of the command, pass an empty span
+ * to update the last key. */
 void crdt_flush_merged_value_if_key_differs(struct region_state *s, struct span next_key);
-/* A CRDT value is stored as several internal entries, such as one counter total per region. `loser`
- * is such an entry that has lost a conflict. This function rewrites it as a client operation like
- * {"add": 5}, which users can read in the conflict list and apply again. Returns false if there is
- * nothing to report. Set `may_exist_elsewhere` if other regions may still have the entry although
- * `winner` is empty. */
+/* Rewrites `loser`, a CRDT part that lost a conflict, as a client operation such as {"add": 5}.
+ * Users can read that operation in the conflict list and apply it again. Returns false if there is
+ * nothing to report.
+ *
+ * A lost deletion is normally not reported if the part is absent anyway. Set `may_exist_elsewhere`
+ * to report it, because other regions may still have the part. */
 bool crdt_describe_lost_write_as_json_op(struct region_state *s, struct region_entry *loser,
                                          const struct region_entry *winner,
                                          bool may_exist_elsewhere);
 
 /* ---- typed_write.c ---- */
 
-/* A CRDT value is merged from separately replicated parts, such as each region's total in a
- * counter. Returns the parts that the current command changed when it wrote the new value `v`. */
+/* Returns the CRDT that the current command wrote as `v`, with its changed parts marked. */
 const struct crdt *crdt_get_components_changed_by_write(struct region_state *s,
                                                         const struct kv_version *v,
                                                         struct arena *arena);

@@ -1,5 +1,5 @@
-/* Encodes, decodes and looks up the parts of CRDT values. A part is a separately replicated
- * component, such as one set element or one region's total in a counter. */
+/* Encodes, decodes and looks up the parts of CRDT values, such as one set element or one region's
+ * total in a counter. */
 #include "core/region/typed.h"
 
 struct span crdt_get_owning_key_of_component(struct span name)
@@ -8,9 +8,9 @@ struct span crdt_get_owning_key_of_component(struct span name)
     return span_sized(&name, SIZE_MAX, &key) ? key : SPAN_NONE;
 }
 
-/* A CRDT value is stored as several entries, such as one for each set element. Decodes one of them,
- * and sets *key to the key that it belongs to. The timestamp and writer id in the entry's name are
- * big-endian, so that entries sort in the order in which they were written. */
+/* Decodes a CRDT part, such as a set element, and sets *key to the CRDT key that it belongs to. The
+ * timestamp and writer id in e->key are big-endian, so that parts sort in the order in which they
+ * were written. */
 bool crdt_deserialize_state_component(const struct region_entry *e, struct span *key,
                                       struct crdt_part *out)
 {
@@ -90,11 +90,12 @@ struct crdt_part *crdt_find_or_add_component_for_update(struct crdt *crdt, struc
     return &crdt->parts[at];
 }
 
-/* Walks the search tree and counts the CRDT parts that belong to `key`. Also appends them to `t` in
- * order, unless `t` is NULL.
+/* Counts the CRDT parts of `key` in a subtree. Also appends them to `t` in order, unless `t` is
+ * NULL.
  *
- * `before` and `after` say that a matching node is known to sort before or after this subtree. If
- * both are true, every node in the subtree matches, so key comparisons are skipped. */
+ * `before` is true if a part of `key` was found to the left of this subtree, and `after` if one was
+ * found to the right. If both are true, the whole subtree belongs to `key`, so key comparisons are
+ * skipped. */
 static size_t collect(struct tree_node *node, struct span key, bool before, bool after,
                       struct crdt *t)
 {

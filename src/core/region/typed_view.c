@@ -218,10 +218,9 @@ static void write_lost_operation(const struct crdt_part *p, struct span writer, 
     jsonw_object_end(w);
 }
 
-/* A CRDT value, such as a set, is stored as several entries. Returns true if the entry `gone` was
- * deleted only because the same region stored a newer entry in its place, as when a set element is
- * added again. The conflict list must not show such a deletion, because an operator who restored it
- * would undo the newer write. */
+/* True if the CRDT part `gone` was deleted only because its region replaced it with a newer part.
+ * That happens when a set element is added twice. The conflict list must hide such a deletion,
+ * because an operator who applied it again would undo the newer write. */
 static bool was_replaced(struct region_state *s, struct span key, const struct crdt_part *gone,
                          const struct region_entry *lost)
 {
@@ -233,10 +232,9 @@ static bool was_replaced(struct region_state *s, struct span key, const struct c
     return false;
 }
 
-/* A replicated counter stores a running total for each writer id. `lost` is a discarded version of
- * one such total, and `won` is the version that survives. Returns true if `lost` is the result of
- * further additions to `won`. In that case the amount that was lost is exactly the difference
- * between the two. */
+/* True if the amount lost from a counter can be computed exactly, as `lost` minus `won`. The two
+ * are the discarded and the surviving version of one writer's running total. The subtraction is
+ * valid only if `lost` was produced by adding to `won`. */
 static bool continues_winner(const struct region_state *s, const struct region_entry *lost,
                              const struct region_entry *won)
 {

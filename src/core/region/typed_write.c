@@ -68,10 +68,12 @@ static enum err transfer_share(struct operation *o, struct span from, struct spa
     return add_to_part(crdt_find_or_add_component_for_update(o->t, gift), amount);
 }
 
-/* A bounded counter's value is divided among the regions of a replication group. Returns true if
- * this region may take over the amount held by `from`, a region that has left the group. Only the
- * group's first region may do so, and only after it has applied every write of the removed regions,
- * except for the writes that were discarded. */
+/* True if this region may take over the share of a bounded counter that the region `from` holds.
+ * That requires that:
+ * - `from` has left the replication group;
+ * - this region is listed first in the group;
+ * - this region has applied all valid records of the removed regions;
+ * - no change of the region table is pending. */
 static bool may_reclaim(const struct region_state *s, uint32_t group, struct span from)
 {
     const struct region_table *t = state_table(s);
@@ -229,9 +231,9 @@ enum err region_rewrite_crdt_put_as_merged_value(struct region_state *s, struct 
 {
     if (!region_get_crdt_type_of_key(s->table, put->key))
         return ERR_OK;
-    /* A CRDT value is stored as several parts. Refuse the write while this region may not have
-     * received all parts of the key yet. The write could otherwise overwrite this region's own
-     * earlier part, such as its counter total. */
+    /* Refuse the write while this region may still lack some of the key's CRDT parts. If our own
+     * counter total were missing, for example, the write would overwrite it instead of adding to
+     * it. */
     if (region_key_awaits_resync(s, put->key))
         return ERR_REGION_JOINING;
     struct crdt *t = crdt_load_state_of_key(s, put->key, arena);
@@ -273,9 +275,9 @@ enum err region_rewrite_txn_crdt_ops_as_puts(struct region_state *s, struct kv_t
     return err;
 }
 
-/* Returns the CRDT value for the write `v`, with the changed components marked, such as set
- * elements or per-writer counter totals. If `v` deletes the key, a counter is reset. For other
- * types, every component that this region knows of is deleted. */
+/* Returns the CRDT that was written as `v`, with its changed parts marked. If `v` deletes a
+ * counter, the counter is reset. If it deletes another CRDT, all parts that this region knows of
+ * are deleted. */
 const struct crdt *crdt_get_components_changed_by_write(struct region_state *s,
                                                         const struct kv_version *v,
                                                         struct arena *arena)

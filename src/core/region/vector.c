@@ -3,7 +3,7 @@
 #include "base/vec.h"
 #include "core/region/codec.h"
 
-/* Returns the index of the first item whose origin is at least `origin`. */
+/* Returns the index of the first element whose writer id is at least `origin`. */
 static size_t find(const struct version_vector *v, uint64_t origin)
 {
     size_t low = 0, high = v->n;

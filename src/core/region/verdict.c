@@ -38,10 +38,9 @@ static bool check_key(struct check *j, struct span key, bool lease)
     struct region_key_placement place = region_get_key_placement(j->state->table, key);
     bool ours;
     if (place.kind == REGION_LOCAL) {
-        /* The key is local to this region, but a pending change to the region table may start
-         * replicating its prefix. If so, refuse writes that would break the conditions for that: no
-         * key under the prefix may have a lease, and only the region that proposed the change may
-         * have keys there. */
+        /* If this local key's prefix is about to be shared, refuse writes that would prevent the
+         * sharing. No key under the prefix may have a lease, and only the region that proposed the
+         * sharing may have keys there. */
         if (region_proposed_table_replicates_key(j->state->table, key, &ours) && (lease || !ours))
             refuse(j, lease ? ERR_REGION_LEASE : ERR_REGION_JOINING, key);
         j->local = key;
@@ -228,10 +227,11 @@ struct search {
     bool leases, found;
 };
 
-/* Scan callback that looks for any store key under the searched prefix or, if search.leases is set,
- * for one with a lease. It skips keys that are never replicated. It also skips the seal's records
- * (KEYS_SEAL), because every cluster creates its own when it is unsealed, and those of the home
- * region will replace them. */
+/* Scan callback that stops at the first key under the prefix. If search.leases is set, the key must
+ * also have a lease.
+ *
+ * Keys that are never replicated do not count. Neither do the seal's records (KEYS_SEAL): every
+ * unsealed cluster has them, and the home region's records will replace them. */
 static bool search_key(void *context, struct span key, const struct kv_version *v)
 {
     struct search *x = context;

@@ -1,16 +1,15 @@
-/* Before anti-entropy copies from a region that is ahead of us, this file verifies that the
- * region's history includes the transactions that we have applied. Sequence numbers do not prove
- * that, because a region whose disk was rolled back reuses them.
+/* Checks for forked histories before anti-entropy copies data from another region (the source). The
+ * source must have the same records that we have applied. Equal record numbers do not prove that,
+ * because a region reuses numbers after a disk rollback.
  *
- * So for each writer we compare the cumulative hash of its transactions, up to the last one that we
- * have applied. We request that hash first from the region that we copy from, and then from the
- * writing region. The check must precede the copy, because anti-entropy overwrites our hash, which
- * is the last evidence of a difference. */
+ * So for each writer, we compare the chain hash at the last record that we have applied. We ask the
+ * source for its hash first, and then the writer's own region. The check must come before the copy,
+ * because anti-entropy overwrites our hash. */
 #include "core/region/sync_int.h"
 
-/* How many times to request the hash of a region's write history, which shows whether our copy has
- * diverged. The first request goes to the region that anti-entropy copies from. The other two go to
- * the region that made the writes, whose connection may have only just come up. */
+/* The most requests for one writer's chain hash during a check for forks. The first goes to the
+ * region that anti-entropy copies from. The writer's own region then gets two tries, because its
+ * connection may have only just come up. */
 enum { VERIFY_ATTEMPTS = 3 };
 
 /* True if every region is known to have applied the record `dot`. Each region tracks such records
@@ -52,9 +51,9 @@ void anti_entropy_restore_original_source_peer(struct region_sync *sync,
     x->serial = check->source_serial;
 }
 
-/* Checks that our copy of the transactions from the writer h->origin matches another region's copy,
- * by requesting that region's cumulative hash of them. Returns false while waiting for a reply.
- * `answer` is the hash in the last reply, or 0. */
+/* Checks the history of the writer h->origin for a fork, by comparing our chain hash with another
+ * region's. `answer` is the hash in that region's last reply, or 0. Returns false while waiting for
+ * a reply. */
 static bool verify_stream(struct region_sync *y, struct fork_check *v, const struct head *h,
                           uint64_t answer)
 {
@@ -63,10 +62,11 @@ static bool verify_stream(struct region_sync *y, struct fork_check *v, const str
         h->origin, version_vector_get(region_applied_version_vector(s, v->group), h->origin)
     };
     uint64_t chain = region_get_checksum_of_applied_log(s, v->group, h->origin);
-    /* The check of this writer is done in four cases: the source region is not ahead of us; our
-     * hash is 0, because we have already found a mismatch and discarded the transactions; the hash
-     * in the reply matches ours; or all regions have confirmed our last transaction from this
-     * writer. */
+    /* This writer needs no further check if any of these holds:
+     * - The source region has no more of its records than we do.
+     * - Our hash is 0: we have already found a fork and discarded the records.
+     * - The hash in the reply matches ours.
+     * - All regions have confirmed the last record that we have from this writer. */
     if (last.number >= h->applied.number || !chain || answer == chain || is_stable(y, v, last))
         return true;
     if (!v->attempts) {

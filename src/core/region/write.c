@@ -6,9 +6,9 @@ uint64_t region_next_hlc(const struct region_state *s)
 {
     uint64_t clock = region_hlc(s->clock_ms);
     uint64_t cut = state_table(s)->cut;
-    /* `cut` is the timestamp of the last change to any prefix's sharing rule. After such a change,
-     * the prefix's existing keys are replicated again with the reserved timestamp cut + 1
-     * (reshare.c). A new write must therefore get a timestamp above cut + 1. */
+    /* New writes need a timestamp above cut + 1, where `cut` is the time of the last prefix rule
+     * change. cut + 1 is reserved for the existing keys that are resent after the change
+     * (reshare.c). */
     cut += cut && region_has_copy_recovery(s);
     uint64_t last = s->last_hlc > cut ? s->last_hlc : cut;
     return clock > last ? clock : last + 1;
@@ -40,10 +40,10 @@ void region_advance_applied_position(struct region_state *s, uint32_t group, uin
         s->last_hlc = r->hlc;
 }
 
-/* Computes the causal dependencies of this region's next replication record: the other regions'
- * records whose writes our clients may have read. Those are the records that we have applied, and
- * any later ones whose writes anti-entropy has already copied here. `deps` gets only the positions
- * that changed since our previous record. */
+/* Computes the causal dependencies of this region's next record. It depends on every record from
+ * another region that our clients may have read. That includes records whose writes arrived early
+ * through anti-entropy. `deps` gets only the dependencies that changed since our previous
+ * record. */
 static void find_deps(struct region_state *s, uint32_t group, struct version_vector *deps)
 {
     const struct group *g = &s->groups[group];
@@ -194,9 +194,11 @@ static void replicate_auth(struct region_state *s, enum region_space space, stru
     buf_close(&all);
 }
 
-/* Call when `role` is created. After a forced move of the home region, a user's replicated entry
- * can still list an earlier, deleted role of the same name. Other regions would then give that user
- * the new role. To prevent that, this replicates each such user again in its current state. */
+/* Keeps the holders of a deleted role from getting a new role of the same name. Call it when `role`
+ * is created.
+ *
+ * After a forced move of the home region, a user's replicated entry can still list the deleted
+ * role. This function replicates each such user again, with the user's current roles. */
 static void drop_former_members(struct region_state *s, struct span role,
                                 const struct region_write_info *about)
 {
@@ -219,9 +221,9 @@ void region_replicate_auth_change(struct region_state *s, enum region_space spac
 
 /* ---- replicating keys written before their prefix was shared, or discarded after a fork ---- */
 
-/* Returns the hybrid logical clock timestamp for an existing key that is replicated because its
- * prefix got a new sharing rule. It is the key's write time `time_ms`, or now if that is unknown or
- * in the future. It is always later than the rule change (rule->since). */
+/* Returns the timestamp with which an existing key is replicated under a new prefix rule. Normally
+ * this is the key's write time, `time_ms`. A missing or future write time is replaced by now_ms.
+ * The result is then raised, if necessary, to just after the rule change. */
 static uint64_t first_timestamp(const struct region_prefix_rule *rule, int64_t time_ms,
                                 int64_t now_ms)
 {
