@@ -1,13 +1,13 @@
 /* The census is the list of a rollout's clients, collected from all members. This file encodes it,
- * groups the clients into units that switch together, and counts them. */
+ * sorts the clients into client groups, and counts the groups. */
 #include "base/take.h"
 #include "core/rollout/rollout_int.h"
 
 enum { ERROR_MAX = 512, USER_SHIFT = 16, USER_MASK = 255 };
 
-/* Encodes the error that a client reported as "USER: ERROR". Returns the length of USER, which the
- * caller sends in the client's flag bits so that the receiver can split the text. An older member
- * does not split it, and shows the whole text. */
+/* Encodes a client's error in the form "USER: ERROR", and returns the length of USER. The caller
+ * sends that length along, so that the receiving member can split the text. Older releases show the
+ * text unsplit. */
 static size_t put_error(const struct rollout_client *c, struct buf *out)
 {
     uint8_t text[ERROR_MAX];
@@ -151,7 +151,7 @@ void rollout_census_sort_and_dedup(struct rollout_census *c, struct arena *arena
     }
 }
 
-/* ---- units ---- */
+/* ---- client groups ---- */
 
 bool rollout_client_takes_part_in_waves(const struct rollout_client *c)
 {
@@ -205,9 +205,8 @@ static void count_client(const struct rollout_client *x, struct rollout_counts *
         k->a_critical = x;
 }
 
-/* Counts the client groups (sets of clients that switch to the new values together) whose clients
- * have all shut down since the rollout's wave last grew. left[1] counts the groups that had the new
- * values, and left[0] the rest. */
+/* Counts the client groups that have shut down completely since clients were last added to the
+ * wave. left[1] counts the groups that had the new values, and left[0] the rest. */
 static void count_left_units(const struct rollout_state *s, const struct rollout_census *c,
                              int64_t left[2])
 {

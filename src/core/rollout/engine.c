@@ -38,9 +38,9 @@ static int64_t bake_end_ms(const struct rollout *r, const struct rollout_leader_
 
 /* ---- results of query and hook gates ---- */
 
-/* Returns the time from which gate results count; a result that was requested earlier is too old.
- * To start the next wave, a result must have been requested after the current wave's observation
- * period ended. */
+/* Returns the cutoff time for gate results: a result that was requested earlier is too old to
+ * count. Once the wave's observation period ends, the cutoff moves to its end. So the next wave
+ * starts only on results from after that period. */
 static int64_t fresh_from_ms(const struct rollout *r, const struct rollout_leader_state *m,
                              int64_t now_ms)
 {
@@ -202,10 +202,11 @@ static void set_goal(struct step_context *x, int64_t goal)
     x->s->final_goal = stop < goal ? goal : 0;
 }
 
-/* Lets a rollout wave that was paused partway grow to its full size. Such pauses ensure that every
- * environment goes through the smaller waves. For example, if an environment had no clients during
- * the 10% wave, the 50% wave pauses for observation once 10% of that environment's clients have the
- * new values. */
+/* Resumes a wave that was paused partway, and lets it grow to its full size.
+ *
+ * A wave pauses if an environment has missed a smaller wave. Suppose the environment had no clients
+ * during the 10% wave. The 50% wave then pauses for observation at 10% of that environment's
+ * clients. */
 static bool continue_wave(struct step_context *x)
 {
     set_goal(x, x->s->final_goal);
@@ -213,10 +214,9 @@ static bool continue_wave(struct step_context *x)
     return true;
 }
 
-/* Adopts the clients that another region's report proposes for the next wave. Clients get the new
- * values in the order of their label hashes, so this returns the hash threshold that includes the
- * proposed clients. Returns 0 if the report is outdated, or if the wave matches no client in that
- * region. */
+/* Takes the choice of clients for the next wave from another region's report. Returns the wave's
+ * hash threshold, which is above the hashes of all chosen clients. Returns 0 if the report is
+ * outdated, or if the wave matches no client in that region. */
 static int64_t adopt_wave(struct step_context *x, const struct rollout_region_report *report)
 {
     if (report->wave != (int64_t)x->s->n_waves || report->bound != rollout_current_wave_bound(x->s))
@@ -226,10 +226,11 @@ static int64_t adopt_wave(struct step_context *x, const struct rollout_region_re
     return report->goal;
 }
 
-/* Adds one canary from each other region to the next wave. A canary is a group of clients that send
- * acknowledgements; each region names one in its report. `goal` is the wave's hash threshold: only
- * clients whose label hash is below it get the new values. Returns that threshold, raised if
- * necessary to include the canaries. */
+/* Adds to the next wave the canary that each other region names in its report. A canary is a client
+ * group that sends acknowledgements.
+ *
+ * The wave reaches only groups whose hash is below `goal`. Returns `goal`, raised if necessary to
+ * include the canaries. */
 static int64_t pick_remote_canaries(struct step_context *x, int64_t goal)
 {
     struct rollout_selection *all = &x->s->selection;
@@ -277,9 +278,9 @@ static bool reselect_wave(const struct step_context *x, struct rollout_state *gr
     *grown = *x->s;
     grown->n_waves--;
     grown->goal = rollout_select_next_wave_clients(&x->r->plan, grown, x->f->census);
-    /* A wave covers the clients whose hash is below its threshold (`bound`). Raise the threshold by
-     * at least 1, even if the added clients are already below it. A change of the threshold is the
-     * only way for timers, guards and other regions to detect that the wave has gained clients. */
+    /* Always raise the wave's hash threshold (`bound`) by at least 1, even if it already covers the
+     * added clients. Timers, guards and other regions watch the threshold to detect that the wave
+     * has gained clients. */
     if (grown->goal <= bound)
         grown->goal = bound + 1;
     grown->bounds[grown->n_waves++] = grown->goal;
@@ -287,13 +288,13 @@ static bool reselect_wave(const struct step_context *x, struct rollout_state *gr
            rollout_count_client_groups_by_status(grown, x->f->census).in > x->k->in;
 }
 
-/* Limits how many replacement clients join the current wave at once, so that not too many restart
- * together. Replacements are selected when clients leave the wave. `grown` is the rollout's state
- * with all replacements selected; the result is its selection, reduced as needed.
+/* Limits how many clients join the current wave at once to replace departed ones, so that not too
+ * many restart together. `grown` has all replacements selected. Returns its selection without the
+ * clients that must wait.
  *
- * A selected client gets the new values once its hash is below a threshold, and fill_wave normally
- * paces restarts by raising that threshold slowly. That does not pace replacements, because their
- * hashes may already be below the threshold. */
+ * Restarts are normally paced by slowly raising the hash threshold below which clients get the new
+ * values. Replacements need this extra limit, because their hashes may already be below the
+ * threshold. */
 static struct rollout_selection limit_refill(const struct step_context *x,
                                              struct rollout_state grown)
 {
@@ -331,10 +332,11 @@ static bool refill_wave(struct step_context *x)
     return fill_wave(x);
 }
 
-/* True if the rollout is blocked by something other than the lack of acknowledgements from the
- * wave's clients: an unresponsive member, another region's report or a gate. Called when none of
- * the wave's clients sends acknowledgements. A Prometheus gate that uses the host lists $in or $out
- * is ignored while no host runs the new values, because it cannot have a result then. */
+/* True if an unresponsive member, another region's report or a gate blocks the rollout. Missing
+ * acknowledgements do not count, because this is called only for a wave whose clients send none.
+ *
+ * While no host runs the new values, a Prometheus gate that uses the host lists $in or $out cannot
+ * have a result. Such a gate is ignored. */
 static bool is_blocked_besides_silence(const struct step_context *x)
 {
     if (x->f->census->silent.len ||
@@ -351,10 +353,11 @@ static bool is_blocked_besides_silence(const struct step_context *x)
     return false;
 }
 
-/* Extends the current wave with clients that send acknowledgements, if the wave has only polling
- * clients and none of them has read the new values. Returns true if it extended the wave. A polling
- * client cannot announce its shutdown and stays listed after it has exited, so the wave might
- * otherwise wait for clients that no longer exist. */
+/* Keeps a wave from waiting for polling clients that have exited. They cannot announce their
+ * shutdown, so they stay in the census.
+ *
+ * If the wave has only polling clients and none has read the new values, this adds clients that
+ * send acknowledgements. Returns true if it added any. */
 static bool replace_departed_pollers(struct step_context *x)
 {
     if (!x->k->wave_untried || is_blocked_besides_silence(x))
@@ -368,10 +371,11 @@ static bool replace_departed_pollers(struct step_context *x)
     return true;
 }
 
-/* Restarts the wave's observation period (bake time) if a client with the new values has restarted
- * in any region, because the client has not yet shown that it can run for the whole period. The
- * period also restarts while a region cannot report, so that a failure in that region can still be
- * reported before the period ends. */
+/* Starts the wave's observation period (bake time) over if:
+ * - A client with the new values has restarted, in any region. It must show that it can run for a
+ *   whole period.
+ * - A region cannot send its report. The period must not end before that region has had a chance to
+ *   report a failure. */
 static void rebake_after_restarts(struct step_context *x)
 {
     uint32_t rebakes = x->s->roster.rebakes;

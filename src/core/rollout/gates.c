@@ -38,12 +38,13 @@ static int64_t duration_true_ms(int64_t *since_ms, bool holds, int64_t now_ms)
     return holds ? now_ms - *since_ms : -1;
 }
 
-/* True if the rollout seems to make clients disconnect. Normally that means that client groups with
- * the new values disconnect at a higher rate than those with the old values.
+/* True if client groups with the new values disconnect at a higher rate than those with the old
+ * values.
  *
- * If all groups have the new values, there is nothing to compare with. The result is then true if
- * more than 10% of the groups have disconnected. It is also true if a client process has vanished,
- * and the disconnects, failures and restart loops together exceed the plan's errors_max. */
+ * If no group has the old values, either of these conditions is used instead:
+ * - More than 10% of the groups have disconnected.
+ * - A client process has vanished, and more than errors_max groups are disconnected, failing or in
+ *   a crash loop. */
 static bool has_excess_disconnects(const struct rollout *r, const struct rollout_counts *k)
 {
     const struct rollout_state *s = &r->state;

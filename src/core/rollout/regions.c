@@ -81,13 +81,11 @@ void rollout_keep_worse_gate_result(struct rollout_gate_result *worst,
         *worst = by;
 }
 
-/* A rollout is put on hold unless some client acknowledges the new values, but not all clients send
- * acknowledgements. This finds a client group in this region that does, so that it can be added to
- * the next wave.
+/* Finds a client group in this region that sends acknowledgements, to add to the next wave. A wave
+ * without such a group would put the rollout on hold.
  *
- * A wave takes its matching groups in hash order. Returns 1 plus the hash bucket of the first
- * matching group that sends acknowledgements. Returns 0 if there is no such group, or if it comes
- * first in that order, because the wave then takes it anyway. */
+ * Returns the group's hash bucket plus 1, or 0 if there is no such group. Also returns 0 if the
+ * wave's first group already sends acknowledgements, so that none needs to be added. */
 static int64_t find_canary(const struct rollout_state *s, const struct rollout_census *c)
 {
     struct rollout_client_group u;
@@ -117,17 +115,17 @@ struct span rollout_build_region_report(const struct rollout *shared,
     if (!is_current(own, s)) {
         if (inputs->census->silent.len && k.failed <= r->plan.errors_max)
             return SPAN_NONE;
-        /* Client groups that have disappeared since this region's last report may have crashed
-         * because of the new values. Add their number to s->units, the groups expected to be
-         * running the new values. The rollout's gates then count them as disconnected. */
+        /* Make the gates count the client groups that vanished since our last report as
+         * disconnected, because the new values may have crashed them. To do so, include them in
+         * s->units, the number of groups that should be connected. */
         int64_t fewer = own->tally.units > k.units ? own->tally.units - k.units : 0;
         rollout_state_set_client_group_counts(s, &k);
         s->units += fewer;
         if (inputs->tracks)
             rollout_start_client_crash_tracking(s, inputs, arena);
-        /* Crash tracking starts from the client processes that are connected now. If clients have
-         * disappeared since this region's last report, its list of processes (`roster`) lacks them,
-         * so mark the list as incomplete. */
+        /* If clients have vanished since our last report, mark the list of tracked processes as
+         * incomplete. The list was just built from the connected clients, so it lacks the vanished
+         * ones. */
         s->roster.partial = s->roster.partial || fewer;
         k = rollout_count_client_groups_by_status(s, inputs->census);
     }

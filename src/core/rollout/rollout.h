@@ -13,13 +13,14 @@
  * leader counts the clients (struct rollout_census), evaluates the gates, and writes the next state
  * (rollout_compute_next_state).
  *
- * A unit is a group of clients that switch together: by default, the instances of one application
- * on one host. Its bucket is a hash of its labels. A unit has the new values if a started wave
- * matches it and its bucket is below that wave's bound. A wave with a size also has a limit
- * (struct rollout_selection).
+ * The clients of a client group (`unit` in the code) switch together. By default, a group is the
+ * instances of one application on one host. Its bucket is a hash of its labels. Each started wave
+ * has a hash threshold, called its bound. A group has the new values if it matches a started wave
+ * and its bucket is below that wave's bound. struct rollout_selection further restricts a wave
+ * that has a planned size.
  *
  * Invariants: bounds never decrease; a rollout is in effect only while all its keys still have the
- * values that the plan was made for; a unit gets all configs of a rollout or none.
+ * values that the plan was made for; a group gets all configs of a rollout or none.
  *
  * Pure. The stored formats are in docs/internals/formats/rollouts.md. */
 #pragma once
@@ -39,7 +40,7 @@ enum {
     /* Maximum number of waves in a stored plan, for configs and flags together. */
     ROLLOUT_ALL_WAVES_MAX = 2 * ROLLOUT_WAVES_MAX,
     ROLLOUT_GATES_MAX = 8,
-    ROLLOUT_BY_MAX = 8, /* Maximum number of labels by which clients are grouped into units. */
+    ROLLOUT_BY_MAX = 8, /* maximum number of labels that define a client group */
     ROLLOUT_REPORTERS_MAX = 16,
     ROLLOUT_PLAN_BYTES_MAX = 64 << 10,
     /* A flag that is being rolled out gets a generated definition, which gives some users the new
@@ -143,8 +144,9 @@ struct rollout_plan {
      * them. */
     bool beside;
     bool guarded; /* a guard requires this rollout */
-    /* The environments whose guards require this rollout. If there are any, only clients in them or
-     * their descendants are counted, and the wave sizes apply to each environment separately. */
+    /* The environments whose guards require this rollout. If the list is not empty, the rollout
+     * counts only clients of these environments and of those that inherit from them. Wave sizes
+     * then apply to each environment separately. */
     struct span *environments;
     size_t n_environments;
     /* `confirmed` is true if the caller confirmed a mass deletion. `forced` is true if the caller
@@ -238,18 +240,19 @@ struct rollout_tracked_processes {
     bool vacated;
 };
 
-/* Keeps a small wave from reaching many clients that the rollout does not know about.
+/* Keeps a small wave from reaching many clients that are not in the census.
  *
- * A client gets the new values if its hash is below the wave's threshold, which is raised until it
- * includes enough known clients. Suppose hashes ran from 0 to 99, and the only known client had 90.
- * A wave meant for that one client would then also reach 90% of the unknown ones. So the threshold
- * is capped at limits[wave], and the chosen clients above the cap are listed individually in
- * `picks`. */
+ * A wave normally covers all clients whose hash is below a threshold. Suppose hashes ran from 0 to
+ * 99, and the only known client had the hash 90. A threshold that covers this client would also
+ * cover 90% of the unknown clients.
+ *
+ * So a wave covers only the hashes below limits[wave], plus the client groups that are listed
+ * individually in `picks`. */
 struct rollout_selection {
     uint64_t limited; /* bit i is set if limits[i] applies to wave i */
     int64_t limits[ROLLOUT_ALL_WAVES_MAX];
     struct rollout_pick {
-        uint32_t wave, bucket; /* a wave's index, from 0, and the hash of the picked clients */
+        uint32_t wave, bucket; /* a wave's index, from 0, and the hash of a group added to it */
     } picks[ROLLOUT_PICKS_MAX];
     size_t n_picks;
 };
@@ -263,10 +266,9 @@ struct rollout_state {
      * get the new values. If clients restart to apply them, the bound is raised to this goal in
      * small steps. */
     int64_t goal;
-    /* If nonzero, the current wave grows in two stages. It first covers the clients whose hash is
-     * below `goal`, waits a full observation period, and then covers those whose hash is below this
-     * value. That way, the rollout starts with only a few clients even in an environment that had
-     * no clients during the earlier, smaller waves. */
+    /* If nonzero, the current wave pauses for one observation period at the hash threshold `goal`,
+     * and then grows to this threshold. The pause gives a small first step to an environment that
+     * had no clients during the earlier waves. */
     int64_t final_goal;
     /* The connected client groups, counted when the current wave last grew: `units` had the new
      * values, and `others` did not. */
@@ -313,8 +315,9 @@ const struct rollout *rollout_get_with_effective_state(const struct rollout *r, 
  * appended. */
 struct span rollout_build_store_key(enum keys_prefix_id prefix, int64_t id, const char *suffix,
                                     struct arena *arena);
-/* Returns the key that holds the not yet published new value of a key or, if is_split_flag is set,
- * the flag definition that splits users between the old and new values. */
+/* Returns the store key under which rollout `id` stages the new value of `key`. If is_split_flag is
+ * set, returns the key of the generated flag definition instead, which splits users between the old
+ * and new values. */
 struct span rollout_staged_value_key(int64_t id, bool is_split_flag, struct span key,
                                      struct keys_buffer *buffer);
 /* Returns the rollout id in a state record's key, or 0 if the key is malformed. */
@@ -407,7 +410,7 @@ const struct kv_version *rollout_find_local_flag_override(const struct rollout_v
 
 /* Says which rollout, if any, affects a config or flag version that is returned to a caller. */
 struct rollout_version_info {
-    struct span key; /* key of the config or flag itself */
+    struct span key; /* the config's or flag's normal store key, not its staged key */
     int64_t id;      /* the rollout that changes the key, or 0 */
     /* The version number shown to the client. It is the key's version before the rollout, or 1 if
      * the rollout creates the key. */
@@ -580,23 +583,22 @@ struct rollout_counts {
      * crash loop, and `unregistered` those that were healthy but have left the service registry. */
     int64_t looping, unregistered;
     const struct rollout_process *a_looping, *a_lost, *a_unregistered;
-    /* These count individual clients, not groups of clients. */
+    /* Numbers of individual clients that belong to no client group (`unnamed`), that are in the
+     * service registry, and whose health is unknown. */
     int64_t unnamed, registered, health_unknown;
     /* True if the current wave has clients, but none of them sends acknowledgements. */
     bool wave_silent;
-    /* True if the wave seems to lack acknowledgements only because none of its clients has fetched
-     * the new values yet. That is assumed if the wave has polling clients, none of them has read
-     * the values, and no client group has failed or disconnected. */
+    /* True if the wave's clients do not seem to have tried the new values yet. That is assumed if
+     * the wave has polling clients, none of them has read the values, and no client group has
+     * failed or disconnected. */
     bool wave_untried;
     const struct rollout_client *a_failed, *a_pending, *a_critical;
 };
 struct rollout_counts rollout_count_client_groups_by_status(const struct rollout_state *s,
                                                             const struct rollout_census *c);
 
-/* The numbers of client groups in one wave or zone. A client group (also called a unit) is a set of
- * clients that get the new values together. rollout_count_client_groups_per_wave counts each group
- * only under the first wave that includes it, and assumes for future waves that the clients stay
- * the same. */
+/* The numbers of client groups in one wave or zone. A group that is in several waves counts only
+ * for the first. The numbers for future waves are estimated from the current clients. */
 struct rollout_client_group_counts {
     struct span name; /* name of the zone or region */
     int64_t units, in, running, failed;
@@ -662,8 +664,8 @@ struct rollout_leader_state {
     int64_t bound;  /* at the last timer reset, the wave covered clients with a hash below this */
     int64_t seen_ms, unsettled_ms, baking_ms, pending_ms, away_ms, losing_ms;
     int64_t census_ms, empty_ms, unregistered_ms;
-    /* A count of client restarts: the sum of all regions' rollout_tracked_processes.rebakes, as of
-     * the previous step. When the sum changes, the wave's observation period starts over. */
+    /* The number of client restarts in all regions when the leader last evaluated the rollout. If
+     * the number changes, the wave's observation period starts over. */
     uint32_t rebakes;
     struct rollout_gate_result gates[ROLLOUT_BUILTIN_GATES + ROLLOUT_GATES_MAX];
     int64_t asked_ms[ROLLOUT_GATES_MAX]; /* for each gate, when its latest result was requested */
@@ -725,12 +727,12 @@ struct rollout_region_report {
      * in the reporting region all have hashes below this value. It is 0 if the wave matches no
      * client there. */
     int64_t goal;
-    /* Narrows down which of that region's clients the next wave would cover. If NULL, the wave
-     * covers all matching clients whose hash is below `goal`. */
+    /* The clients that the next wave would cover in the reporting region. If NULL, the wave covers
+     * all matching clients whose hash is below `goal`. */
     const struct rollout_selection *selection;
-    /* Identifies a group of clients in the reporting region that the next wave must include, so
-     * that the wave has a client that sends acknowledgements. The value is the group's hash bucket
-     * plus 1, or 0 if no such group is needed. */
+    /* A client group of the reporting region that sends acknowledgements. The next wave must
+     * include it, so that some client confirms the new values. Encoded as the group's hash bucket
+     * plus 1, or 0 if no group needs to be added. */
     int64_t canary;
     enum rollout_verdict verdict;
     struct span why;

@@ -78,9 +78,8 @@ int64_t rollout_count_crashing_and_vanished_clients(const struct rollout_tracked
 
 /* ---- selection.c ---- */
 
-/* True if the rollout wave will eventually reach the client. This does not mean that the client
- * already has the new values. It gets them only once the wave's threshold in s->bounds has risen
- * above the client's hash (bucket.bucket), which is not checked here. */
+/* True if the client is selected for the wave. The client may not have the new values yet, because
+ * a wave reaches its clients gradually, in hash order (s->bounds). */
 bool rollout_wave_includes_client(const struct rollout_state *s, size_t wave,
                                   struct rollout_client_bucket bucket);
 /* These two functions decode and encode which clients a rollout's waves select, as the JSON fields
@@ -95,9 +94,11 @@ void rollout_encode_client_selection_json(struct jsonw *w, const struct rollout_
  * matches the wave. */
 int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct rollout_state *s,
                                          const struct rollout_census *c);
-/* Returns the hash value at which the current wave must pause for observation, or ROLLOUT_BOUND_ALL
- * for no pause. This keeps an environment from skipping a wave. For example, if it had no clients
- * during the 10% wave, the 50% wave pauses once 10% of its clients have the new values. */
+/* Returns the client hash at which the current wave must pause for observation, or
+ * ROLLOUT_BOUND_ALL for no pause.
+ *
+ * A wave pauses if an environment has missed a smaller wave. Suppose the environment had no clients
+ * during the 10% wave. The 50% wave then pauses at 10% of that environment's clients. */
 int64_t rollout_client_hash_at_which_wave_pauses(const struct rollout_plan *p,
                                                  const struct rollout_state *s,
                                                  const struct rollout_census *c);

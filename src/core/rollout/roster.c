@@ -236,9 +236,9 @@ static void on_connected(struct update *u, struct rollout_process *p,
     p->flags |= c->flags & ROLLOUT_CRITICAL ? ROLLOUT_WAS_CRITICAL : 0U;
 }
 
-/* Records that the tracked process `p` has shut down or lost its connection. `elapsed_ms` is the
- * time since the clients were last counted. A connection that ended before that count is ignored,
- * because it is left over from the client's move to another member. */
+/* Records that the tracked process `p` has shut down or lost its connection. A lost connection
+ * counts only if it ended since the previous census, `elapsed_ms` ago. An older one is left over
+ * from the client's move to another member. */
 static void on_gone(struct update *u, struct rollout_process *p, const struct rollout_client *c,
                     int64_t elapsed_ms)
 {
@@ -369,10 +369,11 @@ bool rollout_update_client_crash_tracking(const struct rollout_plan *plan, struc
     return u.changed;
 }
 
-/* Updates the list of client processes that the rollout watches for restarts and disconnects. Call
- * it after more clients have been given the new values. Processes that disappeared earlier are
- * forgotten, because the rollout's health gates have since passed or were skipped. If the list
- * cannot hold all processes, those of the newest wave have priority. */
+/* Rebuilds the list of tracked processes after more clients have been given the new values. If not
+ * all processes fit, those of the newest wave have priority.
+ *
+ * Processes that have vanished are dropped. They no longer matter, because the gates have since
+ * passed or were skipped. */
 void rollout_start_client_crash_tracking(struct rollout_state *s,
                                          const struct rollout_inputs *inputs, struct arena *arena)
 {
@@ -406,8 +407,8 @@ static void count_unit_once(int64_t *count, const struct rollout_process **last,
 }
 
 /* True if a client process was once a healthy service instance, but is now missing from the service
- * registry. A process that has neither restarted nor acknowledged the new values is exempt: it is
- * still starting, and a separate timeout covers it. */
+ * registry. This applies only after the process has restarted or acknowledged the new values. Until
+ * then it counts as starting, which has its own timeout. */
 static bool lacks_registration(const struct rollout_process *p, const struct rollout_client *c)
 {
     return p->flags & ROLLOUT_WAS_HEALTHY &&

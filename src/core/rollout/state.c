@@ -116,8 +116,9 @@ int64_t rollout_stalled_ms(const struct rollout_state *s, int64_t wall_ms)
     return wall_ms > s->since_ms ? wall_ms - s->since_ms : 0;
 }
 
-/* Appends an event to the rollout's log. If the log is full, drops the oldest "held" or "continued"
- * event, which a flapping gate produces, or else the oldest event after the first. */
+/* Appends an event to the rollout's log. A full log first drops its oldest "held" or "continued"
+ * event, because a flapping gate produces many of those. If it has none, it drops its second event.
+ * The first event is always kept. */
 static void log_event(struct rollout_state *s, struct rollout_event event)
 {
     if (s->n_log == ROLLOUT_LOG_MAX) {
@@ -216,10 +217,10 @@ const char *rollout_apply_command(const struct rollout *r, enum rollout_verb ver
         log_event(next, event);
         if (paused)
             return "it is paused: resume it first";
-        /* A hold by the gate "write" means that the transaction for the rollout's next step was
-         * refused, and a skip cannot override that. Accept the user's first skip request anyway: it
-         * makes the guards be checked again, and they may allow the step by now. Refuse only a
-         * repeated request. */
+        /* The gate name "write" means that the rollout is on hold because its next transaction was
+         * refused. An operator cannot skip this hold. The first skip request is still accepted,
+         * because it triggers a new check of the guards, which may pass by now. A second request is
+         * refused. */
         if (r->state.skip && next->phase == ROLLOUT_HELD && span_is(next->gate, "write"))
             return "its next step is refused, and that cannot be skipped: confman rollout status "
                    "shows the reason";

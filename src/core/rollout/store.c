@@ -237,9 +237,9 @@ void rollout_index_close(struct rollout_index *index)
     mem_free(index->alloc, index, sizeof(*index));
 }
 
-/* Returns the revision at which a rollout or a local flag override last ended, or 0 if none has.
- * For overrides this is the revision of the key "confman/pending/", which is written whenever one
- * is deleted. */
+/* Returns the revision at which a rollout or a flag override last ended, or 0 if none has. Every
+ * deletion of an override also writes the key "confman/pending/", so that key's revision shows when
+ * the last override ended. */
 static int64_t last_end(const struct kv *kv, struct arena *arena)
 {
     struct kv_range_result all = rollout_list_state_records(kv, 0, arena);

@@ -31,10 +31,11 @@ static int64_t planned_units(const struct rollout_wave *w, int64_t all)
     return w->count ? w->count : (all * w->share + ROLLOUT_SHARE_SCALE - 1) / ROLLOUT_SHARE_SCALE;
 }
 
-/* A rollout wave covers the client groups whose hash is below a threshold. Returns the threshold
- * that gives the next wave its planned number of groups. If necessary, the threshold is raised
- * until the wave includes a client that sends acknowledgements, because only such a client can
- * confirm that the new values work. */
+/* Returns the hash threshold that gives the next wave its planned size. The wave covers the client
+ * groups whose hash is below the threshold.
+ *
+ * If none of those groups sends acknowledgements, the threshold is raised to include one that does.
+ * Only such a group can confirm that the new values work. */
 static int64_t bound_for_units(const struct rollout_plan *p, const struct rollout_state *s,
                                const struct rollout_census *c)
 {
@@ -59,10 +60,9 @@ static int64_t bound_for_units(const struct rollout_plan *p, const struct rollou
 
 /* ---- guarded environments ---- */
 
-/* A rollout can affect clients in several environments, but each wave selects clients with a single
- * hash threshold and limit. These two values are chosen so that no environment has more clients in
- * the wave than the plan allows. An environment that gets fewer than planned catches up step by
- * step in later waves. */
+/* A wave's planned size applies to each environment separately, but the wave covers the same range
+ * of client hashes in all of them. The range is chosen so that no environment exceeds the planned
+ * size. An environment that falls short catches up gradually in later waves. */
 
 /* Advances the client list's filter (c->only) to the next environment. Returns false after the last
  * one. */
@@ -90,9 +90,8 @@ static int64_t lowest_bound(const struct rollout_plan *p, const struct rollout_s
     return lowest ? lowest : bound_for_units(p, s, c);
 }
 
-/* A rollout wave covers the client groups (sets of clients that switch together) whose hash is
- * below a threshold. Returns the highest threshold at which the next wave does not exceed its
- * planned size. For a wave of 3 groups, that is the hash of the 4th matching group. Returns
+/* Returns the end of the largest hash range that keeps the next wave within its planned size. For a
+ * wave of 3 client groups, that is the hash of the 4th matching group in hash order. Returns
  * ROLLOUT_BOUND_ALL if all matching groups fit. */
 static int64_t limit_for_units(const struct rollout_wave *w, const struct rollout_state *s,
                                const struct rollout_census *c)
@@ -105,10 +104,11 @@ static int64_t limit_for_units(const struct rollout_wave *w, const struct rollou
     return ROLLOUT_BOUND_ALL;
 }
 
-/* Adds individual client groups to the next wave until it has its planned size, and lists them in
- * s->selection.picks. If none of the wave's groups sends acknowledgements, it also adds the first
- * group that does, called a canary. A quarter of the capacity of `picks` is reserved for canaries.
- * Returns false if a group did not fit into `picks`. */
+/* Fills the next wave to its planned size by adding single client groups to the list
+ * s->selection.picks. Returns false if the list is too small.
+ *
+ * If no group in the wave sends acknowledgements, this also adds one that does (a canary). A
+ * quarter of the list is reserved for canaries. */
 static bool pick_units(const struct rollout_wave *w, struct rollout_state *s,
                        const struct rollout_census *c)
 {
@@ -133,11 +133,12 @@ static bool pick_units(const struct rollout_wave *w, struct rollout_state *s,
     return fits;
 }
 
-/* Selects the client groups for a rollout's next wave. The wave takes all matching groups whose
- * hash is below a threshold. That threshold is raised as far as possible without passing `limit` or
- * exceeding the wave's planned size in any environment. Where an environment is still below its
- * planned size, further groups are added to a list of individually picked groups. Returns false if
- * that list is full. */
+/* Selects the client groups for the next wave, in two steps. First it takes all matching groups in
+ * a range of hashes. The range ends at `limit`, or earlier if an environment would exceed the
+ * wave's planned size.
+ *
+ * Then it adds single groups in each environment that is still below the planned size. Returns
+ * false if there are too many single groups to list. */
 static bool select_units(const struct rollout_wave *w, struct rollout_state *s,
                          const struct rollout_census *c, int64_t limit)
 {
@@ -166,15 +167,14 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
     if (!c->limits || w->flags || rollout_wave_targets_all_clients(w) || (!w->count && !w->share) ||
         !count_matching_units(c, s->n_waves))
         return lowest_bound(p, s, c);
-    /* A wave selects clients by hash, up to the cap in x->limits. If this wave has no cap yet,
-     * start with its current bound (s->bounds). Clients below that bound already have the new
-     * values, and a lower cap would take the values away from some of them. */
+    /* Start the wave's hash limit at the hash that the wave has already reached (s->bounds). A
+     * lower limit would take the new values away from clients that have them. */
     if (!(x->limited >> s->n_waves & 1))
         x->limits[s->n_waves] = s->bounds[s->n_waves];
     size_t n_picks = x->n_picks;
     if (!select_units(w, s, c, ROLLOUT_BOUND_ALL * w->share / ROLLOUT_SHARE_SCALE) && w->count) {
-        /* The wave has too many client groups to list individually. Undo the new picks and cover
-         * the groups with a wider hash range. */
+        /* The wave has too many client groups to list individually. Remove the groups that were
+         * just listed, and cover them with a wider hash range instead. */
         x->n_picks = n_picks;
         select_units(w, s, c, ROLLOUT_BOUND_ALL);
     }
@@ -185,11 +185,12 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
     return bound;
 }
 
-/* Finds where the current wave should pause. Clients get the new values in order of their hash, so
- * the result is the hash threshold at which `want` client groups have the new values. A group
- * counts only if it matches a wave in the bit mask `waves`. If possible, the threshold includes a
- * group that sends acknowledgements. Returns ROLLOUT_BOUND_ALL if no pause is needed, because
- * enough groups have the values already or the wave would end at that threshold anyway. */
+/* Returns the hash at which the current wave must pause so that `want` client groups have the new
+ * values. Groups get the values in hash order, and only those that match a wave in the bit mask
+ * `waves` are counted. If possible, the pause comes after a group that sends acknowledgements.
+ *
+ * Returns ROLLOUT_BOUND_ALL for no pause: either enough groups have the values already, or the wave
+ * ends there anyway. */
 static int64_t bound_to_reach(const struct rollout_state *s, const struct rollout_census *c,
                               uint64_t waves, int64_t want)
 {
@@ -226,9 +227,9 @@ int64_t rollout_client_hash_at_which_wave_pauses(const struct rollout_plan *p,
         for (size_t i = 0; i + 1 < s->n_waves; i++) {
             const struct rollout_wave *w = &p->waves[i];
             int64_t want = planned_units(w, count_matching_units(&one, i));
-            /* This environment must not skip the earlier wave i. So pause once the number of its
-             * clients with the new values reaches the size planned for wave i. If wave i has no
-             * size, or matches none of this environment's clients, pause after one client group. */
+            /* Pause when this environment reaches the size planned for the earlier wave i, in case
+             * it missed that wave. If wave i has no size or matches no client here, pause after one
+             * client group. */
             int64_t bound = want && count_matching_units(&one, i)
                                 ? bound_to_reach(s, &one, UINT64_C(1) << i, want)
                                 : bound_to_reach(s, &one, UINT64_MAX, 1);
@@ -241,9 +242,8 @@ int64_t rollout_client_hash_at_which_wave_pauses(const struct rollout_plan *p,
 
 struct application {
     int64_t units, down;
-    /* `last` and `last_down` identify the client group that was most recently counted in `units`
-     * and in `down`, respectively, so that a group with several clients is counted once. Each holds
-     * the group's hash bucket plus 1. */
+    /* The client groups that were last counted in `units` and in `down`, each as its hash bucket
+     * plus 1. They keep a group with several clients from being counted twice. */
     int64_t last, last_down;
 };
 
@@ -306,8 +306,8 @@ struct wave_builder {
     struct span label; /* the client label whose distinct values fill the `zones` array */
     struct rollout_client_group_counts zones[ROLLOUT_WAVES_MAX];
     struct rollout_wave waves[ROLLOUT_ALL_WAVES_MAX];
-    /* `n` is the number of items in `waves`, and `end` is the current limit for `n`. The limit is
-     * set once for the config waves and again for the flag waves. */
+    /* `n` counts the elements of `waves`, and may grow up to `end`. Configs and flags each get
+     * their own allowance of waves, so `end` is set again before the flag waves are added. */
     size_t n_zones, n, end;
     bool over;
 };
@@ -401,10 +401,11 @@ static bool groups_by(const struct rollout_plan *p, const char *label)
     return false;
 }
 
-/* True if the rollout assigns clients to waves by labels, such as "zone", but the client `x` has
- * none of those labels, except possibly its name (the label "client"). Only the hash of the
- * client's labels is available here, so the function compares it with the hash of a client that has
- * the same name and no other labels. */
+/* True if the client `x` has none of the labels by which the plan groups clients, such as "zone".
+ * The label "client", which holds its name, is ignored.
+ *
+ * Only the hash of x's labels is known here. So it is compared with the hash that x would have with
+ * nothing but its name. */
 static bool lacks_unit_labels(const struct rollout_plan *p, const struct rollout_client *x,
                               struct arena *arena)
 {
@@ -418,9 +419,9 @@ static struct span host_or_instance(const struct rollout_client *x)
     return x->host.len ? x->host : x->instance;
 }
 
-/* True if the first wave should reach only some clients, but the labels by which the plan groups
- * clients (its "by" field) do not distinguish the hosts. That happens if no client has those
- * labels, or if there is one region and all its clients have the same label values. */
+/* True if the first wave should reach only some hosts, but the plan's grouping labels ("by") cannot
+ * tell the hosts apart. Either no client has those labels, or all clients have the same values for
+ * them. */
 static bool hosts_are_inseparable(const struct wave_builder *b,
                                   const struct rollout_client *clients, size_t n)
 {
@@ -442,9 +443,8 @@ static bool hosts_are_inseparable(const struct wave_builder *b,
         }
         spans_hosts = spans_hosts || !span_equal(host_or_instance(x), host_or_instance(unit));
     }
-    /* Report a problem if the clients span several hosts but their labels cannot separate them,
-     * because the labels are missing or all equal. Equal labels count only if there is no other
-     * region, whose clients are not known here and may have different labels. */
+    /* Equal labels on all clients are a problem only if there is a single region. Otherwise the
+     * clients of other regions, which are not known here, may have different labels. */
     return spans_hosts && (missing || (equal && b->regions.n <= 1));
 }
 
@@ -476,10 +476,11 @@ static const char *add_for_configs(struct wave_builder *x)
     return NULL;
 }
 
-/* Makes sure that flags are also rolled out with a small first wave, if a guard requires the
- * rollout and the plan's first wave applies only to configs. Adds a flag wave with the percentage
- * of that first wave, but at most 1%. Adds nothing if `next_share`, the size of the next flag wave,
- * is already that small. */
+/* Adds a small first wave for flags, if a guard requires the rollout. It is called when the plan's
+ * own first wave applies only to configs.
+ *
+ * The new wave copies that wave's percentage, capped at 1%. It is left out unless it is smaller
+ * than the next flag wave, whose size is `next_share`. */
 static void replace_first_wave(struct wave_builder *x, int64_t next_share)
 {
     if (!x->asked->guarded || !x->asked->n_waves)
@@ -491,9 +492,9 @@ static void replace_first_wave(struct wave_builder *x, int64_t next_share)
         add_wave(x, (struct rollout_wave){ .share = share });
 }
 
-/* Adds the waves that roll out feature flags to end users. If the rollout also changes configs, it
- * skips the requested waves that have a "where" or "each" filter, because those filters then
- * describe client applications, not end users. */
+/* Adds the waves that roll out flags to end users. In a rollout of both configs and flags, a
+ * "where" or "each" filter selects client applications instead of end users. Waves with such a
+ * filter are then not used for the flags. */
 static const char *add_for_flags(struct wave_builder *x)
 {
     static const int64_t percents[] = { 1, 10, 50 };
