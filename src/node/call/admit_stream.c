@@ -7,19 +7,19 @@
 #include "node/call/admit.h"
 #include "node/call/call_int.h"
 
-/* Limits for three kinds of stream message: a new client's initial state, a full state update, and
- * individual changes. A kind is delayed once all send queues together use its percentage of
- * --queue-bytes-max. The thresholds differ so that new clients cannot delay established ones, and
- * the large updates of flagd and xDS cannot delay watches. */
+/* A stream message is delayed once all send queues together reach a percentage of
+ * --queue-bytes-max. The percentage depends on the message:
+ * - A new client's initial state waits first, so that new clients cannot delay established ones.
+ * - The large, full updates of flagd and xDS wait next, so that they cannot delay watches.
+ * - Individual changes wait last. */
 enum { INITIAL_STATE_PERCENT = 100, FULL_STATE_PERCENT = 150, CHANGES_PERCENT = 200 };
 /* While memory is short, a client must empty its send queue within this time or its stream is
  * aborted, even if the client is still reading. */
 enum { STREAM_DRAIN_S = 60 };
 
-/* True if the send queues use at most `percent` of --queue-bytes-max. Their size is estimated as
- * the total memory use minus the memory outside the queues, which is measured on each tick. Any
- * growth since the last tick thus counts as queue memory. The memory outside the queues is
- * subtracted because it could otherwise keep the streams paused forever. */
+/* True if the send queues use at most `percent` of --queue-bytes-max. Other network memory
+ * (non_queue_bytes) does not count, because it could keep the streams paused forever. It is
+ * measured only once per tick, so any growth in between is attributed to the queues. */
 static bool queues_are_below(const struct serve *s, size_t percent)
 {
     return net_memory_used_bytes(s->net) <= s->non_queue_bytes + s->queue_bytes_max * percent / 100;

@@ -35,8 +35,8 @@ void call_audit_refusal(struct call *call, enum err e)
     call_save_forwarded_error_for_audit(call, e);
     if (call->audited || !call->node->params.audit_log[0])
         return;
-    /* Audit a denied read of a secret. Other refusal paths do this too, but a gRPC call that fails
-     * authentication does not pass through them. */
+    /* Audit a denied read of a secret. For a gRPC call that fails authentication, this is the only
+     * place that does so. */
     audit_log_if_secret_denied(call, e);
     if (call->writes || is_rest_write(call)) {
         audit_log_rejected_write(call, NULL, 0, e);

@@ -160,10 +160,10 @@ static void trim_done(struct job *job)
     b->busy = false;
 }
 
-/* Starts a backup if one is due, or deletes old backups if disk space is short. Followers delete
- * backups too, because a former leader still has its own, and needs the space as its store grows.
- * The size of the next checkpoint or backup is estimated from the store's memory use, which is an
- * upper bound. */
+/* Starts a backup if one is due, or deletes old backups if disk space is short. Followers also
+ * delete backups, because they may have some from their time as leader.
+ *
+ * The store's memory use serves as an upper bound for the size of the next checkpoint or backup. */
 static void backups_tick(struct node *n)
 {
     struct backups *b = n->state.serve->backups;
@@ -179,8 +179,8 @@ static void backups_tick(struct node *n)
     b->busy = true;
     b->began_ms = loop_now_ms(n->loop);
     b->now_s = loop_wall_ms(n->loop) / 1000;
-    /* The folder scan stores the time of the newest backup in found_s. Preset it to the time that
-     * we already know, so that a failed scan does not lose that time. */
+    /* Keep the known time of the newest backup in case the folder scan fails. A successful scan
+     * overwrites found_s. */
     b->found_s = b->newest_s;
     b->interval_s = n->params.backup_interval_s;
     b->wanted_bytes = member_bytes + (scans ? size : 0);
@@ -192,11 +192,10 @@ static void backups_tick(struct node *n)
 
 /* ---- the overdue alarm ---- */
 
-/* True if the leader should raise the alarm for overdue backups. Two conditions must hold.
- *
- * First, this member's last attempt has failed or hung, so a new leader gets to try before it
- * raises the alarm. Second, the newest backup is older than two intervals. The second is waived if
- * the disk is too full, because waiting would not fix that. */
+/* True if the leader should raise the alarm for overdue backups. Both of these must hold:
+ * - This member's last attempt has failed or hung. So a new leader always tries a backup first.
+ * - The newest backup is older than two intervals, or the disk is too full for a backup. Waiting
+ *   would not fix a full disk. */
 static bool is_overdue(const struct backups *b)
 {
     const struct node *n = b->node;

@@ -93,8 +93,8 @@ struct call {
     bool begun;          /* the response headers have been sent */
     bool ended;          /* the response is complete */
     bool pushes;         /* the call is a push stream; admit_stream.c limits its send queue */
-    /* For a push stream: the number of seconds, since its send queue was last empty, during which
-     * the member was short of memory. */
+    /* Seconds that this push stream has had unsent data while the member was short of memory. Reset
+     * when its send queue is empty. */
     uint8_t undrained_s;
     bool input_over;
     bool watches_health;
@@ -118,8 +118,8 @@ struct call {
     const struct span *token_owner;
     /* The reason that the caller gave for a Vault request, for the audit log; may be NULL. */
     const struct span *vault_reason;
-    /* JSON fields for the audit record of a refusal that has no other source for the
-     * write's keys, such as a refusal by another region; may be NULL. */
+    /* The keys that the call writes, as JSON fields; may be NULL. If the write is refused, for
+     * example by another region, the audit record falls back on these keys. */
     const char *audit_keys;
     bool audited;  /* True once the outcome of the current attempt is in the audit log. */
     bool admitted; /* True once the call has been counted against the rate limits. */
@@ -284,9 +284,11 @@ void call_handle_mcp_request(struct call *call, const struct http_request *r);
 void call_dispatch_rest(struct call *call);
 void call_send_rest_to_store(struct call *call); /* dispatches call->rest->request */
 void call_answer_rest(struct call *call, const struct reply *reply);
-/* Checks the caller's permissions for call->rest->request. A handler needs this if it does not send
- * the request to the store, or if it sends the response headers before it does. Returns false if
- * the call has been refused. */
+/* Checks the caller's permissions for call->rest->request. Returns false if the call has been
+ * refused.
+ *
+ * The store normally makes this check. A handler must call this function if it bypasses the store,
+ * or if it sends the response headers first. */
 bool call_authorize_rest(struct call *call);
 /* Starts an event stream as the response: a gRPC stream, a WebSocket or server-sent events. on_text
  * receives WebSocket messages and may be NULL. Returns false if the call has been refused. */
@@ -294,10 +296,12 @@ bool call_begin_events(struct call *call, void (*on_text)(struct call *call, str
 void call_free_upgrade_request(struct call *call); /* frees call->http of an open WebSocket */
 void snapshot_handle_rest(struct call *call);
 
-/* These functions write to a flagd stream. call_flagd_send_ready sends the initial messages, or
- * the current document, unless they were already sent. call_flagd_send_changes reports changed
- * flags. They send only what `user` may read. If they set the field `error` of struct flagd_call,
- * the caller must end the call. */
+/* These functions write to a flagd stream, and send only what `user` may read.
+ * - call_flagd_send_ready sends the current flag definitions on a sync stream. On an event stream,
+ *   it sends the initial messages once.
+ * - call_flagd_send_changes reports changed flags.
+ *
+ * The caller must end the call if they set flagd_call.error. */
 void call_flagd_send_ready(struct call *call, struct span user);
 void call_flagd_send_changes(struct call *call, struct span user, const struct watch_batch *batch);
 struct flagset_period;

@@ -1,13 +1,10 @@
 /* Handles deferred responses, which a network thread encodes directly from key versions in the
  * store.
  *
- * The core thread must not free a version that a network thread may still read. Versions are freed
- * by a compaction, or when a checkpoint replaces the state. Before either, the core thread waits
- * until the network threads have encoded their pending responses
- * (net_threads_have_finished_encoding).
- *
- * It defers no new responses until that work is done, so a compaction has to wait for the network
- * threads only once. */
+ * A compaction or a received checkpoint frees versions that a network thread may still be reading.
+ * So the core thread first waits until the network threads have encoded their pending responses. It
+ * then encodes new responses itself until the versions are freed, so that it has to wait only
+ * once. */
 #include "node/call/call_int.h"
 
 struct arena *call_get_arena_for_deferred_encoding(struct call *call)

@@ -89,16 +89,16 @@ struct serve {
     size_t queue_bytes_max; /* limit on the memory of all connection queues */
     size_t non_queue_bytes; /* memory outside stream queues; 0 if not measured */
     bool status_is_public;  /* true if --listen-metrics has a non-loopback address */
-    /* True if authentication must be enabled, because nothing else protects some listener on a
+    /* True if authentication must be enabled, because it is the only protection of a listener on a
      * non-loopback address. */
     bool auth_needed;
     size_t body_bytes_max; /* request body limit, except for imports */
     char body_limit[200];  /* error text that states the body size limit */
     struct ws_limits ws_limits, gate_ws_limits;
     struct gateway_access access;
-    /* `answering` is the call whose REST response is being encoded. `secret_withheld` is set if a
-     * secret was left out of that response, because the call has not yet waited for the read index
-     * that reading a secret requires. */
+    /* `answering` is the call whose REST response is being encoded. `secret_withheld` is set if the
+     * response needs a secret, which may be read only after a read index. The call then waits for a
+     * read index and reads again. */
     struct call *answering;
     bool secret_withheld;
     bool told_ready;

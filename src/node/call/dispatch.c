@@ -70,13 +70,13 @@ static void run_held_messages(struct call_request *request)
         call_gateway_resume(call);
 }
 
-/* True if the gRPC call must wait for a read index before it starts. This applies to watches, flagd
- * streams, snapshots and Status, which use this member's state directly. They wait if the client's
- * consistency level or staleness limit requires it. If there is no leader, a watch or snapshot that
- * exceeds its staleness limit does not wait, and dispatch() refuses it at once.
- *
- * Status does not wait for the consistency level "home", because clients may send that level with
- * every call only to have their writes forwarded. */
+/* True if the gRPC call must wait for a read index before it starts. This concerns the methods that
+ * use this member's state directly:
+ * - Watches, snapshots and flagd streams wait if the client's consistency level requires it.
+ * - They also wait if the client's staleness limit is exceeded. Without a leader, such a watch or
+ *   snapshot is refused at once instead.
+ * - Status waits only for the level "linearizable". It ignores the level "home", which clients may
+ *   send with every call just to have their writes forwarded. */
 static bool method_needs_barrier(struct call *call)
 {
     enum grpc_kind kind = call->method->kind;
@@ -106,12 +106,11 @@ bool call_buffer_message_until_read_index(struct call *call, struct span message
 
 /* ---- retrying a denied request, in case this member has not yet applied a new permission ---- */
 
-/* Retries gRPC messages that were denied, after waiting for a read index, because this member may
- * not have applied a newly granted permission.
+/* Waits for a read index, and then retries a gRPC message that was denied. The wait lets this
+ * member apply a newly granted permission. A second denial is final.
  *
- * If the first message is denied again, the denial is final. Any further messages are lease
- * keep-alives on the same stream. They may have arrived after the read index was obtained, so each
- * may wait for another read index if it is denied. */
+ * Lease keep-alives that the stream has buffered meanwhile are handled next. They may be newer than
+ * the read index, so each denied one gets its own wait and retry. */
 static void run_denied_messages(struct call_request *request)
 {
     struct call *call = request->call;
@@ -191,8 +190,8 @@ static bool reads_state(const struct request *r)
 static bool store_is_ready(const struct call *call, const struct request *r)
 {
     const struct node *n = call->node;
-    /* Detect an unseal request. It has no request type of its own, but no other action on the seal
-     * route uses REQUEST_AUTH_STATUS. */
+    /* An unseal request has no request type of its own. It is the only request on the seal route
+     * that has the type REQUEST_AUTH_STATUS. */
     if (r->type == REQUEST_AUTH_STATUS && call->rest && call->rest->route == ROUTE_SEAL_ACTION)
         return member_can_handle_unseal_request(n);
     if (r->type == REQUEST_STATUS || r->type == REQUEST_HEALTH)
@@ -202,8 +201,9 @@ static bool store_is_ready(const struct call *call, const struct request *r)
     return r->serializable || is_watch(r) ? cluster_can_serve_reads(n) : cluster_auth_is_loaded(n);
 }
 
-/* Returns an error if authentication must not be disabled, because this member would then stop
- * serving, or refuse to restart on its public address. */
+/* Checks that authentication may be disabled. It must stay enabled if --initial-root-password-file
+ * is set, or if it is the only protection of a public listener. This member would otherwise stop
+ * serving, or refuse to restart. */
 static enum err check_auth_is_optional(const struct node *n)
 {
     if (n->params.initial_root_password_file[0])
@@ -270,9 +270,9 @@ static void store_read(struct call *call, const struct request *r, struct span m
         store_barrier(call, message);
 }
 
-/* Starts a write to the store. A raw write (through the key-value API) that a guard could apply to
- * is checked on this member. The member therefore first waits for a read index, so that it has
- * applied every guard and reference that was committed before the write arrived. */
+/* Starts a write to the store. A raw write first waits for a read index if a guard could cover it.
+ * This member checks such a write itself, so it must have applied all committed guards and
+ * references. */
 static void store_write(struct call *call, const struct request *r, struct span message)
 {
     struct node *n = call->node;
@@ -354,9 +354,9 @@ void call_on_leader_lease_ttl(struct call *call, enum err e, int64_t ttl_ms)
         return;
     }
     call->looked_ms = e == ERR_OK ? ttl_ms : -1;
-    /* The leader may not know the lease yet, because a leader with a slow disk can apply a lease
-     * grant later than its followers. So wait for another read index. If the lease still exists
-     * here after that, it has not expired, and its TTL has not started to count down. */
+    /* "Not found" does not prove that the lease has expired: a leader with a slow disk can apply a
+     * lease grant later than its followers. So wait for another read index. If the lease then still
+     * exists here, it is new and has its full TTL. */
     if (e == ERR_LEASE_NOT_FOUND) {
         forward_await_read_index(call->node, &call->waiter, 0);
         return;
@@ -383,8 +383,8 @@ void call_renew_lease(struct call *call, int64_t lease)
         leasing_renew_lease(n, &call->waiter, lease);
     else if (call_lacks_leader(call))
         call_end(call, ERR_NO_LEADER);
-    /* Answer a renewal of lease ID 0 here, because forward_await_read_index would mistake it for a
-     * read. */
+    /* Answer a renewal of lease ID 0 here. It cannot be forwarded, because forward_await_read_index
+     * treats ID 0 as a plain read index request. */
     else if (lease == 0)
         call_postpone_behind_other_calls_on_conn(call, answer_renewal_of_lease_zero, ERR_OK);
     else
@@ -398,9 +398,9 @@ static bool is_raw(const struct call *call)
     return !call->rest || rest_is_raw_kv_request(call->rest);
 }
 
-/* Starts a write of etcd's Lock or Election service. Write permissions are checked when the request
- * is applied. A client that waits for a lock or for leadership also reads the other waiters' keys,
- * and this member checks that read permission beforehand. */
+/* Starts a write of etcd's Lock or Election service. Lock and Campaign also read the other waiters'
+ * keys, so this member first checks the caller's read permission. The write permission is checked
+ * later, when the request is applied. */
 static void store_lock(struct call *call, const struct request *r, struct span message,
                        bool may_catch_up)
 {

@@ -40,9 +40,8 @@ static int rest_route(const struct call *call)
 static bool takes_several_steps(const struct call *call, const struct request *r)
 {
     int route = rest_route(call);
-    /* If a secret's encryption keys do not exist yet, a first proposal creates them and a second
-     * writes the secret. The first is recognized by REQUEST_BY_NODE, which means that it runs with
-     * the server's own permissions. */
+    /* Writing a secret takes two proposals if its encryption keys must be created first. Only the
+     * proposal that creates the keys has the server's own permissions (REQUEST_BY_NODE). */
     if (route == ROUTE_SECRET || route == ROUTE_SECRETS)
         return r->auth_revision == REQUEST_BY_NODE;
     if (route == ROUTE_ACCOUNT || route == ROUTE_ROLE)

@@ -9,7 +9,8 @@
 struct call;
 struct node;
 
-/* Answers or continues the call. The result is valid only during the callback. */
+/* Receives the encoder's output, typically to send it as the call's response. `result` is valid
+ * only during the callback. */
 typedef void call_encoded_fn(struct call *call, void *context, const struct encoded *result);
 
 /* Runs and closes the encoder. Calls `done` at once or later, unless the call ends first. */
@@ -17,9 +18,9 @@ void call_run_response_encoder(struct call *call, struct encoder *encoder, call_
                                void *context);
 /* Puts a result into a cache. The call may have ended, but its arena is still valid. */
 typedef void call_store_encoded_fn(struct node *n, void *context, const struct encoded *result);
-/* Like call_run_response_encoder, but always runs the encoder on a worker thread. It calls `store`
- * to cache the result, and then `done`. `store` is called even if the client has disconnected, so
- * that the client's retry finds the result.
+/* Runs and closes the encoder, always on a worker thread. Then calls `store` to cache the result,
+ * and finally `done`. `store` is called even if the client has disconnected, so that the client's
+ * retry finds the result.
  *
  * The encoder's input does not count against the memory budget, so each API must run only one such
  * encoder at a time. */

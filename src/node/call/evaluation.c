@@ -72,11 +72,11 @@ static bool can_share(const struct evaluation *e, bool flagd, struct span enviro
            span_equal(e->text, text);
 }
 
-/* Creates an evaluation of all flags. `text` is the evaluation context, which the server has
- * encoded as JSON.
+/* Creates an evaluation of all flags. `text` is the client's evaluation context, re-encoded as JSON
+ * by the server.
  *
- * Returns NULL if `text` exceeds the limits for a context. The request was validated already, but
- * in the client's encoding, which may be shorter than ours or, with gRPC, not JSON at all. */
+ * Returns NULL if `text` exceeds the limits for a context. That can happen even though the request
+ * was validated, because re-encoding can make the context larger. */
 static struct evaluation *create_evaluation(struct node *n, bool flagd, struct span environment,
                                             struct span text)
 {

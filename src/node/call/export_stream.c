@@ -117,9 +117,9 @@ bool export_stream_try_begin(struct call *call, const struct reply *reply)
     return true;
 }
 
-/* Ends an export with an error. If the response has already started, all it can do is abort the
- * stream. That does not happen for data that cannot be exported, which is detected before the
- * response starts. */
+/* Ends an export with an error response, or aborts the stream if the response has already started.
+ * Data that cannot be exported is detected before the response starts, so it always gets an error
+ * response. */
 static void fail_export(struct export_stream *x, enum err e)
 {
     struct call *call = x->call;

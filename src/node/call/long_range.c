@@ -143,11 +143,10 @@ static enum err open_parts(struct long_range *x, const struct request *r)
     return e;
 }
 
-/* True if a new large read must wait for a pending compaction to free memory.
+/* True if a new large read must wait until a pending compaction has freed its memory. Running reads
+ * block the compaction, so overlapping reads could otherwise block it forever.
  *
- * A running read keeps old key versions from being freed, so an endless series of overlapping reads
- * would block the compaction forever. If something other than these reads is blocking it, waiting
- * would not help, and the new read starts at once. */
+ * A read does not wait if something other than large reads is blocking the compaction. */
 static bool has_to_wait(const struct node *n)
 {
     struct kv_stats stats;

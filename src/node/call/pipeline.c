@@ -155,9 +155,9 @@ static bool pass_barrier(struct call_request *request, enum call_consistency con
     }
     request->stage = CALL_AT_BARRIER;
     request->barrier = consistency;
-    /* Set the deadline for getting a read index from a leader that is slow but reachable. For an
-     * ordinary read, patience_ms is below CALL_CONFIRM_MS; the read waits only that long and then
-     * uses possibly stale data. Other requests may wait up to CALL_SLOW_LEADER_MS. */
+    /* Set how far the wait for a read index may be extended if the leader is slow but reachable.
+     * The short wait of an ordinary read is never extended; the read uses possibly stale data
+     * instead. Longer waits can extend to CALL_SLOW_LEADER_MS. */
     request->barrier_limit_ms =
         loop_now_ms(n->loop) + (patience_ms < CALL_CONFIRM_MS ? patience_ms : CALL_SLOW_LEADER_MS);
     if (consistency == CALL_AVAILABLE)
@@ -184,10 +184,10 @@ static enum err authorize(struct call_request *request)
 
 /* True if the request counts against the rate limit of the prefix that contains item.key.
  *
- * If item.verb is CALL_ANYONE or CALL_USER, no permission on the key has been checked. The request
- * then counts only if the caller has some permission under the key, because otherwise anyone could
- * use up another team's limit. If request->credential_optional is set, it always counts, because
- * its API has done its own authorization. */
+ * It counts only if the caller has some permission on or under the key. Otherwise anyone could use
+ * up another team's limit. The permission is looked up only for CALL_ANYONE and CALL_USER, because
+ * other verbs are already authorized. A request with credential_optional was authorized by its own
+ * API. */
 static bool counts_against_prefix(const struct call_request *request, struct call_resource item)
 {
     struct node *n = request->call->node;
@@ -323,10 +323,11 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
     return true;
 }
 
-/* True if the write depends on state that a member has read: the member built the write from that
- * state, or checked it against guards. Such a write fails if that state changes before it commits.
- * If it keeps failing, the leader briefly delays competing writes of the same kind
- * (node/replica/write_turn.h). Other key-value writes and lock operations are never delayed. */
+/* True if a member built the write from its state, or checked it against guards. Such a write must
+ * be retried if the state changes before it commits.
+ *
+ * The leader holds back only these writes during another member's write turn
+ * (node/replica/write_turn.h). Other key-value writes and lock operations are never held back. */
 static bool is_planned(const struct call *call, const struct request *r)
 {
     bool keys = r->type == REQUEST_TXN || r->type == REQUEST_PUT || r->type == REQUEST_DELETE;
@@ -342,13 +343,12 @@ static enum err send_proposal(struct call *call, const struct request *r, bool p
                    : replica_propose(call->node, r, &call->waiter, 0);
 }
 
-/* True for the two writes with which a process takes over running a sink: granting its lease, and
- * putting the sink's lock key with that lease. A full store must accept them from its reserve
- * space, or the sink could not export a flag that has been switched off.
+/* True if the write is needed to start a sink process: the grant of its lease, or the put of its
+ * lock key. These writes may use the space reserve, so that a kill switch still reaches the sink's
+ * target when the store is full.
  *
- * Only writes from this member's child processes qualify, because no other client is known to run a
- * sink. A sink's status reports do not qualify, because one report per second would use up the
- * reserve space. */
+ * Only this member's child processes qualify, because no other client is known to run a sink.
+ * Status reports do not qualify, because one per second would use up the reserve. */
 static bool takes_over_sink(const struct call *call, const struct request *r)
 {
     if (!call->from || !call->from->child)
@@ -358,8 +358,9 @@ static bool takes_over_sink(const struct call *call, const struct request *r)
             r->txn.success[0].type == KV_OP_PUT && r->txn.success[0].put.lease);
 }
 
-/* Proposes a write. Also returns ERR_OK if the call was forwarded to another region or has already
- * been refused for the storage quota. */
+/* Proposes a write. If it returns an error, the caller must refuse the call. ERR_OK can also mean
+ * that the call was already handled: forwarded to another region, or refused for the storage
+ * quota. */
 static enum err propose(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
@@ -385,10 +386,9 @@ static enum err propose(struct call *call, const struct request *r)
         return ERR_OK;
     if (r->type == REQUEST_COMPACT && r->compact.physical)
         call_await_physical_compaction(call);
-    /* `fence` holds compares that fail the write if the data that the guards checked has changed
-     * since. The compares use this region's revision numbers, which mean nothing in another region.
-     * They are therefore attached only at this point, where it is certain that the write will not
-     * be forwarded to another region. */
+    /* Attach the compares that fail the write if its guard check has become outdated. This must
+     * come after any forwarding to another region, because the compares use this region's revision
+     * numbers. */
     if (fence) {
         fenced = *r;
         fenced.fence = fence;
@@ -413,9 +413,9 @@ void call_commit(struct call_request *request, const struct request *r)
         write.auth_revision = request->auth_revision;
     if (r->auth_revision != REQUEST_BY_NODE || (request->user.len && !request->keeps_author))
         write.author = request->user;
-    /* Writes that conflict on one key retry one at a time, in a queue for that key. Normally that
-     * is the key of the first compare. But all writes that put "confman/fence"
-     * (core/config/fence.c) conflict with each other, so they use that key's queue. */
+    /* Choose the queue in which the write waits for its retry after a conflict. There is one queue
+     * per key, and a write normally uses the key of its first compare. Writes that put the fence
+     * key all conflict with each other, so they share the fence key's queue. */
     if (r->type == REQUEST_TXN && r->txn.n_compares && !request->queue_next)
         request->queue =
             hash_bytes(machine_puts_fence(r) ? keys_prefix(KEYS_FENCE) : r->txn.compares[0].key, 0);
@@ -521,9 +521,8 @@ static void on_read_index(struct call *call, enum err e)
         call_refuse(request, e);
 }
 
-/* Makes a linearizable request get a new read index before it runs again. This also applies to a
- * request with a maximum staleness, which needs a read index once this member's state is too
- * old. */
+/* Discards the request's read index, so that it is not reused when the request runs again. This
+ * applies to strict requests, and to requests with a maximum staleness. */
 static void expire_read_index(struct call_request *request)
 {
     if (request->consistency == CALL_STRICT || request->call->bounded)
@@ -561,9 +560,9 @@ void call_suspend(struct call_request *request, int64_t timeout_ms)
 
 void call_resume(struct call_request *request)
 {
-    /* A waiting request is normally woken by a committed change, and then stays linearizable
-     * without a new read index. If there is no leader, a commit cannot be what woke the request, so
-     * it needs a new read index. */
+    /* Require a new read index if there is no leader. A request that a commit has woken is still
+     * linearizable and needs none. But without a leader, something other than a commit must have
+     * woken it. */
     if (request->stage == CALL_WAITING && !replica_leader_id(request->call->node))
         expire_read_index(request);
     if (request->stage == CALL_RUNNING || request->stage == CALL_WAITING)
@@ -707,8 +706,8 @@ void call_submit_read_barrier_request(struct call *call, struct call_request *re
 {
     struct request who = { .type = REQUEST_TXN };
     *request = (struct call_request){ .ops = ops, .consistency = CALL_STRICT, .unmetered = true };
-    /* If the caller has a valid credential now, it must still be valid after the wait, so that a
-     * revocation is noticed. A caller without one may be using a public route, so let it pass. */
+    /* Require a valid credential after the wait only if the caller has one now. This catches a
+     * revocation during the wait, and still lets callers without a credential use public routes. */
     request->credential_optional = login_set_request_author(call, &who) != ERR_OK;
     call_submit(call, request);
 }

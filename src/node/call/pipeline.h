@@ -38,16 +38,16 @@
 
 enum {
     CALL_CATCH_UP_MS = 250, /* How long a CALL_AVAILABLE read waits for its read index. */
-    /* How long a write with CALL_AVAILABLE consistency waits for its read index. The same limit
-     * applies in call_pass_or_await_read_barrier. */
+    /* How long a CALL_AVAILABLE write waits for its read index. It also applies to a running
+     * request that turns out to need one (call_pass_or_await_read_barrier). */
     CALL_CONFIRM_MS = 1000,
     /* While this member still receives messages from the leader, the wait for a read index is
      * extended from CALL_CONFIRM_MS up to this limit. */
     CALL_SLOW_LEADER_MS = 3000,
     /* A write fails with ERR_TOO_MANY_REQUESTS after this many conflicts. */
     CALL_ATTEMPTS_MAX = 200,
-    /* Every conflicting write gets this many attempts. It gets more only while the number of
-     * attempts times the body size is within CALL_RETRY_BYTES_MAX. */
+    /* A conflicting write gets at least this many attempts. Further attempts are allowed while
+     * attempts * body size <= CALL_RETRY_BYTES_MAX. */
     CALL_ATTEMPTS_MIN = 8,
     CALL_RETRY_BYTES_MAX = 16 << 20,
 };
@@ -56,9 +56,10 @@ enum {
  * if the write may not be retried. */
 bool call_begin_retry(struct call *call, unsigned attempts);
 
-/* Called when a wait for the quorum has timed out. If this member still hears from the leader, the
- * network is probably only slow. Then sets `timer` to expire again shortly and returns true, unless
- * the loop time has reached limit_ms. */
+/* Extends a wait for the quorum that has timed out, by setting `timer` again. It does so only while
+ * this member still hears from the leader, which suggests that the network is just slow. It never
+ * extends the wait once the loop time has reached limit_ms. Returns true if the wait was
+ * extended. */
 bool call_extend_quorum_wait(struct node *n, struct loop_timer *timer, int64_t limit_ms);
 
 /* True if /health/ready reports the member as ready, or if the member is unready only because an
@@ -112,9 +113,9 @@ struct call_ops {
     /* Called when the write was applied and its compares succeeded. Like the `run` callback, it
      * must then answer the call, refuse it, commit another write or wait. */
     void (*committed)(struct call_request *request, const struct reply *reply);
-    /* Decides whether to retry a failed transaction that has both the server's compares and the
-     * client's own conditions. Returns false if a client's condition failed. The request is then
-     * not retried, and the `committed` callback gets the reply. */
+    /* Called when a transaction's compares have failed. Returns true if a compare that the server
+     * added has failed, so that the request is retried. Returns false if the client's own condition
+     * has failed; the `committed` callback then gets the reply. */
     bool (*is_conflict)(struct call_request *request, const struct reply *reply);
     /* Encodes the error response when any pipeline step refuses the request. If NULL, call_end
      * sends the protocol's default error response. */
@@ -148,9 +149,8 @@ struct call_request {
     bool credential_optional;
     /* True for an unseal request. It needs no permissions, so it may run before they are loaded. */
     bool unseals;
-    /* call_commit normally records the caller as a write's author, even if the write uses the
-     * server's own permissions (REQUEST_BY_NODE). If this is set, such a write keeps the author
-     * that is already in its request. */
+    /* If set, a write with the server's own permissions (REQUEST_BY_NODE) keeps its `author` field.
+     * By default, call_commit replaces the author with the caller. */
     bool keeps_author;
 
     /* The pipeline sets the following fields before it runs the callbacks in `ops`. */
@@ -233,10 +233,11 @@ void call_resume(struct call_request *request);
 /* Applies the rate limits to a request that was exempt from them, as when a heartbeat turns out to
  * change something. Fails with ERR_RATE_LIMITED or ERR_TOO_MANY_REQUESTS. */
 enum err call_apply_rate_limits(struct call_request *request) MUST_CHECK;
-/* Charges the write `r` to the rate limits of its key prefixes, at most once. This is for writes
- * whose keys were not yet known when the pipeline admitted the request. `counted` is the request
- * that was charged at admission, or NULL; limits that were charged then are not charged again.
- * Fails with ERR_RATE_LIMITED. */
+/* Charges the write `r` to the rate limits of its key prefixes. Use it if the keys were not yet
+ * known when the request was admitted. Fails with ERR_RATE_LIMITED.
+ *
+ * Nothing is charged twice. A retry after a conflict is free, and so are the prefixes of `counted`,
+ * the request that was charged at admission. `counted` may be NULL. */
 enum err call_charge_write_to_rate_limits(struct call_request *request,
                                           const struct request *counted,
                                           const struct request *r) MUST_CHECK;
@@ -244,8 +245,8 @@ enum err call_charge_write_to_rate_limits(struct call_request *request,
  * transactions. The keys must already be authorized. */
 enum err call_rate_limit_keys(struct call *call, const struct request *counted,
                               const struct span *keys, size_t n_keys) MUST_CHECK;
-/* Sets the request's user to the one that was passed to login_set_identity. This is for protocols
- * that check their own credentials, and therefore set credential_optional. */
+/* Updates request->user after a protocol has authenticated the caller by itself and called
+ * login_set_identity. The request must have credential_optional set. */
 void call_set_request_user_from_login(struct call_request *request);
 /* Counts a call that is forwarded to another region against its user's rate limit. Fails with
  * ERR_RATE_LIMITED. */
@@ -269,10 +270,9 @@ bool call_admit_user(struct node *n, struct span user) MUST_CHECK;
  * total. Fails with ERR_ANSWER_TOO_LARGE or ERR_ANSWERS_FULL. */
 enum err call_reserve_response_memory(struct call *call, size_t bytes) MUST_CHECK;
 
-/* True if this event loop iteration has used up its time for requests (share.c). New calls are then
- * postponed automatically, but the messages of an open stream are not. So a stream's handler must
- * call this before it does costly work for a message, and on true leave the work to a later
- * iteration. */
+/* True if this event loop iteration has used up its time for requests (share.c). A stream's handler
+ * must check this before costly work on a message, and postpone the work if the time is up. Only
+ * new calls are postponed automatically. */
 bool call_event_loop_budget_is_spent(struct node *n);
 
 /* ---- authorizing single items (authorize.c) ---- */

@@ -31,9 +31,9 @@ struct regional_hooks {
      * Called for every flagd or Vault request, and for Consul and Eureka reads that carry a
      * cross-region session token. */
     bool (*local_read)(struct call *call, void (*go_on)(struct call *call));
-    /* Called before handling a message that a client has POSTed for its push stream. Rejects the
-     * call and returns false if the message starts a subscription, but this region lacks writes
-     * that the call's session token requires. */
+    /* Called for each message that a client POSTs for its push stream. A new subscription requires
+     * that this region has caught up with the call's session token. If it has not, the hook rejects
+     * the call and returns false. */
     bool (*may_subscribe)(struct call *call);
     /* Called before an xDS stream opens. If this region has not caught up with the call's session
      * token, rejects the call and returns false. */

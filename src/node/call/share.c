@@ -83,8 +83,8 @@ void call_postpone_behind_other_calls_on_conn(struct call *call,
 bool call_postpone_timer_if_loop_is_busy(struct node *n, struct loop_timer *expired_timer)
 {
     struct share *s = &n->state.serve->share;
-    /* Start a new time budget for this iteration's timers. They fire after new requests have been
-     * handled, and those could otherwise use up all the time. */
+    /* Give this iteration's timers their own time budget. New requests are handled first, and could
+     * otherwise leave no time for the timers. */
     if (!s->timers_began) {
         s->timers_began = true;
         begin_share(n);
@@ -152,8 +152,8 @@ static void route_http(struct call *call, enum err e)
 void call_route_or_postpone(struct call *call, const struct http_request *r)
 {
     /* Mark a postponed call as stateless, so that loading a checkpoint does not abort it. The call
-     * has not been routed yet, and may be a liveness probe that needs no store. If it turns out to
-     * need the store during the load, routing refuses it. */
+     * may be a liveness probe, which needs no store. A call that does need the store is refused
+     * when it is routed, if the checkpoint is still loading. */
     static const struct work_ops unrouted = { .stateless = true };
     if (!call_must_yield_to_event_loop(call)) {
         call_route_http_request(call, r);

@@ -13,9 +13,9 @@ struct call;
 struct http_answer;
 struct reply;
 
-/* The callbacks of a work item; unused ones may be NULL. A call's work items form a stack with
- * call->work on top. While a callback runs, its item is normally call->work. Only the callbacks of
- * the protocol handler can run while other items are stacked above it. */
+/* The callbacks of a work item; unused ones may be NULL. A call's work items form a stack, and only
+ * the top item (call->work) gets callbacks. The exception is the protocol handler at the bottom,
+ * which can also be called while other items are above it. */
 struct work_ops {
     const char *protocol; /* Protocol handlers only: the protocol's name in the audit log. */
     /* Protocol handlers that use call_authenticate_and_decode_http: decodes call->http, and submits
