@@ -55,9 +55,9 @@ static bool deletes_any_key(const struct kv *kv, const struct kv_delete *d, stru
     return kv_range(kv, &range, arena, &found) == ERR_OK && found.count;
 }
 
-/* True if the write disables a Vault auth method, as for revokes_mount_tokens. But false if the
- * method was disabled before and has no keys left to delete, because a client could otherwise
- * repeat the request until the space reserve is used up. */
+/* True if the write disables a built-in Vault auth method. Disabling a method again counts only if
+ * that deletes some key. Otherwise a client could repeat the request until the space reserve is
+ * used up. */
 static bool disables_mount(const struct write *w)
 {
     if (!revokes_mount_tokens(w))
@@ -76,11 +76,11 @@ static bool uses_secret_id(const struct write *w)
     return span_starts(w->put->key, SPAN(KEYS_SECRET_IDS)) && changes_a_field(w);
 }
 
-/* True if the transaction stores nothing but a Vault wrapping token and the small auth method
- * response that the token wraps. Responses from other paths are excluded, because the default
- * policy lets every token wrap arbitrary data. Rewrapping is excluded too: a client can repeat it
- * at will, and because it deletes a token, it would get the highest priority for reserved log
- * space. */
+/* True if the transaction only stores a small, wrapped response of a Vault auth method, and its
+ * wrapping token. Other uses of response wrapping could exhaust the space reserve:
+ * - The default policy lets every token wrap arbitrary data.
+ * - A client can rewrap a response any number of times. Each rewrap deletes a token, so it would
+ *   even get the highest priority on a full disk. */
 static bool wraps_response(const struct write *w)
 {
     const struct kv_op *first = &w->txn->success[0];
@@ -92,9 +92,11 @@ static bool wraps_response(const struct write *w)
            span_starts(token.path, SPAN("auth/"));
 }
 
-/* True if the put changes an existing user, role or configuration of a Vault auth method. The
- * prefix test also matches the key that marks a secret as imported (SECRETS_IMPORT_MARK). That is
- * harmless, because the put of the secret itself is still checked against the rule for secrets. */
+/* True if the put changes an existing user, role or configuration of a Vault auth method.
+ *
+ * The marker of an imported secret (SECRETS_IMPORT_MARK) has the same key prefix, so it also
+ * passes. That does not let an import use the space reserve, because the put of the secret itself
+ * must qualify separately. */
 static bool edits_auth_method(const struct write *w)
 {
     return w->old && span_starts(w->put->key, SPAN("confman/vault/data/"));
@@ -145,9 +147,9 @@ static size_t size_without_status(struct span value, struct arena *arena)
     return size;
 }
 
-/* True if the put updates a service instance's record, and nothing in the record grows except its
- * health status. That is how a Eureka client reports its health: it registers again. The status has
- * a size limit, so repeating such writes cannot keep growing the store. */
+/* True if the put registers an existing service instance again, and only its health status grows in
+ * size. Eureka clients report their health this way. The status has a size limit, so repeated
+ * reports cannot keep growing the record. */
 static bool reports_status(const struct write *w)
 {
     size_t rest = updates_instance(w) ? size_without_status(w->put->value, w->arena) : 0;
@@ -218,9 +220,10 @@ static bool is_being_rolled_out(const struct kv *kv, struct span key, struct are
     return false;
 }
 
-/* True if a put that switches a flag off is redundant, because the flag is already off. A flag has
- * several fields that can each switch it off. The put is not redundant if it sets such a field that
- * the stored flag has not set, or if it ends a rollout of the flag. */
+/* True if the put switches off a flag that is already off, and so is redundant. The put is still
+ * useful, and the result is false, in two cases:
+ * - It ends a rollout of the flag.
+ * - It switches the flag off through an additional field. A flag has several such fields. */
 static bool was_off(const struct write *w)
 {
     if (!w->old || !flagset_is_flag_switched_off(kv_value(w->old), w->arena))
@@ -319,9 +322,11 @@ static bool rejects_draft(const struct write *w)
     return false;
 }
 
-/* The puts that a full store still accepts; the first matching row applies. `bounded` means that
- * the put adds only a limited amount of data for each object that already exists, such as a flag.
- * Such a put is also exempt from prefix quotas. class_of_put lowers the class of some puts. */
+/* The puts that a full store still accepts; the first matching row applies. class_of_put may lower
+ * a row's priority (`class`).
+ *
+ * A `bounded` put is also exempt from prefix quotas, because it can add only a limited amount of
+ * data per existing object, such as a flag. */
 static const struct rule {
     enum keys_prefix_id keys;
     bool (*fits)(const struct write *w);
@@ -413,9 +418,8 @@ static enum reserve_class class_of_account_edit(const struct write *w, const str
     return revoked || replaces_key ? RESERVE_UPKEEP : RESERVE_LOGIN;
 }
 
-/* Returns the class that decides how much of a full store's reserve space a put may use. It is
- * normally the class of the matching `rule`. An edit that a client can repeat gets a lower class,
- * because every put adds a version to the store, even if the record does not grow. */
+/* Returns a put's priority for the space reserve, which is normally rule->class. An edit that a
+ * client can repeat gets a lower priority, because each repetition adds a version to the store. */
 static enum reserve_class class_of_put(const struct write *w, const struct rule *rule,
                                        const struct machine *m, const struct request *r)
 {
@@ -524,9 +528,9 @@ static enum log_priority priority_of_delete(const struct kv *kv, const struct kv
 static enum log_priority priority_of_txn(const struct kv *kv, const struct kv_txn *t,
                                          enum log_priority of_puts, struct arena *arena)
 {
-    /* If the write has a reserve class, take the priority from its success branch, even if its
-     * compares would fail now. Such a write is retried when a compare fails, but it has to be
-     * admitted to the log before the compare can fail. */
+    /* If the write qualifies for the space reserve, assume that its compares succeed. Otherwise a
+     * conflict would lower its priority, and a full disk would refuse it. The write must get into
+     * the log, so that its compare fails and it is retried. */
     bool succeeds = of_puts != LOG_PRIORITY_OTHER || kv_compares_hold(kv, t);
     enum log_priority best = LOG_PRIORITY_OTHER;
     for (size_t i = 0; i < (succeeds ? t->n_success : t->n_failure); i++) {
@@ -544,9 +548,8 @@ static enum log_priority priority_of_txn(const struct kv *kv, const struct kv_tx
     return best;
 }
 
-/* A command that applies another region's replication record gets emergency priority. That is
- * justified because a region that is out of space proposes such records only if they include an
- * emergency write. */
+/* Records from other regions get emergency priority. They are already filtered: a region that is
+ * out of space proposes them only if they include an emergency write. */
 static enum log_priority priority_of_region_command(const struct region_command *c)
 {
     if (c->kind == REGION_DO_RECORD)
@@ -559,10 +562,9 @@ static bool may_reduce_access(const struct auth_goal *g)
     return g && (g->deletes_user || g->exact || g->n_taken || g->n_roles_taken);
 }
 
-/* True if the state machine would deny the request for lack of permission. A denied request still
- * uses space in the Raft log, because it is authorized only when it is applied. The extra rules for
- * writes through the key-value API (r.plain) are skipped, because the member that received the
- * request has checked them. */
+/* True if the state machine would deny the request for lack of permission. Such a request would
+ * waste log space, because it is denied only when it is applied. The extra checks for raw writes
+ * (r.plain) are skipped, because the receiving member has already made them. */
 static bool is_denied(const struct machine *m, struct request r)
 {
     r.plain = false;
@@ -593,9 +595,9 @@ enum log_priority request_priority_for_log_space_on_full_disk(const struct machi
     };
     if (is_denied(m, *r))
         return LOG_PRIORITY_OTHER;
-    /* A change of users or roles (r->goal) that may reduce access gets emergency priority. Skip
-     * this test if the request has a reserve class, because the class of a service account edit
-     * already takes r->goal into account. */
+    /* A change of users or roles (r->goal) gets emergency priority if it may reduce access. If
+     * `class` is set, as for an edit of a service account, it already reflects the change of roles
+     * and is used instead. */
     if (!class && may_reduce_access(r->goal))
         return LOG_PRIORITY_EMERGENCY;
     if (r->type == REQUEST_DELETE)
@@ -607,8 +609,8 @@ enum log_priority request_priority_for_log_space_on_full_disk(const struct machi
     if (r->type == REQUEST_AUTHENTICATE &&
         auth_admin(m->auth, r->auth.user, auth_revision(m->auth)) == ERR_OK)
         return LOG_PRIORITY_RECOVERY;
-    /* Give priority to clearing a lease's TTL checkpoint, because a renewal cannot do without it.
-     * Writing a new TTL checkpoint is optional, and gets no priority. */
+    /* Give priority to clearing a lease's stored remaining TTL, because the lease cannot be renewed
+     * otherwise. Storing a new remaining TTL is optional, and gets no priority. */
     if (r->type == REQUEST_LEASE_NOTE && r->notes.n == 1 && !r->notes.items[0].remaining_ms)
         return LOG_PRIORITY_UPKEEP;
     if (by_type[r->type])

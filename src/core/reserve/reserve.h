@@ -11,8 +11,8 @@
 
 enum { RESERVE_BYTES = 16 << 20 };
 
-/* Returns the class that decides how much of a full store's reserve space the write may use, and
- * whether the write is also exempt from prefix quotas. */
+/* Returns the write's priority (class), which decides how much of the space reserve it may use.
+ * Also returns whether the write is exempt from prefix quotas. */
 struct request_reserve emergency_space_compute_write_priority(const struct machine *m,
                                                               const struct request *r,
                                                               struct arena *arena);
@@ -21,9 +21,9 @@ struct request_reserve emergency_space_compute_write_priority(const struct machi
  * revocation needs. */
 int64_t emergency_space_limit_for_write_priority(enum reserve_class class);
 
-/* The priority of a command when the disk is full and only the preallocated log space is left. Each
- * value is the amount of that space that the command must leave free for more urgent commands, in
- * units of 1/LOG_PRIORITY_PARTS of a log segment. */
+/* The priority of a command on a full disk, where only preallocated log space is left. A lower
+ * value is more urgent. The value is the space that the command must leave free, in units of
+ * 1/LOG_PRIORITY_PARTS of a log segment. */
 enum log_priority {
     LOG_PRIORITY_OTHER = 40, /* also used for denied commands, and for deletes that match nothing */
     LOG_PRIORITY_DELETE = 32,
@@ -42,9 +42,9 @@ enum log_priority request_priority_for_log_space_on_full_disk(const struct machi
                                                               enum reserve_class class,
                                                               struct arena *arena);
 
-/* True if a put replicated from another region might switch a flag off, end a rollout, delete a
- * secret's version or revoke access. The check cannot rely on the stored value being the one that
- * the put replaces, because earlier writes of the key may still be queued. */
+/* True if a put from another region might switch a flag off, end a rollout, delete a secret's
+ * version or revoke access. This is only an estimate. Earlier writes of the key may still be
+ * queued, so the value that the put will replace is unknown. */
 bool replicated_put_might_be_emergency_write(const struct kv *kv, struct span key,
                                              struct span value, struct arena *arena);
 bool deleting_key_might_revoke_access(struct span key);

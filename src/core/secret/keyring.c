@@ -148,14 +148,15 @@ struct keyring_loss keyring_find_keys_lost_in_conflict(struct span ring_key, str
     return out;
 }
 
-/* Returns the next version number of a transit key. After a forced failover, each home region takes
- * numbers from its own range, so that two regions never use the same one. `failover_epoch` is the
+/* Returns the next version number of a transit key. After a forced move, the new home region uses
+ * its own range of numbers, so that two regions never use the same number. `failover_epoch` is the
  * index of that range (core/region/era.h).
  *
- * Some Vault clients store a version in 32 bits, so numbers should stay below 2^31. To fit more
- * ranges below that limit, only the first WIDE_ERAS ranges have the full size, and later ones have
- * NARROW_VERSIONS numbers each. A key that uses up a small range continues in a full-size range
- * above 2^31. */
+ * Numbers should stay below 2^31, because some Vault clients store them in 32 bits. So the ranges
+ * shrink:
+ * - The first WIDE_ERAS ranges have SECRET_ERA_VERSIONS numbers each.
+ * - Later ranges have only NARROW_VERSIONS numbers each.
+ * - A key that uses up a small range continues in a large one above 2^31. */
 int64_t keyring_next_version(int64_t last, int64_t failover_epoch)
 {
     enum { WIDE_ERAS = 10000, NARROW_VERSIONS = 1000 };

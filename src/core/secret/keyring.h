@@ -1,14 +1,16 @@
 /* keyring: archives encryption keys, so that a conflict between regions cannot lose them.
  *
- * A key ring is a list of encryption keys in one store value, so the last writer wins. After a
- * forced move of the home region, one region's ring can overwrite keys with which another has
- * encrypted data. So a key that leaves a ring in this way, or by rotation, is copied to an archive
- * entry below "confman/keyring/". The entry is named after the ring and a hash of its contents,
- * which include random nonces, so different keys never share a name. A ring and its archive
- * together hold the same keys whatever the order in which writes arrive.
+ * A key ring is a list of encryption keys in one store value. After a forced move of the home
+ * region, two regions may both write a ring, and the last writer wins. The losing ring's keys may
+ * still be needed to decrypt data. So they are copied to an archive entry below "confman/keyring/",
+ * as are keys that a rotation removes.
  *
- * Several keys of a ring can then have the same number. A reader tries each of them, and the
- * authentication tag shows which is the right one. Pure. */
+ * An entry's name includes the ring's name and a hash of the entry's contents. The contents have
+ * random nonces, so different keys never share a name. A ring and its archive together hold the
+ * same keys, in whatever order the writes arrive.
+ *
+ * After a conflict, several keys can have the same version number. A reader tries each of them, and
+ * the authentication tag shows which is the right one. Pure. */
 #pragma once
 #include "core/secret/secret.h"
 
@@ -63,14 +65,16 @@ struct keyring_loss {
     /* An archive entry below KEYRING_NEW, with the encryption keys that only the losing ring
      * has. */
     struct keyring_entry keep;
-    /* True if the encryption keys in `keep` are all that would be lost. No conflict is reported
-     * then, because those keys are archived. */
+    /* True if the two rings differ only in their encryption keys, and not in their settings.
+     * Archiving the keys then loses nothing, so no conflict is reported. */
     bool only_keys;
 };
-/* Finds the encryption keys that would be lost when a conflict between regions replaces the key
- * ring `lost` with `won`. `ring_key` is the ring's path in the store. `won` is empty if the ring no
- * longer exists afterwards, and `deleted` is true if a deletion caused that. The result is empty
- * for a deleted transit key, because it was destroyed on purpose. */
+/* Finds the encryption keys that are in the key ring `lost`, but not in the ring `won` that
+ * replaces it after a conflict. `ring_key` is the ring's path in the store. `won` is empty if no
+ * ring remains.
+ *
+ * Set `deleted` if the winning write is a deletion. For a transit key the result is then empty,
+ * because the key was destroyed on purpose. */
 struct keyring_loss keyring_find_keys_lost_in_conflict(struct span ring_key, struct span lost,
                                                        struct span won, bool deleted,
                                                        struct arena *arena);

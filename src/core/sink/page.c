@@ -89,8 +89,8 @@ static int64_t time_of(const struct kv_version *v)
     return kv_updated_ms(v) > 0 ? kv_updated_ms(v) : 0;
 }
 
-/* Appends a change to the page. `alone` is true if v is the only write of its revision. A change
- * reason is stored as a second write in the same revision, so such a change cannot have one. */
+/* Appends a change to the page. Set `alone` if v is the only write of its revision. That skips the
+ * lookup of the author's reason for the change, which would be a second write in the revision. */
 static void add_change(struct page_builder *f, const struct kv_version *v, bool alone)
 {
     struct feed_change c = { .deleted = v->tombstone,

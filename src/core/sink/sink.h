@@ -10,9 +10,9 @@
 
 enum {
     SINK_STATUS_BYTES_MAX = 4096,
-    /* Soft limits on the size of a page of changes. Once a limit is reached, the page ends after
-     * the current revision. A revision is split across pages only if the page reaches
-     * FEED_CHANGES_MAX changes, or SINK_SPLIT times the limit on bytes or writes. */
+    /* Soft limits on the size of a page of changes. A page that reaches one still finishes its
+     * current revision. Only a hard limit splits a revision across pages. The hard limits are
+     * FEED_CHANGES_MAX changes, and SINK_SPLIT times the soft limits on bytes and writes. */
     SINK_PAGE_CHANGES = 3840,
     SINK_PAGE_BYTES = 1 << 20,
     SINK_PAGE_WRITES = 20000, /* writes scanned, including those out of scope */

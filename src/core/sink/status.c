@@ -33,9 +33,9 @@ static void measure_lag(const struct kv *kv, int64_t now_ms, struct sink_status 
     s->lag_ms = now_ms > since_ms ? now_ms - since_ms : 0;
 }
 
-/* Returns the state to show for a sink. If a new process has taken over the sink and has not
- * reported yet, the previous process's "running" is shown as "starting", because the new process
- * has not checked the target. A failure of the previous process stays visible until the new process
+/* Returns the state to show for a sink. Just after a new process takes over the sink, `reported`
+ * still comes from the old process. An old "running" is shown as "starting", because the new
+ * process has not checked the target yet. An old failure stays visible until the new process
  * reports recovery. */
 static struct span state_of(struct span reported, const struct kv_version *status,
                             const struct kv_version *runner)

@@ -18,8 +18,8 @@ enum timeline_action { TIMELINE_CREATED, TIMELINE_CHANGED, TIMELINE_DELETED };
  * 0. */
 struct timeline_position {
     int64_t at_ms, revision;
-    /* Tie-breaker for events that are not key changes and have the same time and revision. An event
-     * has the same rank in every query. */
+    /* Orders events with the same time and revision. It is 0 for key changes. An event has the same
+     * rank in every query. */
     int64_t rank;
 };
 
@@ -87,8 +87,8 @@ const char *timeline_kind_name(const struct timeline_change *c);   /* for exampl
 const char *timeline_action_name(const struct timeline_change *c); /* for example "changed" */
 
 struct secret;
-/* True if this write of a secret is known to have added the secret's newest version, rather than
- * changing a setting or deleting a version. Use it when the previous write is not available for
- * comparison. Also decodes the written record into *record. */
+/* True if this write of a secret is known to have added a version. False if it may only have
+ * changed a setting or deleted a version. This works without the secret's previous write to compare
+ * with. Also decodes the written record into *record. */
 bool timeline_did_write_add_secret_version(const struct kv *kv, const struct kv_version *write,
                                            struct secret *record);

@@ -173,8 +173,9 @@ struct past {
     size_t n, cap;
 };
 
-/* Reads complete revisions, starting at `revision`: as many as fit the limit, or one revision that
- * alone exceeds it. Returns true if more changes follow. */
+/* Reads up to WATCH_CATCH_UP_MAX changes, starting at `revision`, without splitting a revision. The
+ * first revision is read in full even if it exceeds the limit. Returns true if more changes
+ * follow. */
 static bool read_revisions(const struct kv *kv, const struct group *g, int64_t revision,
                            struct arena *arena, struct past *past)
 {

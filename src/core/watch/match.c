@@ -22,8 +22,8 @@ struct hit {
     struct hit *next;
 };
 
-/* A watched key or range that at least one change matches. Its watchers share one list of changes
- * per combination of filters, which is built when the first watcher needs it. */
+/* A watched key or range that at least one change matches. Watchers with the same filters (no_put,
+ * no_delete) share one list of changes. Each list is built on first use. */
 struct touched {
     struct group *group;
     struct hit *first, *last;

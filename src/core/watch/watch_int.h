@@ -3,8 +3,9 @@
 #include "core/watch/index.h"
 #include "core/watch/watch.h"
 
-/* A set of unsynced watchers that read history together. Each has received all events before
- * revision `next`, or before its own next_revision if that is greater. */
+/* A set of unsynced watchers that read history together, continuing at revision `next`. All of them
+ * have received the events before `next`. A watcher can be further ahead, as its own next_revision
+ * shows. */
 struct run {
     struct index index;
     struct entry *first; /* circular list of the watchers; NULL if this struct is unused */
