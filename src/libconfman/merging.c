@@ -29,8 +29,8 @@ struct merging {
     int64_t number;
     struct confman_value **out;
     enum confman_merging type;
-    /* True if the attempt wrote nothing, and may have failed because the client has cached an
-     * outdated CRDT type for the key. */
+    /* True if the attempt may have failed because the key's cached CRDT type is outdated. Such an
+     * attempt wrote nothing. */
     bool outdated;
 };
 
@@ -243,10 +243,10 @@ static void write_value(struct merging *m)
     buf_text(&call->id, m->id ? m->id : "");
     call->policy = merging_name(m->type);
     call->writes = true;
-    /* Retry only if sending the write twice is harmless. It always is for a key that keeps the
-     * highest or lowest number written to it (write_number). Any other write needs an idempotency
-     * ID, and only the region that got the first attempt recognizes that ID. So such a write is not
-     * retried if the client has fallback endpoints, which may be in another region. */
+    /* Retry only if sending the write twice is harmless:
+     * - A write to a max or min key (write_number) can always be repeated.
+     * - Any other write needs an idempotency ID. The client must also have no fallback endpoints,
+     *   because they may be in another region, which would not recognize the ID. */
     call->repeats = m->write == write_number || (m->id && c->n_preferred == c->n_endpoints);
     if (call_succeeded(m, call))
         decode_value(m, call);

@@ -49,8 +49,8 @@ struct seat {
 struct stripe {
     /* Number of threads that use this counter set and are reading a load-balancing table now. */
     _Alignas(BALANCE_CACHE_LINE) _Atomic int32_t inside;
-    /* Calls (`calls`) and retries (`again`) in flight, as counted by the threads that use this set
-     * of counters. The service's totals are the sums over all sets. */
+    /* Numbers of calls (`calls`) and retries (`again`) in flight. Each struct stripe holds only a
+     * part of the service's totals. */
     _Atomic int32_t calls, again;
     _Atomic uint32_t turn;
     _Atomic uint64_t random;

@@ -96,10 +96,11 @@ static struct balance_table *table_of(struct confman_service *s, uint32_t subset
     return balance_build_table(targets, n, zoned ? home : 0, s->way, &s->alloc);
 }
 
-/* Builds the load-balancing table. Only the traffic policy's last (default) route is used, because
- * the library sees no request path or headers to match the other routes against. A route splits
- * traffic by percentage. A percentage that would go to another service, or to a subset without
- * instances, is spread over the remaining subsets. */
+/* Builds the load-balancing table from the traffic policy's default route, which is its last. The
+ * other routes match on request paths or headers, which the library does not see.
+ *
+ * The route splits traffic among subsets of the instances. Traffic for an empty subset or for
+ * another service is spread over the remaining subsets. */
 static struct balance_table *build(struct confman_service *s, struct balance_target **targets)
 {
     const struct mesh_traffic *t = &s->policy->traffic;

@@ -112,8 +112,8 @@ int process_signal_group(struct process_group *g, int command, bool running, int
     int reached = 0;
     if (running)
         VEC_PUSH(&members, &g->alloc, command);
-    /* Collect all processes first and signal them afterwards. Otherwise we could also signal a
-     * process that a signal handler has just started, for example to clean up. */
+    /* List all processes before signaling any. A signaled process may start a child to clean up,
+     * and that child must not get the signal. */
     DIR *proc = proc_is_usable() ? opendir("/proc") : NULL;
     for (int id; (id = next_process(proc)) != 0;) {
         int group = getpgid(id);

@@ -46,7 +46,7 @@ void slabs_close(struct slabs *s);
 void slabs_start_prefaulting(struct slabs *s, struct loop *loop);
 void slabs_stop_prefaulting(
     struct slabs *s); /* call before the loop closes; a no-op if prefaulting is off */
-/* Returns unused memory to the system. It releases up to max_slabs empty slabs, but keeps
- * SLAB_SPARE of them for reuse. When no such slabs are left, it releases a similar amount from the
- * space of freed large objects. Returns true if another call could release more. */
+/* Returns about max_slabs slabs' worth of unused memory to the system. Empty slabs go first, except
+ * for SLAB_SPARE that are kept for reuse. The rest comes from freed large objects. Returns true if
+ * another call could release more. */
 bool slabs_release_free_pages(struct slabs *s, size_t max_slabs);

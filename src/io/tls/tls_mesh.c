@@ -32,9 +32,9 @@ bool tls_mesh_cert_to_pem(X509 *cert, struct buf *out)
 static int verify(X509_STORE_CTX *store, void *context)
 {
     const struct tls_context *c = context;
-    /* Skip OpenSSL's verification in two cases. A certificate that claims a mesh identity is
-     * verified after the handshake instead. Any other certificate is harmless if the listener has
-     * no client CA, because it is then not used to identify a user. */
+    /* Skip OpenSSL's verification in two cases:
+     * - The certificate claims a mesh identity. It is verified after the handshake instead.
+     * - The listener has no client CA. An ordinary certificate then identifies no user. */
     if (claims_mesh(X509_STORE_CTX_get0_cert(store)) || !(c->o.ca_file || c->o.ask))
         return 1;
     return X509_verify_cert(store);

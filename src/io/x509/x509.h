@@ -66,9 +66,9 @@ bool x509_is_pathlen_zero_intermediate(struct span chain);
  * rejected. */
 const char *x509_verify_member_cert(struct span certificate, struct span chain,
                                     struct span trusted);
-/* Like x509_verify_member_cert, but trusts `ca`. If `ca` includes its root certificate, the whole
- * chain up to the root is checked for constraints and expiry. That is what a client that requires a
- * complete chain would do. */
+/* Verifies a member's certificate against the CA certificates in `ca`. If they include the root,
+ * the constraints and expiry of the whole chain are checked, as a strict client would do. Returns
+ * NULL, or the reason why the certificate is rejected. */
 const char *x509_verify_member_chain_to_root(struct span certificate, struct span ca);
 /* True if `reissued` is the same CA as `ca` (same subject and key), but has name constraints that
  * may reject a name which `ca` allows. Only the first certificate of each PEM text is used. */

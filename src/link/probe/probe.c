@@ -148,9 +148,8 @@ void probe_append_script_output(struct buf *output, struct span more)
     buf_span(output, more);
     if (output->len <= PROBE_SCRIPT_OUTPUT_MAX)
         return;
-    /* The output is too long, so keep only its end and put "..." in front. utf8_truncate moves the
-     * cut back by up to UTF8_BYTES_MAX - 1 bytes to avoid splitting a character. Add that many
-     * bytes to the cut, so that the remaining output is still within the limit. */
+    /* The output is too long, so replace its start with "...". Cut UTF8_BYTES_MAX - 1 extra bytes,
+     * because rounding down to a character boundary can give that many back. */
     size_t cut = output->len - PROBE_SCRIPT_OUTPUT_MAX + mark.len + UTF8_BYTES_MAX - 1;
     buf_consume(output, utf8_truncate(buf_all(output), cut).len - mark.len);
     memcpy(output->data, mark.data, mark.len);

@@ -78,9 +78,9 @@ enum region_fault {
     REGION_FAULT_STANDBY = 128,
     /* the sender knows that another cluster is running as the same region */
     REGION_FAULT_DUPLICATE,
-    /* The sender is drained, but has no fault that blocks writes, and still publishes its service
-     * catalog. This is a fault value rather than a new region_reported_state, because older
-     * releases must still see the sender's state as drained. */
+    /* Not a real fault: the sender is drained, but can write and still publishes its service
+     * catalog. This cannot be a new region_reported_state, because older releases would no longer
+     * see that the sender is drained. */
     REGION_FAULT_ONLY_DRAINED,
 };
 
