@@ -168,9 +168,10 @@ static void respond_with_large_list(struct call_request *request)
     buf_close(&key);
 }
 
-/* Starts to answer a query whose response is large enough to be encoded on the worker thread. The
- * request may be suspended meanwhile, and then resumes in its `run` callback. This function
- * replaces that callback, because the usual one could make a blocking query wait again, for another
+/* Starts to answer a query whose large response will be encoded on the worker thread.
+ *
+ * The request is suspended while that thread is busy. It gets a new `run` callback, so that it only
+ * has to respond when it resumes. The usual callback could make a blocking query wait for another
  * catalog change. */
 static void begin_large_list(struct consul_query *q, uint64_t index)
 {
@@ -193,8 +194,8 @@ static bool encode_on_core_thread(struct consul_query *q, const struct catalog *
     struct consul_view view = consul_catalog_view_for_caller(q, c);
     view.first_attempt = true;
     consul_build_read_response(&q->call, &view, body, &q->owner->arena, out);
-    /* On the core thread, the request's ?filter may run only a few evaluation steps. For these
-     * lists, status 400 can only mean that it needed more, so the worker thread must try again. */
+    /* Status 400 can only mean here that ?filter exceeded the few evaluation steps allowed on the
+     * core thread. The worker thread must then build the response. */
     return out->status != 400;
 }
 

@@ -160,12 +160,11 @@ static void respond_with_entries(const struct config_query *c, const struct conf
     arena_close(&scratch);
 }
 
-/* Responds to a blocking query if the configs have changed or the wait has expired. X-Consul-Index
- * is the revision of the last write that may have changed the result, or the client's ?index if
- * that is higher.
+/* Responds to a blocking query if the configs have changed or the wait has expired.
  *
- * The client's ?index is ignored if it exceeds the store's revision even after a read barrier,
- * because the cluster must then have been restored from a backup. */
+ * X-Consul-Index is the revision of the last write that may have changed the result. It is normally
+ * never lower than the client's ?index. But if ?index exceeds the store's revision even after a
+ * read barrier, the cluster was restored from a backup, and ?index is ignored. */
 static bool respond(struct config_poll *p, const struct config_poll_result *r)
 {
     struct config_query *c = (struct config_query *)p;
@@ -182,10 +181,10 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
     }
     int64_t index = config_poll_last_change_revision(p, r),
             known = ahead ? 0 : (int64_t)asked->index;
-    /* A restore with --bump-revision can revert a config to an older value without creating a newer
-     * change, so the client would keep a value that no longer exists. That may have happened if the
-     * client's index (`known`) is above the configs' last change, but below the revision of the
-     * checkpoint that this member loaded. Report the configs as changed in that case. */
+    /* Report the configs as changed if a restore may have reverted them. A restore with
+     * --bump-revision brings back old values without recording a change, so the client would keep a
+     * value that no longer exists. This is possible if the client's index (`known`) lies between
+     * the configs' last change and the revision of the loaded checkpoint. */
     int64_t loaded = call->node->state.consul->waits.loaded;
     if (!c->has_waited && index < known && known < loaded)
         index = loaded;

@@ -101,8 +101,9 @@ static bool datacenter_is_reachable(const struct consul_query *q)
     return span_is(name, n->params.datacenter) || span_equal(name, registry_datacenter(n));
 }
 
-/* True if the request's region or this one has been removed, possibly while the request waited. A
- * removed region has no copies of the other regions' catalogs, and will get none. */
+/* True if the region named in ?dc, or the local region, has been removed from the federation. This
+ * can happen while the request waits. Once the local region is removed, it no longer has copies of
+ * the other regions' catalogs. */
 static bool datacenter_is_gone(const struct consul_query *q)
 {
     if (!q->call.datacenter.len)
@@ -442,7 +443,8 @@ static void run(struct call_request *request)
     consul_unregister_blocking_query(q);
     if (!consul_enforce_max_stale(q, request))
         return;
-    /* This member may have looked up its own address while the request waited. */
+    /* Determine the caller's Consul node again, now that the catalog is ready. A local caller's
+     * node is this member's address, which may have been unknown when the request arrived. */
     if (q->agent_is_tentative && registry_get_catalog_if_ready(q->owner->node)) {
         q->agent = registry_get_caller_host_ip(q->owner, &q->owner->http);
         q->agent_is_tentative = false;
@@ -596,10 +598,11 @@ static void describe_lookup(struct consul_query *q)
                                      !call->caller.who && call->caller.err == ERR_OK;
 }
 
-/* Fills in q->request for a registration. Normally registry_submit_catalog_write authorizes and
- * rate-limits each instance as it writes it. But /v1/catalog/register writes the node first, so a
- * refusal of the service would come after the node had changed. For that endpoint, the service's
- * rate limit is therefore checked before any write. */
+/* Fills in q->request for a registration. Normally each instance is authorized and rate-limited
+ * later, when it is written.
+ *
+ * For /v1/catalog/register, the service's rate limit is checked in advance. That endpoint writes
+ * the node before the service, so a later refusal would leave the node changed. */
 static void describe_registration(struct consul_query *q)
 {
     bool service = q->call.entry && q->call.entry->has_service;
@@ -650,7 +653,8 @@ static bool passes_origin_check(const struct call *call)
 
 static void on_remote_response(struct call *call, enum err e, const struct http_answer *a)
 {
-    /* The error code cannot be derived from the responses below. */
+    /* Audit a failed write here, because the HTTP responses below do not carry the error code
+     * `e`. */
     if (!a && call->writes)
         audit_log_rejected_write(call, NULL, 0, e);
     if (a)
@@ -882,8 +886,10 @@ static void changed(struct node *n, const struct machine_done *d)
     consul_session_checks_update_on_kv_changes(n, d);
 }
 
-/* The members' nodes are not in the store, so only an extra write can raise X-Consul-Index for
- * them on all members. A member that has reported no index does not make that write, because etcd's
+/* Proposes a write that raises X-Consul-Index on all members, after the catalog node of a cluster
+ * member has changed. These nodes are not in the store, so changing one creates no revision.
+ *
+ * The write is skipped if this member had received no catalog query before the change. etcd's
  * clients do not expect a membership change to raise the revision. */
 static void raise_index_after_member_change(struct node *n)
 {
@@ -922,8 +928,11 @@ static void installed(struct node *n)
     consul_wake_all_queries(n);
 }
 
-/* A change of the members' nodes raises X-Consul-Index only later, and only with a quorum. Until
- * then, neither the response cache nor a blocking query would notice it. */
+/* Wakes the blocking queries that a catalog change affects.
+ *
+ * If the catalog node of a cluster member has changed, also clears the response cache and answers
+ * all blocking catalog queries. Both rely on X-Consul-Index, which such a change raises only later,
+ * and only with a quorum. */
 static void on_catalog_changed(struct node *n, const struct catalog *c)
 {
     uint64_t changes = catalog_count_member_changes(registry_mutable_catalog(n));

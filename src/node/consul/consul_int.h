@@ -35,7 +35,8 @@ struct consul_query {
     struct span agent;
     /* The Consul node on whose behalf a `confman agent` is calling; empty for other callers. */
     struct span agent_node;
-    bool agent_is_tentative; /* `agent` was determined before the catalog was ready */
+    /* True if `agent` may be wrong, because it was determined before the catalog was ready. */
+    bool agent_is_tentative;
     struct call_request request;
     /* The resource to authorize, for requests that access only one. */
     struct call_resource resource;
@@ -45,16 +46,16 @@ struct consul_query {
      * it is unknown. With it, the query need not scan the prefix for changes. */
     int64_t prefix_revision;
     int unready_ms;      /* time spent waiting for the catalog to be built */
-    int64_t deadline_ms; /* see consul_remaining_blocking_wait_ms; 0 before the first wait */
+    int64_t deadline_ms; /* when the blocking query times out; 0 before its first wait */
     /* This member's state was older than ?max_stale allows, so the read needs a read index. */
     bool too_stale;
-    bool confirming; /* True while the read waits for the read index that `too_stale` requires. */
+    bool confirming; /* True while waiting for a read index because ?max_stale was exceeded. */
     bool zips;           /* the client accepts gzip */
     /* Hashes of the caller's permissions (auth_permissions_stamp), taken when the query began to
      * wait and when it was last checked. They reveal a change of permissions. */
     uint64_t first_permissions, last_permissions;
-    /* The lowest X-Consul-Index that a large cached response must have to answer this query. It is
-     * the catalog's index at the time when the query became ready to respond. */
+    /* The catalog's X-Consul-Index when this query became ready to respond. A large cached response
+     * with a lower index is too old for this query. */
     uint64_t min_list_index;
     struct consul_registration *entering;
     /* The remaining fields are used by key, session and event requests. */
@@ -124,8 +125,9 @@ void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kin
 /* Returns how much of the client's ?wait time is left. A blocking query that wakes up and finds
  * nothing new waits again for this long. */
 int64_t consul_remaining_blocking_wait_ms(struct consul_query *q);
-/* Returns how much longer the query may wait for this member to reach the client's index. A query
- * uses either this function or consul_remaining_blocking_wait_ms, never both. */
+/* Returns how much longer the query may wait for this member to catch up with the client's ?index.
+ * This wait shares its deadline with the normal blocking wait, so a query must use only one of the
+ * two. */
 int64_t consul_remaining_catch_up_wait_ms(struct consul_query *q);
 /* Forgets which keys have changed recently; call it after loading a checkpoint. Blocking queries
  * then assume that any key may have changed up to the checkpoint's revision. This is necessary
@@ -146,54 +148,53 @@ void consul_wake_queries_on_kv_changes(struct node *n, const struct machine_done
 /* Wakes the queries affected by the last change of `c`, which may be a copy of another region's
  * catalog. */
 void consul_wake_affected_queries(struct node *n, const struct catalog *c);
-/* Returns the X-Consul-Index to report for a read of `c`, if `c` is this member's copy of another
- * region's catalog. The copy's own revision rises with every key that is loaded, so it can exceed
- * the store's revision. If such an index were reported, another member could later report the same
- * index for a different state, and a blocking query would miss the change. The result is therefore
- * capped at the index of the store's revision.
- *
- * For the list of services, the result is also at least the index of the revision at which the copy
- * was loaded. A service may have been deleted at any earlier revision, and a blocking query must
- * not miss that either. */
+/* Adjusts `index`, the X-Consul-Index of a read, if `c` is a copy of another region's catalog. Two
+ * limits keep blocking queries from missing a change:
+ * - The index is at most that of the store's revision. The copy's own revision can be higher,
+ *   because it rises with every loaded key. Another member could later report such a high index for
+ *   different data.
+ * - For the list of services, the index is at least that of the revision at which the copy was
+ *   loaded. A service may have been deleted at any earlier revision. */
 uint64_t consul_clamp_index_for_remote_region_read(const struct consul_query *q,
                                                    const struct catalog *c, uint64_t index);
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
 const struct catalog *consul_get_catalog_for_query(const struct consul_query *q);
-/* Shortens a blocking query's wait after this member has installed a checkpoint. The wait is
- * limited to the time since the installation, or 1 s if that is longer.
+/* Shortens a blocking query's wait after this member has installed a checkpoint. The limit is the
+ * time since the installation, but at least 1 s, so it roughly doubles with each wait.
  *
- * The checkpoint may contain permission changes that alter the query's result. Loading it ends all
- * blocking queries, and the clients retry. But X-Consul-Index does not reflect permissions, so a
- * retried query looks up to date and blocks. The short wait makes it return the current result
- * soon. Each further wait is about twice as long, until the limit has no effect. */
+ * Installing a checkpoint ends all blocking queries, and their clients retry. The checkpoint may
+ * have changed a client's permissions, and thus its result. X-Consul-Index does not reflect
+ * permissions, so the retried query would block for its full wait time. */
 int64_t consul_cap_blocking_wait_after_checkpoint_load(struct node *n, int64_t wait_ms);
 /* Wakes the blocking queries of users whose permissions have changed. Results are filtered by
  * permission, so they may differ now even though the data has not changed. */
 void consul_wake_queries_on_acl_change(struct node *n);
-/* Checks all waiting queries again once the other regions' catalogs have been reloaded, as after a
- * region was added. A change during the reload has not woken them. */
+/* Rechecks all blocking queries after the other regions' catalogs were reloaded, for example
+ * because a region was added. Changes made during a reload wake no queries. */
 void consul_wake_queries_on_remote_catalog_reload(struct node *n);
 /* Makes all blocked queries respond, a few in each loop iteration. */
 void consul_wake_all_queries(struct node *n);
-/* The same for all but the queries of keys and sessions. */
+/* Makes the blocking queries on the catalog respond. Queries on keys and sessions keep waiting. */
 void consul_end_waits_of_catalog_queries(struct node *n);
-/* Makes the blocked queries respond whose index has changed. */
+/* Rechecks all blocking queries, and answers those whose X-Consul-Index has changed. */
 void consul_recheck_all_queries(struct node *n);
 bool consul_resume_blocking_queries_step(struct node *n);
 
 /* ---- cache.c ---- */
 
-/* Responds to a catalog query from the cache, or builds the response first. A worker thread writes
- * a large list, and the query is then answered later. */
+/* Responds to a catalog query from the cache, or builds the response first. A large response is
+ * encoded on a worker thread and sent later. */
 void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c);
 void consul_cache_clear(struct node *n);
-/* Also keeps the list that the worker thread is writing out of the cache. */
+/* Clears the response cache. A response that the worker thread is still encoding will not be cached
+ * either. */
 void consul_cache_invalidate(struct node *n);
 
 /* ---- consul.c ---- */
 
-/* If a request from `confman agent` lists instances in CONSUL_READABLE_HEADER, adds that header to
- * the response, with the instances that the caller may read. */
+/* Tells `confman agent` which of its instances the caller may read. The agent lists the instances
+ * in the request's CONSUL_READABLE_HEADER, and the same header in the response lists the readable
+ * ones. */
 void consul_add_readable_instances_header(struct consul_query *q, struct http_answer *a);
 /* Responds with an error and returns true if the request's region or this one has been removed. */
 bool consul_refuse_if_datacenter_was_removed(struct consul_query *q) MUST_CHECK;
@@ -220,18 +221,21 @@ struct consul_api {
      * stays until it is replaced, because it can still answer the queries that arrived before the
      * catalog changed. */
     struct response_cache large_lists;
-    /* True while a worker thread writes a list. It writes one at a time, which limits the memory
-     * for copies of the catalog. */
+    /* True while the worker thread encodes a large catalog response. Only one is encoded at a time,
+     * to limit the memory used for copies of the catalog. */
     bool encoding;
-    /* True if the store was replaced or the members' nodes have changed since the worker thread
-     * began its list. The finished list is then not cached. */
+    /* True if the response that the worker thread is encoding must not be cached. This is set when
+     * the store is replaced, or when the catalog node of a cluster member changes. */
     bool encoding_is_outdated;
-    uint64_t member_changes; /* the last value seen of catalog_count_member_changes */
-    /* The store's revision when the members' nodes last changed, or 0 once X-Consul-Index has risen
-     * above it. */
+    /* Number of changes to the catalog nodes of cluster members that have been handled. */
+    uint64_t member_changes;
+    /* The store's revision when the catalog node of a cluster member last changed. It is reset to 0
+     * once X-Consul-Index has been raised for that change. */
     int64_t member_change_revision;
     bool catalog_was_read; /* a client has sent this member a catalog or health query */
-    bool must_raise_index; /* the members' nodes have changed since the first such query */
+    /* True if this member must propose a write that raises X-Consul-Index, because the catalog node
+     * of a cluster member has changed after clients read the catalog. */
+    bool must_raise_index;
     struct consul_sessions sessions;
     struct consul_session_checks session_checks;
 };
@@ -282,8 +286,8 @@ void consul_keep_only_readable_keys(struct consul_query *q, struct kv_range_resu
                                     size_t limit);
 struct span
 consul_generate_uuid(struct arena *arena); /* returns a random UUID (RFC 9562, version 4) */
-/* Commits r with the server's own permissions, since it also writes internal records. Calls `step`
- * on success. */
+/* Proposes the write `r`, and calls `step` if it succeeds. The write runs with the server's own
+ * permissions, because it also changes internal keys. */
 void consul_propose(struct consul_query *q, struct request *r,
                     void (*step)(struct consul_query *q, const struct reply *reply));
 

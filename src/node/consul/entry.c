@@ -15,7 +15,8 @@ struct consul_registration {
     /* Index at which to resume the search for instances that inherit their node's address and still
      * have the old one. */
     uint32_t follower;
-    int64_t revoked;   /* the lease of the last session that a deregistration has ended */
+    /* While a node is being deregistered: the session lease that was revoked last. */
+    int64_t revoked;
     struct span agent;
     struct catalog_record record;
     struct catalog_check checks[CATALOG_CHECKS_MAX];
@@ -186,18 +187,18 @@ static bool node_is_unchanged(struct call *call)
            has_pairs(old.more, old.n_more, r->more, r->n_more);
 }
 
-/* True if a catalog registration should skip writing its Consul node. With SkipNodeUpdate, the node
- * is written only if it is new and the caller is allowed to write it. Without that option, the
- * write is skipped if it would change nothing and the caller may not write the node. As in Consul,
- * such a registration thus needs no permission on the node. */
+/* True if a catalog registration should skip writing its Consul node. As in Consul, the
+ * registration then needs no permission on the node.
+ * - With SkipNodeUpdate, skip if the node exists or the caller may not write it.
+ * - Otherwise, skip if the node would not change and the caller may not write it. */
 static bool skips_node(struct call *call)
 {
     const struct consul_entry *entry = consul_of(call)->call.entry;
     if (entry->skips_node)
         return agent_of(call) || !may_write_node(call);
-    /* If the request leaves the node unchanged, it does not need write permission on the node, but
-     * only if it also registers a service or check. Otherwise anyone could test a guess of the
-     * node's address or metadata by seeing whether the request succeeds. */
+    /* A request that registers only the node always needs write permission on it, even if nothing
+     * changes. Otherwise anyone could guess the node's address or metadata, and a successful
+     * request would confirm the guess. */
     bool writes_more = entry->has_service || entry->n_checks;
     return writes_more && !may_write_node(call) && node_is_unchanged(call);
 }
@@ -280,12 +281,12 @@ static bool put_check(struct call *call)
     return false;
 }
 
-/* True if this request may change the address of instance `i` to `address`, the new address of its
- * Consul node. The caller needs write permission on the instance.
+/* True if this request may update instance `i` to `address`, the new address of its Consul node.
+ * The caller needs write permission on the instance.
  *
- * If `address` was set by a concurrent request, the user who sent that request needs the permission
- * too. We check that here, because the instance may not have existed when that request was
- * authorized. */
+ * Another user's concurrent request may have set the node's address. That user then also needs
+ * write permission on the instance. It is checked here because the instance may not have existed
+ * when the other request was authorized. */
 static bool may_follow(struct call *call, const struct catalog_instance *i, struct span address)
 {
     const struct consul_query *q = consul_of(call);
@@ -351,7 +352,8 @@ static bool put_follower(struct call *call)
     return false;
 }
 
-/* Calls each stage until it has nothing more to write. */
+/* Starts the next write of a catalog registration, or responds if none is left. The order is: the
+ * node, the service, other checks, and the instances that inherit the node's address. */
 static void next_stage(struct call *call, enum err e)
 {
     static bool (*const stages[])(struct call * call) = { put_node, put_service, put_check,
@@ -460,11 +462,12 @@ static bool checks_have_instances(struct call *call)
 }
 
 /* True if the request must be refused because its node name is a special IP address (loopback,
- * link-local and so on). Health checks may probe the address in a node's name, because it is
- * normally the source address of the registration.
+ * link-local and so on). Such a name is dangerous because health checks assume that the
+ * registration came from that address, and may probe it.
  *
- * A special address is allowed in two cases: it is the caller's own, or it belongs to a cluster
- * member and the request adds no active checks. */
+ * The name is allowed in two cases:
+ * - It is the caller's own address.
+ * - It is a cluster member's address, and the request adds no active checks. */
 static bool claims_special_address(struct call *call, const struct catalog_address *ip)
 {
     const struct consul_query *q = consul_of(call);
@@ -525,10 +528,11 @@ static bool may_put_instances(struct call *call)
     return !c->entry->has_service || may_put(call, c->id, &c->record);
 }
 
-/* Authorizes a registration and starts its writes. The check that compares the request with the
- * stored node must come last. If a later check could fail with a different error, the caller would
- * learn that the comparison had passed, which would confirm a guess of the node's address or
- * metadata. */
+/* Authorizes a registration and starts its writes.
+ *
+ * The permission on the node must be checked last. That check passes for any caller whose request
+ * matches the stored node. A different error from a later check would thus tell the caller that it
+ * had guessed the node's address or metadata. */
 static void register_if_allowed(struct call *call)
 {
     struct http_answer a;

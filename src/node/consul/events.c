@@ -57,7 +57,8 @@ static void on_fired(struct consul_query *q, const struct reply *reply)
     consul_respond(q->owner, &a);
 }
 
-/* Returns the key of a random slot that holds none of the listed events. */
+/* Picks the store key for a new event: a random one of the SLOTS keys under `root` that holds no
+ * event in `listed`. */
 static struct span free_slot(struct consul_query *q, struct span root,
                              const struct kv_range_result *listed)
 {

@@ -465,9 +465,9 @@ static bool validate_session_checks(struct consul_query *q)
     return true;
 }
 
-/* True if the caller has used up its share of the `limit` keys below `prefix`, which means that it
- * owns at least as many keys as can still be created. That is impossible while fewer than half of
- * `limit` keys exist, so the caller's keys are not counted in that case. */
+/* Keeps one user from taking all of the `limit` keys allowed below `prefix`. Returns true if the
+ * caller owns at least as many keys as remain free. This cannot happen until half of the keys
+ * exist, so counting is skipped before then. */
 bool consul_caller_reached_key_quota(const struct consul_query *q, struct span prefix, size_t limit)
 {
     struct node *n = q->owner->node;

@@ -22,9 +22,8 @@ static enum err authorize(struct consul_query *q, enum call_verb verb, struct sp
         call_acl_resource_for_key(verb, prepared_query_key(name, &q->owner->node->turn)));
 }
 
-/* Charges the request to the rate limits for the store key of the prepared query `name`. The name
- * was not known when the request was admitted, so it was charged only for the prefix that holds all
- * prepared queries. */
+/* Applies the rate limits for the store key of the prepared query `name`. At admission the name was
+ * still unknown, so only the limits for the common prefix of all prepared queries were applied. */
 static enum err rate_limit(struct consul_query *q, struct span name)
 {
     const struct request counted = { .type = REQUEST_RANGE, .range.key = SPAN(PREPARED_KEYS) };

@@ -197,9 +197,9 @@ void consul_session_checks_update_on_kv_changes(struct node *n, const struct mac
 
 /* ---- ending sessions ---- */
 
-/* CONSUL_HOST_CHECK, the node's heartbeat, matches only a check of the node itself. Earlier
- * releases let a service's check use that ID, and permission to write a service must not give
- * control over the node's sessions. */
+/* Ignores a service's check with the ID "serfHealth" (CONSUL_HOST_CHECK), which earlier releases
+ * allowed. That ID stands for the node's heartbeat. A user who may only write a service could
+ * otherwise control the node's sessions. */
 const struct catalog_instance *
 consul_find_instance_by_session_check_id(struct node *n, const struct catalog_agent *a,
                                          struct span check_id, size_t *check_index,

@@ -310,10 +310,12 @@ void consul_wake_queries_on_remote_catalog_reload(struct node *n)
     consul_recheck_all_queries(n);
 }
 
-/* Wakes a blocking query if its user's permissions have changed and have then stayed the same for
- * two checks in a row. Below cluster version MACHINE_LEVEL_AUTH_UPDATE, a role is updated by first
- * revoking its permissions and then granting the new ones. A query that was woken between those
- * steps could wrongly return an empty list. */
+/* Wakes a blocking query if its user's permissions have changed. It first waits until two
+ * consecutive calls see the same permissions.
+ *
+ * The wait is needed below cluster version MACHINE_LEVEL_AUTH_UPDATE, where a role update first
+ * revokes the old permissions and then grants the new ones. A query that was woken in between could
+ * wrongly return an empty list. */
 static void check_permissions(struct node *n, struct consul_query *q)
 {
     uint64_t stamp = auth_permissions_stamp(n->machine.auth, q->request.user);

@@ -105,9 +105,10 @@ static void write_cache_key(const struct eureka_query *q, struct buf *out)
     buf_span(out, q->request.user);
 }
 
-/* Returns the revision that identifies the cached list of all services. It does not advance before
- * until_ms, so a large list is not re-encoded too often. Nor does it advance while a worker thread
- * writes a list, so the requests that wait for that list find it in the cache. */
+/* Returns the catalog revision under which the list of all services is cached. The revision is held
+ * constant in two cases:
+ * - Before until_ms, so that a large list is not encoded too often.
+ * - While the worker thread encodes a list, so that the waiting requests find it in the cache. */
 static uint64_t list_revision(struct node *n, const struct catalog *c)
 {
     struct eureka_api *d = n->state.eureka;
@@ -145,7 +146,7 @@ struct list_encoder {
     struct encoder encoder;
     struct eureka_api *api;
     const struct eureka_call *call;
-    struct span head; /* the part that the core thread has written */
+    struct span head; /* the start of the response, already encoded by the core thread */
     struct eureka_remainder remainder;
     size_t bytes_max;
     struct worker_response *response; /* written by the worker thread */
@@ -226,8 +227,8 @@ static void finish_on_worker(struct eureka_query *q, struct response_cache_entry
                                                x);
 }
 
-/* Handles a cache miss: writes the list into the entry `s`, or leaves it to the worker thread.
- * While that thread is busy, a request for a large list waits and then starts again. */
+/* Handles a cache miss by encoding the response into the cache entry `s`. A large response is
+ * finished on the worker thread. If that thread is busy, the request waits and then starts over. */
 static void build_list(struct eureka_query *q, struct eureka_view view,
                        struct response_cache_entry *s)
 {
@@ -265,10 +266,10 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
                                          : (int64_t)list_revision(n, c)),
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
-    /* Invalidate the cached response when provisional (uncommitted) registry writes change the
-     * catalog. The blocking-query index for revision 0 serves that purpose, because it depends only
-     * on such writes. If the writes are later dropped instead of committed, the index stays raised
-     * until the namespace's revision advances. */
+    /* Provisional writes change the catalog without a new revision, but must still invalidate the
+     * cached response. So mix in the blocking index for revision 0, which depends only on
+     * provisional writes. If they are dropped instead of committed, this index stays raised until
+     * the namespace's revision advances. */
     state[1] ^= catalog_blocking_query_index(c, SPAN(CATALOG_NS), SPAN_NONE, 0) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
@@ -320,7 +321,8 @@ static void decode(struct call *call)
         return;
     }
     bool writes = c->op >= EUREKA_REGISTER;
-    /* The caller's host, which is part of the instance's key, may not be known yet. */
+    /* Refuse writes until the catalog is ready. The instance's key contains the caller's host
+     * address, which may be unknown until then. */
     if (writes && !registry_get_catalog_if_ready(call->node)) {
         eureka_refuse(q, ERR_UNHEALTHY, not_ready_text);
         return;

@@ -12,8 +12,9 @@ enum {
     /* Interval between samples of the store's revision. The samples map a revision to its
      * approximate age. */
     EUREKA_MARK_MS = 10 * 1000,
-    /* A list of all services above this size is served from the cache for a while, even if it is
-     * stale. A worker thread writes the part beyond this size. */
+    /* The size above which a list of all services counts as large. A worker thread finishes
+     * encoding a large list. The result is served from the cache for a while, even if it is
+     * stale. */
     EUREKA_LONG_BYTES = 4 << 20,
     /* If encoding a large service list took time T, the cached list is served for T times this
      * factor. */
@@ -21,7 +22,8 @@ enum {
     /* Upper limit for reusing a large cached service list, counted from the last time that the list
      * was known to be up to date. */
     EUREKA_FREEZE_MS_MAX = 30 * 1000,
-    /* How often a request that waits for the worker thread looks in the cache again. */
+    /* While the worker thread encodes a large response, waiting requests poll the response cache at
+     * this interval. */
     EUREKA_RETRY_MS = 25,
     EUREKA_MARKS = EUREKA_DELTA_MS / EUREKA_MARK_MS + 1,
 };
@@ -31,11 +33,11 @@ struct eureka_api {
     /* Encoding thousands of instances is slow. So a large list of all services is cached as of
      * `revision`, which was current at `revision_ms`, and served unchanged until `until_ms`. */
     int64_t revision, revision_ms, until_ms;
-    /* The list that a worker thread is writing, or NULL. There is at most one, which limits the
-     * memory for copies of the catalog. */
+    /* The large response that the worker thread is encoding, or NULL. Only one is encoded at a
+     * time, to limit the memory used for copies of the catalog. */
     const struct list_encoder *encoding;
-    /* True if a checkpoint has replaced the store since the worker thread began the list
-     * `encoding`. The finished list is then not cached. */
+    /* True if the response that the worker thread is encoding must not be cached, because a
+     * checkpoint has replaced the store meanwhile. */
     bool encoding_is_outdated;
     /* Periodic samples of the store's revision, newest first. They define which changes are recent:
      * Eureka's delta response lists only those after the oldest sample. */
@@ -59,18 +61,19 @@ struct eureka_query {
     /* Used by writes. */
     struct catalog_record record;
     struct span id; /* the instance's ID in the catalog */
-    /* An instance that is registered from several hosts has one copy for each host in the catalog.
-     * These are the other hosts whose copies this request has yet to change. */
+    /* The hosts on which this request still has to update the instance. An instance that is
+     * registered from several hosts has one catalog entry (copy) for each. */
     struct span *copies;
     size_t n_copies;
-    /* The host whose copy of the instance is being changed. It is empty during the request's first
-     * write. */
+    /* An instance that is registered from several hosts is updated one host at a time. This is the
+     * current host; it is empty during the request's first write. */
     struct span copy;
-    /* For a status override: the first host whose registration of the instance is changed. The same
-     * instance can be registered from several hosts. */
+    /* The host to which a status override is applied first, if the instance is registered from
+     * several hosts. */
     struct span first_host;
-    /* `changing_copies` is true while change_copies updates the instance's registrations from other
-     * hosts. `next_copy_due` is true if it can continue with the next one. */
+    /* These flags prevent recursion in change_copies, which updates the instance on one host after
+     * another. `changing_copies` is true while its loop runs, and `next_copy_due` requests another
+     * iteration. */
     bool changing_copies, next_copy_due;
     /* The previously unused VIP addresses that this registration claims, separated by commas. */
     struct span claimed;

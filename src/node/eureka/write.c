@@ -24,8 +24,8 @@ static void find_copies(struct eureka_query *q, struct span id, struct span host
     const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
     struct catalog_record r;
     q->n_copies = 0;
-    /* If the Eureka ID is longer than the catalog ID, it has the form HOST:ID. It then names a
-     * single host, so there are no copies on other hosts. */
+    /* A requested ID that is longer than the stored `id` has the form HOST:ID. Such a request
+     * concerns only that host, so do not search the others. */
     if (!s || q->call.id.len > id.len)
         return;
     struct catalog_list all = catalog_service_instances_with_id(s, id, SPAN_NONE);
@@ -49,11 +49,13 @@ static struct catalog_write make_write(struct eureka_query *q, const struct cata
 
 static void change_copies(struct eureka_query *q);
 
-/* An instance can be registered from several hosts, with one copy per host. This function is called
- * after a status override was written to the first copy, with the result `e`, and looks up the
- * copies on the other hosts. Looking them up after the write handles a concurrent registration from
- * a new host: that copy either exists by now, or will inherit the override (see moved_from). It is
- * not an error if the first copy has been removed, as long as others exist. */
+/* Called with the result `e` of writing an instance's status override on one host. Finds the other
+ * hosts from which the instance is registered. "Not found" on the first host is not an error if
+ * there are others.
+ *
+ * Searching after the write ensures that a concurrent registration from a new host gets the
+ * override. Either the search finds that registration, or it commits later and inherits the
+ * override (see moved_from). */
 static enum err find_copies_after_override(struct eureka_query *q, enum err e)
 {
     if (e != ERR_OK && e != ERR_INSTANCE_NOT_FOUND)
@@ -101,7 +103,8 @@ static void explain_foreign_vip(struct eureka_query *q, struct span vip)
                           SPAN_ARG(vip));
 }
 
-/* Returns the revision of the service's oldest record with the VIP address, or INT64_MAX. */
+/* Returns the lowest mod revision among the instances of `s` that use the Eureka VIP address `vip`,
+ * or INT64_MAX if none does. */
 static int64_t claim_revision(const struct catalog_service *s, struct span vip, struct alloc *alloc)
 {
     int64_t oldest = INT64_MAX;
@@ -118,10 +121,9 @@ static int64_t claim_revision(const struct catalog_service *s, struct span vip, 
     return oldest;
 }
 
-/* True if another service concurrently registered one of this instance's VIP addresses (Eureka's
- * virtual host names) first, and the caller has no permission to register that service. Sets q->why
- * in that case. A transaction compare cannot detect this race, because a VIP address has no key in
- * the store. */
+/* True if this registration lost a race for a VIP address (a Eureka virtual host name) to another
+ * service. Sets q->why in that case. Services that the caller may register are ignored. A
+ * transaction compare cannot detect the race, because a VIP address has no key in the store. */
 static bool lost_claim(struct eureka_query *q)
 {
     struct node *n = q->owner->node;
@@ -159,10 +161,10 @@ static void on_registered(struct call *call, enum err e)
         finish(call, e);
 }
 
-/* Registers q->record. With `anew`, it replaces the old record entirely
- * (catalog_build_overwrite_instance_txn). A request that edits the stored record needs a quorum,
- * and is never accepted provisionally. Committing it later would also write back the unedited
- * fields as this member saw them, and they may be stale. */
+/* Registers q->record. If `anew` is set, it replaces the old record entirely.
+ *
+ * A registration may be accepted provisionally, but an edit of the stored record needs a quorum. An
+ * edit also writes back the unchanged fields, which could be stale by the time of the merge. */
 static void rewrite(struct eureka_query *q, struct span agent, bool anew, registry_revise *revise)
 {
     struct catalog_write ask = { .op = CATALOG_REGISTER,
@@ -223,12 +225,12 @@ static bool has_foreign_owner(struct eureka_query *q, struct span vip)
     return found;
 }
 
-/* True if the caller may not use the VIP address `vip`, a name under which Eureka clients look up
- * instances. That is the case if another service, which the caller may not register, has `vip` as
- * its name or VIP address.
+/* True if `vip`, a name under which Eureka clients look up instances, is taken by a service that
+ * the caller may not register. A service takes both its own name and its VIP addresses. If `vip` is
+ * still free, it is added to q->claimed.
  *
- * An application that already has `vip` may keep it, unless another service is named `vip` or owns
- * it (see owns_vip). If nobody uses `vip` yet, it is added to q->claimed. */
+ * If the caller's service already uses `vip`, it loses it only to a stronger claim. The other
+ * service must be named `vip`, or have been registered by a user with permission for that name. */
 static bool is_foreign_vip(struct eureka_query *q, struct span vip)
 {
     struct node *n = q->owner->node;
@@ -270,10 +272,11 @@ static bool authorize_vips(struct eureka_query *q, struct span list)
     return true;
 }
 
-/* Returns the host from which the instance `previous` was registered, or an empty span if that is
- * the caller's own host. Also returns an empty span if the caller may not read the keys of
- * `previous`. The write's transaction would have compares on those keys, and a compare needs read
- * permission. */
+/* Returns the host of the instance's `previous` registration, if the instance is moving from
+ * another host. Otherwise returns an empty span.
+ *
+ * The result is also empty if the caller may not read the keys of `previous`. A move adds compares
+ * on those keys, and compares need read permission. */
 static struct span previous_host(struct eureka_query *q, const struct catalog_instance *previous)
 {
     static const char *const compared[] = { CATALOG_SERVICES, CATALOG_MAINTENANCES };
@@ -432,9 +435,8 @@ static void override(struct eureka_query *q, const struct catalog_instance *i)
     ask.on = q->call.op == EUREKA_OVERRIDE && q->call.status != EUREKA_UP;
     if (ask.on)
         ask.text = span_text(eureka_status_text(q->call.status));
-    /* This write may be followed by a second one that stores or removes the status override UP
-     * (override_up). The second write needs a quorum, so in that case require a quorum for this
-     * write too. */
+    /* Setting or clearing the status override UP takes a second write, which needs a quorum. If
+     * that write will follow, require a quorum for this first write as well. */
     ask.strict = !ask.on && changes_override_up(q, i);
     registry_submit_catalog_write(q->owner, &ask, ask.on ? finish : override_up);
 }
@@ -467,9 +469,9 @@ static void change(struct eureka_query *q, const struct catalog_instance *i)
     }
 }
 
-/* True if a registration must leave the instance's older entry on the host q->copy in place,
- * because the caller is not allowed to remove that entry. This is not an error, since the
- * registration itself has already succeeded. */
+/* True if the caller is not allowed to remove the instance's old registration on another host,
+ * q->copy. The old registration then stays. This is not an error, because the new registration has
+ * already succeeded. */
 static bool must_keep_copy(struct eureka_query *q)
 {
     if (q->call.op != EUREKA_REGISTER)
