@@ -25,10 +25,11 @@ struct geo_files {
     struct worker *worker;
     /* The loader thread owns `next` while a load is running. */
     struct loaded slots[2], *now, *next;
-    /* The version of the files (see version_of) at the last tick, and at the last attempt to load
-     * them. */
+    /* Hashes of the file metadata of --geo-map and --geo-database, used to detect changes. `seen`
+     * is from the last tick, and `tried` from the last attempt to load the files. */
     uint64_t seen, tried;
-    /* `learned` is true if new measurements have arrived since the map was last compiled. */
+    /* `learned` is true if new client round-trip times have arrived since the GeoDNS map was last
+     * compiled. */
     bool busy, learned;
     int64_t began_ms, relearn_ms;
     struct geo_client_rtts learner;

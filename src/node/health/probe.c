@@ -218,10 +218,9 @@ static void dial_redirect(void *context)
 {
     struct probe *p = context;
     const char *why = probe_resolve_target(p);
-    /* `status_only` means that the check's output must not quote responses, so the redirect's
-     * destination is hidden too. The flag depends on the probed address. Here it is the flag for
-     * the destination if its address was resolved, and otherwise for the host that sent the
-     * redirect. */
+    /* Hide the redirect's destination if the check's output may not quote responses
+     * (`status_only`). That restriction is decided for each address. If the destination could not
+     * be resolved, the decision for the redirecting host still applies. */
     struct span to = p->words.status_only ? SPAN("another address") : p->target.authority;
     if (p->resolving)
         loop_timer_set(p->node->loop, &p->lookup,

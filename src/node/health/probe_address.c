@@ -73,13 +73,13 @@ static bool is_member_port(struct node *n, const struct catalog_address *a, uint
     return false;
 }
 
-/* Copies the addresses of the instance and its node to p->owner. Also sets `trusts_home`, which
- * allows probing the node's address even if it is loopback, link-local or otherwise special.
+/* Copies the addresses of the instance and its node to p->owner.
  *
- * A node that a client registered by name is never trusted. A node identified by its IP address is
- * trusted only if that is a loopback address or a member's address. Any other address could be
- * forged, because earlier releases did not distinguish a real source address from a client-chosen
- * node name that looked like one. */
+ * Also sets `trusts_home`, which allows probing the node's address even if it is special, such as
+ * loopback or link-local. The node must be identified by its IP address rather than by a name, and
+ * the address must be loopback or a cluster member's. Other addresses may be forged: earlier
+ * releases treated a client-chosen node name that looked like an IP address as the client's real
+ * address. */
 void probe_copy_instance_addresses(struct probe *p, const struct catalog_instance *i)
 {
     const struct catalog_agent *agent = i->agent;
@@ -112,9 +112,9 @@ static bool may_probe_home(const struct probe_owner *o)
 bool probe_target_belongs_to_instance(const struct probe_owner *o, struct span name,
                                       struct catalog_address *a)
 {
-    /* A loopback target stands for the instance's own host. If the target is a host name that
-     * resolved to loopback, accept it only for an instance on this member's host. The name was
-     * resolved here, so the result says nothing about another host. */
+    /* A loopback target means the instance's own host. A host name that resolves to loopback is
+     * accepted only if the instance runs on this member's host. This member resolved the name, and
+     * it may mean something else on another host. */
     if (means_this_host(a) && may_probe_home(o) && (!name.len || o->is_local)) {
         /* Keep the target's address family, because a local instance may listen on only one of
          * 127.0.0.1 and ::1. */
@@ -171,9 +171,11 @@ static const char *find_port_address(const struct probe_owner *o, struct catalog
     return usable || may_probe_home(o) ? NULL : "members do not look at such an address";
 }
 
-/* True if only the user root can have chosen the address that is probed. Root must have registered
- * the check, and no redirect may have been followed. A target such as "localhost" does not count on
- * a node that was registered by name, because another user can change that node's address. */
+/* True if the user root alone determined the probed address. This requires that:
+ * - Root registered the check.
+ * - The probe has followed no redirect.
+ * - The target is not "localhost" or similar on a node that was registered by name. Such a target
+ *   means the node's address, which another user can change. */
 static bool target_was_chosen_by_root(const struct probe *p)
 {
     struct catalog_address literal;

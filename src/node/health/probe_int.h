@@ -13,10 +13,11 @@ struct probe_owner {
     struct catalog_address home;
     /* The address in the instance's registration, or `home` if it gives none. */
     struct catalog_address registered;
-    /* If `home` or `registered` was given as a host name, that name is in `home_name` or `name`,
-     * respectively. */
+    /* The host names of the instance's node (`home_name`) and of the instance itself (`name`). Each
+     * is empty unless the address was registered as a host name. */
     struct span home_name, name;
-    /* True if `home` may be probed even if it is loopback or otherwise special. */
+    /* True if the address of the instance's node may be probed even if it is special, such as
+     * loopback or link-local. */
     bool trusts_home;
     bool is_local; /* true if the instance was registered from this member's host */
     /* True if `home` is the address of a Consul node that was registered by name. A later
@@ -35,9 +36,8 @@ struct probe {
     struct probe_options words;
     struct probe_owner owner;
     struct tcp_address address;
-    /* The address of the check's target, if the user root registered the check and chose that
-     * target; otherwise all zeros. The check's output is allowed to quote responses from this
-     * address. */
+    /* The probed address if the user root chose it, and otherwise all zeros. The check's output may
+     * quote responses from this address. */
     struct catalog_address root_choice;
     struct arena arena;
     struct loop_timer timer;

@@ -335,10 +335,11 @@ static bool is_vacated(struct node *n, const struct catalog_address *a)
     return true;
 }
 
-/* Returns the address to store for member `i` in the list of probing members. If the member's
- * address has changed, this starts moving the instances registered from the old address to the new
- * one. It keeps returning the old address until all of them have moved. It also returns the old
- * address if the member's host name cannot be resolved. */
+/* Returns the address to store for member `i` in the list of probers.
+ *
+ * If the member's address has changed, starts moving its host's service instances to the new
+ * address. The old address is returned until all have moved, and also if the member's host name
+ * cannot be resolved. */
 static struct catalog_address address_of(struct node *n, size_t i)
 {
     const struct catalog *c = n->state.health->catalog;

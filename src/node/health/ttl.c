@@ -231,10 +231,10 @@ static enum err propose_expiry(struct node *n, const struct catalog_check_timer 
     return e == ERR_OK && txn.n_ops ? replica_propose_txn(n, &txn) : e;
 }
 
-/* True if the leader may mark an overdue TTL check critical at once, without first probing the port
- * or waiting. Two conditions rule out a network problem as the cause. The member that received the
- * heartbeats must be reachable. And only a few of the service's instances may be overdue, unless
- * the service has just this one instance. */
+/* True if the leader may mark an overdue TTL check critical at once, without probing the port or
+ * waiting. To rule out a network problem, both of these must hold:
+ * - The member that received the check's heartbeats is reachable.
+ * - Few of the service's instances are overdue, or the service has only one instance. */
 static bool may_expire_now(struct node *n, const struct catalog_check_timer *t)
 {
     struct health_checks *d = n->state.health;
@@ -257,8 +257,8 @@ static int64_t held_ms(struct node *n, const struct catalog_check_timer *t)
     int64_t ms = loop_wall_ms(n->loop) - r.checks[t->at].held_ms;
     if (!r.checks[t->at].held)
         return 0;
-    /* Never return 0 here, since 0 means "not postponed". If the wall clock has gone back, the real
-     * duration is unknown, so return HEARTBEAT_HELD_MS, the limit for postponing. */
+    /* Return at least 1, because 0 means that the TTL expiry is not postponed. If the wall clock
+     * has gone back, the duration is unknown, so assume the maximum. */
     return ms > 0 ? ms : ms < 0 ? HEARTBEAT_HELD_MS : 1;
 }
 

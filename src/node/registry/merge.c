@@ -41,12 +41,12 @@ static void on_replied(struct waiter *t, const struct reply *reply)
     merging_of(n)->proposals--;
 }
 
-/* A merge commits the registry writes that were accepted without a quorum. This function lets it
- * use a full store's reserve space and exceed quotas, because those writes were already
- * acknowledged to their clients. Also, until they are committed, their instance gets no health
- * results and other members cannot deregister it. A merge that does not qualify for a reserve class
- * gets the lowest one, RESERVE_LOGIN, which leaves the rest of the reserve to health changes and
- * emergency writes. */
+/* Lets a merge of provisional writes exceed quotas and use a full store's space reserve. The merge
+ * must not be refused, because its writes were already acknowledged. Until it commits, the instance
+ * also gets no health results, and other members cannot deregister it.
+ *
+ * By default a merge gets the lowest priority in the reserve, RESERVE_LOGIN. That leaves space for
+ * health changes and emergency writes. */
 static struct request_reserve reserve_for_merge(struct node *n, const struct request *r)
 {
     enum reserve_class class =
@@ -78,10 +78,8 @@ static void propose(struct node *n, const struct provisional_merge *m)
         mem_free(&n->alloc, p, sizeof(*p) + p->size);
 }
 
-/* Checks the permissions of a write that was accepted without a quorum, before the write is
- * committed. This member has obtained a read index since it accepted the write
- * (provisional_writes_select_pending_for_commit). The check therefore sees every revocation of
- * access that was acknowledged before the write was accepted. */
+/* Authorizes a provisional write again before it is merged. The merge has waited for a read index,
+ * so this check sees every revocation that was acknowledged before the write was accepted. */
 static enum err authorize(void *context, const struct provisional_access *a)
 {
     struct node *n = context;
@@ -166,7 +164,7 @@ void registry_continue_committing_provisional_writes(struct node *n)
     static const struct waiter_ops ops = { .read = on_read_index };
     struct merging *m = merging_of(n);
     if (m->phase == MERGE_AWAITS_AGES && m->since_ms <= n->state.registry->partition->no_leader_ms)
-        /* The leader was lost during this round, so start again with a new read index. */
+        /* The leader was lost during this merge attempt, so start over with a new read index. */
         m->phase = MERGE_IDLE;
     if (m->phase == MERGE_AWAITS_AGES && has_all_ages(n)) {
         propose_all(n);
@@ -222,9 +220,11 @@ static int64_t transit_ms(const struct peer_arrivals_dated *reply)
                                                             : (int64_t)round_trip_ms;
 }
 
-/* Processes a peer's reply, which says how long ago the peer accepted certain writes. The reply was
- * in transit for `since_ms`. It is ignored if its round trip took more than `limit_ms`. Callers
- * pass a lower limit for a reply without a timestamp, because its transit time is unknown. */
+/* Processes a peer's reply, which says how long ago the peer accepted the conflicting writes.
+ * `since_ms` is the reply's transit time.
+ *
+ * The reply is ignored if the round trip took more than `limit_ms`. The limit is lower for a reply
+ * without a timestamp, whose transit time is unknown. */
 static void receive_ages(struct node *n, uint64_t from, const struct peer_arrivals *a,
                          int64_t since_ms, uint64_t limit_ms)
 {

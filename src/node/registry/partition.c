@@ -145,25 +145,23 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
     p->copied = j->last;
 }
 
-/* True if frames from a peer may have been held up by a network partition, and so cannot be trusted
- * to say how long ago the peer accepted a write. TCP delivers buffered frames when the partition
- * heals. A late "accepted 1 s ago" would make an old write look newer than our provisional writes.
+/* True if a peer's frames may have been delayed by a network partition. TCP delivers such frames
+ * when the partition heals. A delayed "I accepted this write 1 s ago" would make an old write look
+ * newer than our provisional writes.
  *
- * `round_trip_ms` is the time at which we sent the last request that the peer has answered. If we
- * sent it after the partition ended, all delayed frames have already arrived. */
+ * `round_trip_ms` is the send time of our last request that the peer has answered. If that is after
+ * the partition, no delayed frames remain, because they arrive before the answer. */
 static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
 {
     return !registry_provisional_write_queue_is_empty(n) &&
            (round_trip_ms <= state(n)->no_leader_ms || round_trip_ms <= state(n)->no_quorum_ms);
 }
 
-/* True if the frame must be dropped because a network partition may have delayed it. This applies
- * to frames in which a member reports a registry write's age ("I accepted this write 1 s ago"),
- * because a delay makes the write look newer than it is.
+/* True if a peer's report of a write's age ("I accepted this write 1 s ago") must be dropped. A
+ * report that a network partition has delayed would make the write look newer than it is.
  *
- * A reply to our own query is never dropped. An unsolicited report is dropped only if merge.c will
- * learn the age anyway, because it has already asked about this write or has yet to send its
- * query. */
+ * Only unsolicited reports are dropped, and only if the merge will get the same age by querying the
+ * peer. That holds if the merge's query includes this write, or has not been sent yet. */
 static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)

@@ -9,8 +9,8 @@ enum {
     /* How long a write waits for a quorum before it is accepted provisionally. */
     PARTITION_WAIT_MS = 1000,
     PARTITION_TICK_MS = 200,
-    /* If another member takes longer than this to reply, the reply is ignored and the request is
-     * sent again. The limit is higher for a reply that carries a timestamp (merge.c). */
+    /* Timeout for requests to other members about provisional writes. A late reply is ignored, and
+     * the request is repeated. Replies that carry a timestamp are given more time (merge.c). */
     PARTITION_REPLY_MS = 1000,
 };
 
@@ -27,11 +27,9 @@ struct registry_journal {
     struct node *node;
     struct worker *worker; /* NULL after shutdown */
     struct journal_wait *waits;
-    /* The journal file stores the registry writes that were accepted without a quorum. These two
-     * counters are copied from provisional_stats, and describe the file as it will be when the
-     * running disk write ends. `newest` is the sequence number of the last registry write, and
-     * `merges` counts the merges into the store. If provisional_stats has different values, the
-     * file is outdated and must be written again. */
+    /* The version of the journal file, including any disk write in progress. `newest` is the
+     * sequence number of the last provisional write, and `merges` is the number of merges so far.
+     * The file must be updated when these differ from the values in provisional_stats. */
     uint64_t newest, merges;
     uint64_t size; /* file size; 0 makes the next job replace the file */
     struct buf batch;
@@ -55,8 +53,8 @@ struct merging {
     struct node *node;
     enum { MERGE_IDLE, MERGE_AWAITS_INDEX, MERGE_AWAITS_AGES } phase;
     struct buf question;
-    /* Before it commits the writes that it accepted without a quorum, this member asks the other
-     * members how long ago each conflicting write was accepted. This is when it asked. */
+    /* When this merge asked the other members how long ago they accepted the writes that conflict
+     * with our provisional writes. */
     int64_t since_ms;
     /* This member's applied Raft index when it asked the other members for the ages of conflicting
      * writes. */

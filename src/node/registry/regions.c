@@ -57,7 +57,9 @@ struct remote {
     struct tree due;     /* services to publish in this second */
     size_t writes;       /* catalog records published in this second */
     bool leads;
-    bool joining; /* true if the initial copy of the catalogs was missing at the last tick */
+    /* True if, at the last tick, this region was still waiting for its first copy of the other
+     * regions' catalogs. */
+    bool joining;
     struct standing standing;
     int64_t opened_ms, settled_ms;
     struct arena scratch;
@@ -410,12 +412,13 @@ static bool has_mirror(const struct remote *r, struct span name)
     return false;
 }
 
-/* Closes the mirrors of removed regions, and starts to load those of added regions. The remaining
- * mirrors stay in use meanwhile. The caller must call rank() afterwards.
+/* Updates the local copies (mirrors) of other regions' catalogs to match the region table. Closes
+ * the mirrors of removed regions, and starts to load those of added regions. The others stay in
+ * use. The caller must call rank() afterwards.
  *
- * A region that has just rejoined is not loaded until it has republished its services. A member
- * that has just started or was lagging does not know when the rejoin happened, so it does not
- * wait. */
+ * For a region that has just rejoined, loading waits until the region has republished its services.
+ * This member skips the wait if it has just started or was lagging, because it then cannot tell
+ * when the region rejoined. */
 static void follow_table(struct remote *r, const struct region_table *t)
 {
     struct node *n = r->node;

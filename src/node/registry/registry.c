@@ -113,8 +113,8 @@ bool registry_member_to_catalog_node(struct node *n, size_t member_index, struct
     return address_of(n, url_of_member(n, member_index), arena, out);
 }
 
-/* Starts to look up the members' host names. Returns true while a first lookup is running and does
- * not count as slow yet. */
+/* Starts DNS lookups of the members' host names. Returns true while a name is being resolved for
+ * the first time, unless that lookup has already taken too long. */
 static bool awaits_lookup(struct node *n)
 {
     struct tcp_address a;
@@ -125,7 +125,8 @@ static bool awaits_lookup(struct node *n)
     return pending;
 }
 
-/* The nodes stay as they are during a lookup, so that a member with a new URL does not vanish. */
+/* Updates the catalog nodes that represent the cluster's members. Does nothing while a member's
+ * host name is being resolved, because a member with a new URL would drop out of the catalog. */
 static void update_member_nodes(struct node *n)
 {
     struct registry *d = n->state.registry;
@@ -163,7 +164,8 @@ static void on_addresses_changed(void *context)
 static bool rebuild(struct node *n)
 {
     struct registry *d = n->state.registry;
-    /* Without the members' nodes, the catalog would give their hosts wrong names. */
+    /* Do not build the catalog until the members' addresses are known. The catalog would otherwise
+     * give the members' hosts wrong node names. */
     if (awaits_lookup(n) || cluster_is_catching_up_after_join(n)) {
         n->state.catalog_awaits_members = true;
         return false;

@@ -14,8 +14,8 @@ struct subsystem;
 /* Returns the service catalog, or NULL if this member has no state yet or is still building the
  * catalog. On NULL, callers respond with HTTP 503 or DNS SERVFAIL. */
 const struct catalog *registry_get_catalog_if_ready(const struct node *n);
-/* Call this periodically. The catalog keeps reporting an uncommitted value for a while after it was
- * replaced, committed or dropped. This forgets each such value after `periods` calls. */
+/* Expires the catalog's history of provisional values; call it periodically. After a provisional
+ * value is replaced, merged or dropped, it stays in the history for `periods` calls. */
 void registry_forget_old_provisional_values(struct node *n, unsigned periods);
 /* Returns the catalogs of the other regions, or NULL if this is not a region or they are still
  * loading. */
@@ -65,10 +65,9 @@ struct call_resource registry_acl_resource_for_lookup(struct span ns, struct spa
                                                       struct arena *arena);
 bool registry_authorize_read(const struct call_request *request, struct span ns,
                              struct span service);
-/* Returns the consistency level for a registry write. Normally the write is proposed without
- * waiting for a read index, so that it commits even if this member can send messages but not
- * receive them. With authentication enabled, the write does wait, because checking its credential
- * needs a read index anyway. */
+/* Returns the consistency level for a registry write. With authentication enabled, the write waits
+ * for a read index, which the credential check needs anyway. Otherwise the write is proposed at
+ * once, so it commits even if this member can send messages but not receive them. */
 enum call_consistency registry_consistency_level_for_writes(const struct node *n);
 
 /* ---- writing ---- */
@@ -87,9 +86,9 @@ void registry_submit_catalog_write(struct call *call, const struct catalog_write
 /* Returns a more specific text for the error of a write, or NULL. */
 const char *registry_explain_write_error(const struct call *call, enum err e);
 
-/* Like registry_submit_catalog_write, for a write that is derived from the stored instance. Before
- * each attempt, `revise` derives it again from `stored`, which is NULL if the instance is not
- * registered. It must not change which instance the write names. An error ends the write. */
+/* A read-modify-write of a service instance. Before each attempt, the `revise` callback builds
+ * `write` from `stored`, which is NULL if the instance is not registered. The callback must not
+ * redirect the write to another instance. If it returns an error, the write fails. */
 typedef enum err registry_revise(struct call *call, const struct catalog_instance *stored,
                                  struct catalog_write *write);
 void registry_read_modify_write(struct call *call, const struct catalog_write *write,
@@ -99,8 +98,9 @@ void registry_read_modify_write(struct call *call, const struct catalog_write *w
  * that is this member's address. For a trusted proxy (--trusted-proxies), it is the client address
  * that the proxy reports.
  *
- * This member's address is known only once the catalog is ready. A request that arrives earlier
- * must be refused before it waits for anything, or call this function again afterwards. */
+ * The result may be wrong until the catalog is ready, because this member's address is not known
+ * yet. Either refuse such an early request at once, or call this again when the catalog is
+ * ready. */
 struct span registry_get_caller_host_ip(struct call *call, const struct http_request *r);
 /* Records who registered each health check that members will probe: an administrator, or else the
  * caller's IP address. That later decides whether the check's output may show the probed target's
@@ -128,9 +128,9 @@ void registry_advance_clock_excluding_stalls(struct node *n);
 /* True if this member has been without a leader for so long that its writes are provisional. */
 bool registry_is_accepting_writes_without_quorum(const struct node *n);
 void registry_record_provisional_heartbeat(struct node *n, const struct catalog_instance *i);
-/* Handles the result `report` of an active health check on instance `i`. Returns true if the caller
- * must not report the result to the leader, because this member has no quorum or the instance is
- * only provisionally registered. In that case the caller must not use the pointer `i` again. */
+/* Handles a probe result locally if this member has no quorum, or instance `i` is only
+ * provisionally registered. Returns true if it did. The caller must then neither send the result to
+ * the leader nor use the pointer `i` again. */
 bool registry_try_handle_probe_result_provisionally(struct node *n,
                                                     const struct catalog_instance *i,
                                                     const struct catalog_probe_report *report);

@@ -114,7 +114,8 @@ void worker_response_gzip(struct worker_response *r)
     buf_open(&r->zipped, r->body.alloc);
     if (r->body.len < GZIP_BYTES_MIN)
         return;
-    /* gzip_compress allocates for the worst case, which the cache should not keep. */
+    /* Compress into a temporary buffer and copy the result. gzip_compress allocates for the worst
+     * case, which would waste memory in the cache. */
     buf_open(&all, r->body.alloc);
     gzip_compress(buf_all(&r->body), &all);
     buf_span(&r->zipped, buf_all(&all));

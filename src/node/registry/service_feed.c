@@ -133,11 +133,13 @@ static void refresh_feed(struct node *n, struct feed *f)
     struct service_sent_state now;
     struct arena scratch, memory;
     struct buf b;
-    /* Send no update before the service's first full state, or while the service needs other
-     * regions' catalogs that are still loading. No change is lost, because all feeds are refreshed
-     * once those catalogs have loaded. Updates are not delayed while this region is joining a
-     * federation: that can take long, and the subscribers must learn that their local instances are
-     * gone. */
+    /* Send no update until the service's full state has been sent once.
+     *
+     * Also send none while the service needs other regions' catalogs that this member is loading.
+     * No change is lost, because all feeds are refreshed after the load.
+     *
+     * Do not wait for catalogs that a joining region has yet to receive. Joining can take long, and
+     * subscribers must learn that their local instances are gone. */
     if (!f->has_told || (!registry_remote_catalogs(n) && awaits_remote_catalogs(n, f)))
         return;
     buf_open(&b, &n->alloc);
@@ -170,8 +172,8 @@ static struct span encode_full_state(struct node *n, struct feed *f)
     struct arena scratch;
     if (all->encoded == f && all->revision == kv_revision(n->machine.kv))
         return buf_all(&all->full_state);
-    /* Send a pending change to the other subscribers first, so that their next update is computed
-     * from the state that is encoded here. */
+    /* First send any pending update to the existing subscribers. All subscribers then have the same
+     * state, and can share the next update. */
     if (f->due)
         refresh_feed(n, f);
     all->encoded = f;

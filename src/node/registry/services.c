@@ -127,8 +127,8 @@ static void refuse_write(struct call *call, enum err e)
         detail = call->rest->service->verb == SERVICE_HEARTBEAT
                      ? "no instance with this ID waits for a heartbeat: register it again"
                      : "no instance is registered with this ID";
-    /* The caller has permission for the service that it named. The likely cause of the denial is
-     * that the write would also change another service, which uses the same ID. */
+    /* The caller was already authorized for the service in its request. So the write was probably
+     * denied because it would change another service with the same instance or check ID. */
     if (e == ERR_PERMISSION_DENIED && call->rest->service->verb == SERVICE_REGISTER)
         detail = "permission denied: if another service on this host uses this instance ID or "
                  "check ID, choose another ID";
@@ -148,9 +148,8 @@ static void on_registered(struct call *call, enum err e)
 {
     const struct service_request *s = call->rest->service;
     struct http_answer a;
-    /* `e` can be the result of the registration's second write (reset_ttl_check). For that write,
-     * ERR_INSTANCE_NOT_FOUND is not a failure: the registration succeeded, and another service has
-     * since taken over the instance ID. */
+    /* ERR_INSTANCE_NOT_FOUND counts as success. It means that the instance was registered, but
+     * another service took over its ID before the follow-up write to its TTL check. */
     if (e != ERR_OK && e != ERR_INSTANCE_NOT_FOUND &&
         (e != ERR_CHECK_NOT_FOUND || s->check.ttl_ms)) {
         refuse_write(call, e);
@@ -282,7 +281,8 @@ void services_handle_rest(struct call *call)
         call_refuse_http(call, ERR_BAD_REQUEST, why);
         return;
     }
-    /* The caller's host, which is part of the instance's key, may not be known yet. */
+    /* Refuse registrations until the catalog is ready. The instance's key contains the caller's
+     * host address, which may be unknown until then. */
     if (s->verb == SERVICE_REGISTER && !registry_get_catalog_if_ready(call->node)) {
         call_refuse_http(call, ERR_UNHEALTHY, NULL);
         return;

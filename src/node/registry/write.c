@@ -41,10 +41,10 @@ struct registry_work {
     bool journaled; /* True once the write is in the in-memory journal. */
 };
 
-/* Describes the write to the request pipeline. The instance's key is passed only to select rate
- * limits. The key cannot be authorized yet, because it includes the service name, which is unknown
- * for an unregistered instance. Permissions are checked later on the keys that the write changes,
- * or by authorize_instance if it changes none. */
+/* Gives the request pipeline the instance's key, for rate limiting only. The key cannot be
+ * authorized yet: it contains the service name, which is unknown for an unregistered instance.
+ * Permissions are checked later, on the keys that the write changes, or on the instance if it
+ * changes none. */
 static enum err describe(struct call_request *request)
 {
     struct registry_work *w = request->context;
@@ -150,10 +150,9 @@ static void stored(struct journal_wait *wait, enum err e)
     finish(w, w->repeats_passing ? ERR_OK : e);
 }
 
-/* Makes a registry write wait until the provisional writes in this member's journal are committed,
- * because the journal is full or the write must not overtake them. Waiting is worthwhile because
- * this member has a leader or lost it only recently: the cluster may just be slow, and then commits
- * the journal's entries soon.
+/* Suspends a write until this member's provisional writes are merged. This is used if the journal
+ * is full, or if the write must not overtake them. The merge may come soon, because this member has
+ * a leader or had one recently.
  *
  * If the wait takes too long, the error is ERR_TIMEOUT (outcome unknown), because the write may
  * already have been proposed and could still commit. */
@@ -176,10 +175,9 @@ static void add_to_journal(struct registry_work *w)
                                          .extended = n->machine.level >= MACHINE_LEVEL_CALLERS,
                                          .credential =
                                              credential_encode_id_for_revocation_check(w->call) };
-    /* Record the time at which a write found no quorum. This may be the only sign of a short
-     * partition, which can heal before this member notices that it has lost its leader. A write can
-     * also get here while there is a quorum, because it must queue behind the instance's earlier
-     * uncommitted writes. Record no time in that case. */
+    /* Record when a write found no quorum. This may be the only sign of a partition that heals
+     * before this member misses its leader. Skip this if the write is provisional only because it
+     * must follow the instance's earlier provisional writes. */
     if (!provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask) ||
         !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
@@ -235,10 +233,10 @@ static enum err check_provisional(struct registry_work *w, const struct txn *t)
                                 n->machine.limit);
 }
 
-/* True if a check update should be journaled although it does not change the status on this member.
- * Normally it should, because members on the other side of the partition may have a different
- * status. It is skipped to save space once the journal is a tenth full. A "passing" update with a
- * short TTL is skipped too, because the client will soon repeat it. */
+/* True if a check update that repeats the current status should still be journaled. Normally it
+ * should, because members across the partition may have a different status. The exceptions are:
+ * - The journal is at least a tenth full, so space must be saved.
+ * - The status is "passing" and the TTL is short, so the client will soon send it again. */
 static bool journals_repeat(const struct registry_work *w)
 {
     enum { LONG_TTL_MS = 60000, SHARE = 10 };
@@ -350,9 +348,10 @@ static bool must_be_provisional(const struct registry_work *w)
 }
 
 /* True if the error `e` means that there is no quorum, so that the write can be accepted
- * provisionally. ERR_NOSPACE counts only if other members' full disks keep the cluster from
- * committing entries. Otherwise that error goes to the client, because accepting the write
- * provisionally would let every new registration use the store's reserve space. */
+ * provisionally.
+ *
+ * ERR_NOSPACE counts only if other members' full disks prevent all commits. A full store does not
+ * count: provisional writes may use the space reserve, so new registrations would use it up. */
 static bool found_no_quorum(const struct node *n, enum err e)
 {
     return e == ERR_NO_LEADER || e == ERR_TIMEOUT || e == ERR_LEADER_FAILED ||
@@ -379,10 +378,9 @@ static void refused(struct call_request *request, enum err e)
 static void succeed(struct registry_work *w, bool repeat)
 {
     struct node *n = w->call->node;
-    /* If the `revise` callback built the registration from the stored instance, do not pass it to
-     * registry_record_write_time_for_conflict_check, which expects only what the client sent. The
-     * revised registration may contain other checks, and may point into the stored version that
-     * this write has just replaced. */
+    /* Drop the record that a read-modify-write has built, because the conflict tracking below
+     * expects only what the client sent. The built record may contain other health checks. It may
+     * also point into the stored value that this write has just replaced. */
     if (w->revise)
         w->ask.record = NULL;
     if (w->ask.op != CATALOG_CHECK_UPDATE && registry_supports_writes_without_quorum(n) &&
@@ -448,18 +446,18 @@ static void commit(struct registry_work *w, const struct txn *t)
     call_commit(&w->commit, &r);
 }
 
-/* True if this member's state is recent enough to handle the heartbeat. The state normally needs a
- * read index, because the check's status may have been changed through another member. The function
- * then records the heartbeat's time and starts waiting for one. An up-to-date leader needs no read
- * index if the heartbeat reports "passing", which is the common case. */
+/* True if this member's state is recent enough to handle the heartbeat. Otherwise records the
+ * heartbeat's time and starts waiting for a read index, because another member may have changed the
+ * check's status. An up-to-date leader skips the wait in the common case of a "passing"
+ * heartbeat. */
 static bool heartbeat_is_current(struct registry_work *w)
 {
     struct node *n = w->call->node;
     if (w->call->current || (w->ask.status == CATALOG_PASSING && read_barrier_is_unnecessary(n)))
         return true;
-    /* If this member is stalled, it will refuse the heartbeat. It still extends the TTL for a
-     * heartbeat that reports "passing", because the client may know no other member. It does not
-     * extend the TTL for a reported failure, because that would keep the check passing. */
+    /* A stalled member refuses heartbeats, but still extends the TTL for a "passing" one, because
+     * the client may know no other member. A refused failure report must not extend the TTL,
+     * because the check would then stay passing. */
     bool extends_ttl = w->ask.status == CATALOG_PASSING || !replica_is_stalled_but_quorum_is_not(n);
     if (extends_ttl && authorize_instance(w) == ERR_OK && !w->call->waiter.dry_run)
         record_heartbeat(n, &w->ask);
@@ -482,10 +480,11 @@ static bool plan_output(struct registry_work *w, struct txn *out)
            out->n_ops;
 }
 
-/* True if the write must be saved in this member's journal and committed later, instead of being
- * proposed to Raft now. `repeats_status` is set if it only repeats a health check's current status.
- * While there is a quorum, such a write is not journaled, because it would only add to the
- * backlog. */
+/* True if the write must be journaled as a provisional write instead of being proposed now.
+ *
+ * `repeats_status` marks a check update that leaves the status unchanged. Such an update is never
+ * journaled while there is a quorum, because it would only add to the writes that must be
+ * merged. */
 static bool needs_journal(const struct registry_work *w, bool repeats_status)
 {
     bool no_quorum =
@@ -493,9 +492,8 @@ static bool needs_journal(const struct registry_work *w, bool repeats_status)
     return (!repeats_status || (no_quorum && journals_repeat(w))) && must_be_provisional(w);
 }
 
-/* True if the write must wait until its instance's provisional writes (those accepted without a
- * quorum) are committed. This applies to a write that may not itself be provisional, because it
- * would otherwise be derived from uncommitted state. */
+/* True if the write requires a quorum (`strict`), and its instance has provisional writes. It must
+ * then wait for their merge, so that it is not built from uncommitted state. */
 static bool must_await_merge(const struct registry_work *w)
 {
     struct node *n = w->call->node;
@@ -504,9 +502,9 @@ static bool must_await_merge(const struct registry_work *w)
            provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask);
 }
 
-/* Makes a write wait until the provisional writes for the same instance are committed. Their commit
- * may in turn be waiting for a heartbeat from the instance. So that the two do not wait for each
- * other, this write counts as proof that the instance is alive, as a provisional write would. */
+/* Suspends a write until its instance's provisional writes are merged. The merge may itself be
+ * waiting for a heartbeat from the instance. To avoid a deadlock, the suspended write counts as
+ * proof that the instance is alive. */
 static void await_merge_of_instance(struct registry_work *w)
 {
     enum err e = authorize_instance(w);
@@ -546,8 +544,8 @@ static void run(struct call_request *request)
         commit(w, &t);
         return;
     }
-    /* This member found nothing to write, but its state may be stale. A write's compares would
-     * normally detect that. Without a write, wait for a read index before responding. */
+    /* There seems to be nothing to write, but this member's state may be stale. No transaction will
+     * run whose compares could detect that, so wait for a read index before responding. */
     if (!heartbeat && !call_pass_or_await_read_barrier(
                           request, may_be_provisional(w) ? CALL_AVAILABLE : CALL_STRICT))
         return;
@@ -564,7 +562,7 @@ static enum call_consistency consistency_of(const struct registry_work *w)
     if (w->ask.op == CATALOG_CHECK_UPDATE)
         return CALL_LOCAL;
     if (may_be_provisional(w) && replica_is_stalled_but_quorum_is_not(w->call->node))
-        /* This member is stalled, so the read barrier will refuse the write. */
+        /* This member is stalled. Choose the level at which the pipeline refuses the write. */
         return CALL_AVAILABLE;
     if (registry_get_catalog_if_ready(w->call->node) && must_be_provisional(w))
         return CALL_LOCAL;
