@@ -21,8 +21,8 @@
 #include "node/secrets/secrets.h"
 
 struct enroll {
-    /* The following fields track the renewal of this member's certificate. `barrier` identifies the
-     * read barrier that the member waits for after starting; passing it sets `current`. */
+    /* The read barrier that this member waits for after startup, before it updates its certificate
+     * files to match the stored CA. */
     uint64_t barrier;
     /* True once this member has applied everything that was committed before it started. */
     bool current;
@@ -41,8 +41,8 @@ struct enroll {
      * time. */
     struct region_changes {
         struct region_admin_task_run *task;
-        char name[REGION_NAME_MAX + 1]; /* the region that the running change affects */
-        bool adds;                      /* true if the running change adds that region */
+        char name[REGION_NAME_MAX + 1]; /* the region that the region table change is for */
+        bool adds;                      /* true if the region `name` is being added */
         size_t attempts;
         int64_t retry_ms;
         /* The result of the last region table change. A repeat of the same error is not logged
@@ -137,8 +137,8 @@ bool enroll_decode_unexpired_pending_join(const struct node *n, const struct kv_
                                           struct enroll_pending_join *out);
 struct span enroll_get_pending_join_peer_address(const struct kv_version *pending_join);
 enum err enroll_handle_join(struct enroll_call *c);
-/* Called when a new server at `peer_url` asks to join. The callback type member_admission describes
- * the result. */
+/* Called when a new server at `peer_url` asks to join. If the server has used a join token and is
+ * not a member yet, starts adding it and returns a message for its log. Otherwise returns NULL. */
 const char *enroll_admit_member(struct node *n, struct span peer_url);
 
 /* ---- region.c ---- */

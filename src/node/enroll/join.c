@@ -126,10 +126,10 @@ static enum err check_region(struct enroll_call *c, struct span region, struct s
     return enroll_check_region_can_be_added(c, region, peer);
 }
 
-/* Checks that the join request does not conflict with another machine that has joined but not yet
- * started. Sets *repeated if the same machine has already joined with this join token, even at
- * another address. Another machine's pending join at the same address is no conflict, because this
- * join replaces it. */
+/* Refuses a join if another machine has a pending join under the same member or region name. A
+ * pending join at the same address is not a conflict, because the new join replaces it.
+ *
+ * Sets *repeated if this machine has already used the same join token, at any address. */
 static enum err check_pending_joins(struct enroll_call *c, const struct enroll_pending_join *own,
                                     struct span key, struct txn *t, bool *repeated)
 {

@@ -157,9 +157,9 @@ static void advance_pending_join(struct node *n, const struct kv_version *v,
                                                 .n_urls = 1 });
 }
 
-/* Stops adding a region whose permission to join (its pending join record `v`) was revoked or has
- * expired. Any proposal to add the region is withdrawn before the record is deleted, because a new
- * leader needs the record to know what to withdraw. */
+/* Stops adding a region, because its pending join record `v` was revoked or has expired. First
+ * withdraws any proposal to add the region, and only then deletes the record. After a leader
+ * change, the record tells the new leader what to withdraw. */
 static void abandon_pending_join(struct node *n, const struct kv_version *v,
                                  const struct enroll_pending_join *a)
 {

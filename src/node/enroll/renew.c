@@ -163,9 +163,9 @@ static bool report(struct renewal *r, int64_t until_s)
     return false;
 }
 
-/* Clears the store key in which this member reports its certificate, so that a CA rotation cannot
- * finish until the member reports again. The key is emptied rather than deleted, because a region
- * in which no member has such a key is treated as not having joined yet. */
+/* Empties the store key that records this member's certificate. A CA rotation then cannot finish
+ * until the certificate is recorded again. The key is not deleted, because a region without any
+ * such keys counts as not having joined yet. */
 static void withdraw_report(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
@@ -210,12 +210,11 @@ static bool is_rejected(struct renewal *r, struct span file, struct span trusted
 }
 
 /* Renews this member's certificate if it has expired, so that the member can reconnect and catch
- * up.
- *
- * This is called when the certificate chain in `file` does not match the stored CA, which has two
- * causes. The member may have crashed at the end of a CA rotation, which leaves a different chain
- * in the file. Or it was sealed or stopped when a rotation began, so its certificate is still from
- * the previous CA. */
+ * up. Called when the certificate chain in `file` does not match the stored CA. There are two
+ * causes of such a mismatch:
+ * - The member crashed at the end of a CA rotation.
+ * - The member was sealed or stopped when a rotation began, so its certificate is still from the
+ *   previous CA. */
 static void renew_if_expired(struct renewal *r, struct span file, const char *hosts)
 {
     struct x509_cert_info info;
@@ -274,8 +273,8 @@ static bool update_files(struct renewal *r)
     bool new_trust = !span_equal(enroll_read_tls_file(n, ENROLL_TRUST_FILE, &r->arena), trusted);
     if (new_trust && !replace_file(r, ENROLL_TRUST_FILE, trusted))
         return false;
-    /* If new files were just written, do not record the certificate in the store yet. The next
-     * check does that, when it is known whether the TLS listeners could load the files. */
+    /* After writing new files, wait until the next periodic check to record the certificate in the
+     * store. By then it is known whether the TLS listeners could load the files. */
     if ((due && renew(r, hosts, file.len != 0)) || new_trust)
         return false;
     if (n->state.enroll->reload_failing || (ours && !check_configured_files(r))) {

@@ -14,8 +14,8 @@ void login_cache_credential_on_conn(struct call *call, struct span credential, i
 {
     struct node *n = call->node;
     struct proven *p = &call->from->proven;
-    /* The connection's cache entry lasts at most a quarter of the token TTL, so that a simple token
-     * in use is looked up often enough to extend its TTL. */
+    /* Cache the credential for at most a quarter of the token TTL. Hits in this cache do not extend
+     * a simple token's TTL, so the token needs regular full lookups. */
     int64_t quarter = n->state.identity->logins.ttl_ms / 4;
     int64_t trust = loop_now_ms(n->loop) + (quarter < LOGIN_TRUST_MS ? quarter : LOGIN_TRUST_MS);
     login_clear_conn_cache(call->from);
@@ -50,9 +50,10 @@ enum err login_check_anonymous_request(struct call *call, const struct request *
         !call->caller.certificate || r->type == REQUEST_AUTHENTICATE || r->type == REQUEST_HEALTH)
         return ERR_OK;
     from->must_reconnect = true;
-    /* The client has to reconnect, but two kinds of request are still served. One is a Vault
-     * request, because it may have a token that is checked later. The other is REQUEST_AUTH_STATUS,
-     * which needs no login. That type is also used for unsealing and for /v1/me, whose 401 response
-     * makes the web UI show its sign-in dialog. */
+    /* Refuse the request, so that the client reconnects and can present a mesh certificate. There
+     * are two exceptions:
+     * - A Vault request, whose token is checked later.
+     * - REQUEST_AUTH_STATUS, which needs no login. Unsealing and /v1/me also have this type. The
+     *   web UI needs the 401 from /v1/me to show its sign-in dialog. */
     return call_vault(call) || r->type == REQUEST_AUTH_STATUS ? ERR_OK : ERR_UNHEALTHY;
 }

@@ -111,9 +111,9 @@ static bool account_of(struct node *n, const struct bearer_token *t, struct acco
            account_load(n, span_from(t->user, prefix.len), out, &revision) == ERR_OK;
 }
 
-/* Returns the key of service account `a` with which the Vault token `t` was obtained, or NULL. If
- * the token does not record a key ID, any key that existed at the token's creation could have been
- * used. Of those keys, the one that expires last is returned. */
+/* Returns the service account key that was used to obtain the Vault token `t`, or NULL. Some tokens
+ * record no key ID. For those, returns the last to expire of the keys that existed when the token
+ * was created. */
 static const struct account_key *key_of(const struct account *a, const struct bearer_token *t)
 {
     const struct account_key *best = NULL;
@@ -195,9 +195,9 @@ bool credential_is_trusted(struct node *n, const struct bearer_origin *o)
 
 /* ---- references to credentials, for writes that are authorized again later ---- */
 
-/* Encodes a reference to the caller's credential (a struct bearer_origin), with which the server
- * can later check whether the credential was revoked. That check works only until the reference's
- * ends_ms, because the cluster forgets or refuses an expired credential. */
+/* Encodes an ID of the caller's credential (a struct bearer_origin), for checking later whether the
+ * credential was revoked. The check works only until the credential expires (ends_ms). After that,
+ * the cluster forgets or refuses the credential anyway. */
 struct span credential_encode_id_for_revocation_check(struct call *call)
 {
     struct node *n = call->node;

@@ -1,8 +1,9 @@
-/* deleted_users: the store revision at which each user was last deleted, so that the user's Vault
- * tokens stay revoked when the name is used again.
+/* deleted_users: records the store revision at which each user was last deleted. This keeps a
+ * deleted user's Vault tokens invalid if a new user gets the same name. An entry is needed only
+ * until the periodic cleanup has removed those tokens.
  *
- * This is an index of the replicated journal of auth changes, so all members agree, also after a
- * restart. An entry is needed only until the periodic cleanup has removed those tokens. */
+ * The entries are derived from the replicated journal of auth changes, so all members agree, even
+ * after a restart. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

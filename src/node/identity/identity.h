@@ -74,7 +74,8 @@ struct origin {
      * `author`. */
     bool relayed;
     bool child; /* The peer is a child process of this member, and acts as the root user. */
-    bool asks;  /* the listener rejects requests while auth is disabled */
+    /* True for a public listener that refuses requests until authentication is enabled. */
+    bool asks;
     /* The peer is a service, authenticated by a mesh certificate; `author` holds its name. */
     bool mesh;
     bool mesh_changed; /* the mesh CA has changed since the certificate was verified */
@@ -319,10 +320,10 @@ enum { RECONCILE_STEPS_MAX = 1000 };
 struct auth_goal;
 
 enum reconcile_mode {
-    /* The change is made with the client's permissions, and is the last write of its request. */
+    /* The user or role is changed with the client's permissions, as the request's last write. */
     RECONCILE_LAST_WRITE,
-    /* The change is made with the client's permissions, and the same request makes more writes
-     * afterwards. */
+    /* The user or role is changed with the client's permissions, and more writes follow in the same
+     * request. */
     RECONCILE_FIRST_WRITE,
     RECONCILE_BY_NODE, /* The node makes the change with its own permissions. */
 };

@@ -79,10 +79,11 @@ bool login_throttle_count_password_attempt(struct login_throttle *t, struct logi
     if (!max)
         return true;
     uint32_t of_user = count_guesses(t, g.who, now_ms);
-    /* Repeating a password that was already counted does not count as another attempt, but only
-     * while the user is within the attempt limit. Beyond the limit, repeats are throttled like new
-     * guesses. Otherwise an attacker could guess without limit while the real user's login is
-     * pending: the right password would count as a repeat, and stand out by not being throttled. */
+    /* Trying the same password again does not count as a new attempt. But once the user is over the
+     * attempt limit, repeats are throttled as well.
+     *
+     * Otherwise an attacker could guess without limit while the real user is logging in. The right
+     * guess would repeat the real user's attempt, and would be the only one not throttled. */
     if (count_guesses(t, g.what, now_ms))
         return of_user <= max;
     if (count_guesses(t, g.where, now_ms) >= max * THROTTLE_ADDRESS_FACTOR &&

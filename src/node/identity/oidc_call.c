@@ -231,10 +231,11 @@ void oidc_poll_device_login(struct call *call)
 
 /* ---- bearer tokens that lack claims ---- */
 
-/* Computes the token cache key which records that the userinfo endpoint has rejected `token`, so
- * that the query is not repeated. The key is the hash of "userinfo " plus the token, with one bit
- * flipped. The same cache holds verified tokens by their hash, so without the flip a client could
- * present that text and have it accepted as a verified token. */
+/* Computes the cache key for remembering that the userinfo endpoint has rejected `token`, so that
+ * it is not asked again. The key is the hash of "userinfo TOKEN" with one bit flipped.
+ *
+ * The same cache stores verified tokens under their hash. Without the flipped bit, a client could
+ * send "userinfo TOKEN" as its token, and would find it cached as verified. */
 static void no_userinfo_key(struct call *call, struct span token, uint8_t hash[TOKEN_HASH])
 {
     login_hash_credential(call->node, ARENA_JOIN(&call->arena, SPAN("userinfo "), token), hash);

@@ -146,9 +146,9 @@ static void replace_keys(struct oidc *o, const struct oidc_key *keys, size_t n)
     size_t n_old = o->keys.n;
     uint64_t *old = ARENA_ARRAY(&o->node->turn, uint64_t, n_old + 1);
     bool some_withdrawn = false;
-    /* If the table of withdrawn signing keys is full, clear it. That is safe only when no recheck
-     * of open streams is pending, because the streams that were authenticated with those keys have
-     * then ended. */
+    /* Clear the table of withdrawn signing keys if it is full. Do not clear it while a recheck of
+     * open streams is pending (`look`). The recheck needs the table to end the streams whose tokens
+     * were signed with those keys. */
     if (withdrawn->n >= WITHDRAWN_KEYS_MAX && !l->look) {
         map_close(withdrawn);
         map_open(withdrawn, &o->node->alloc);

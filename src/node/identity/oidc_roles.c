@@ -1,13 +1,13 @@
-/* Decides which roles a token of an OIDC issuer grants and revokes.
+/* Decides which roles an OIDC token grants and revokes, using rules that map claims to roles.
  *
- * A user can hold several valid tokens whose claims differ, but has only one set of roles. The key
- * "confman/revoked/USER" therefore records whether the newest token matched each of the rules that
- * map claims to roles. Its value is the expiry of the record in Unix milliseconds, and then "
- * RULE,ISSUED,UNTIL" for each rule (see struct rule_state). Earlier releases read and write only
- * the expiry.
+ * A user has one set of roles, but can hold several valid tokens with different claims. A record in
+ * the key "confman/revoked/USER" therefore says which rules the newest token matched. The record
+ * only stops a token from granting or revoking a role. It never grants one itself, because writing
+ * it can fail.
  *
- * Writing the record can fail, so the record itself never grants a role. It only stops a token from
- * granting or revoking one. */
+ * The record starts with its expiry in Unix milliseconds. For each rule, a space and
+ * "RULE,ISSUED,UNTIL" follow (see struct rule_state). Earlier releases read and write only the
+ * expiry. */
 #include "base/format.h"
 #include "base/number.h"
 #include "base/text.h"
@@ -94,9 +94,9 @@ static void propose_record(const struct oidc *o, const struct record *r)
              slog_quote(err_text(e)));
 }
 
-/* Records in `s` whether the OIDC token with the claims `c` matches rule i. The token is ignored if
- * a newer token had the opposite result, unless `decides` is set. Returns true if the change must
- * be stored. */
+/* Records in `s` whether an OIDC token's claims `c` match role mapping rule `i`. Returns true if
+ * `s` must be stored. If a newer token had the opposite result, the newer token normally wins. With
+ * `decides`, this token wins regardless of its age. */
 static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t i, bool decides,
                        int64_t now_s)
 {
@@ -108,9 +108,9 @@ static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t
         /* Claims from the userinfo endpoint are current, however old the token's "iat" is. */
         if (!decides && !c->from_userinfo[i])
             return false;
-        /* This change overrides a newer token, whose "iat" is the recorded one. Advance the
-         * recorded time, so that the newer token counts as outdated. Otherwise it would undo this
-         * change the next time it is verified. */
+        /* An older token is overriding the result of a newer one. Move the stored issue time past
+         * the newer token's "iat", so that the newer token cannot undo this change when it is next
+         * verified. */
         if (s->issued_s < now_s)
             s->issued_s++;
     }
@@ -124,11 +124,11 @@ static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t
            s->until_s - before.until_s > REFRESH_S;
 }
 
-/* A record written by an earlier release does not say which OIDC rule granted a role, so
- * load_record assumes that all rules for that role matched. This function drops those assumed
- * matches for `role`. It is called for a token that has the claim of any of these rules, so that
- * this token decides whether the user keeps the role, as it did in that release. Returns true if
- * the record has changed. */
+/* Clears the rule matches for `role` that were only assumed. Returns true if there were any.
+ *
+ * Records from earlier releases do not say which rule granted a role, so all rules for the role are
+ * assumed to have matched. The assumption ends when a token has the claim of one of these rules. As
+ * in earlier releases, that token then decides whether the user keeps the role. */
 static bool drop_assumed_matches(const struct oidc *o, struct record *r, struct span role)
 {
     bool changed = false;
@@ -142,18 +142,22 @@ static bool drop_assumed_matches(const struct oidc *o, struct record *r, struct 
     return changed;
 }
 
-/* Updates the record from a token's claims, and returns true if it must be stored. If a bearer
- * token lacks a rule's claim, that rule is left unchanged, because issuers omit claims for some
- * clients. In an interactive login, a missing claim means that the user has no value for it. */
+/* Updates the user's record of matched role mapping rules from a token's claims. Returns true if
+ * the record must be stored.
+ *
+ * In an interactive login, a missing claim means that the user has no value for it. For a bearer
+ * token, rules on a missing claim keep their state, because issuers omit claims for some
+ * clients. */
 static bool merge_token(const struct oidc *o, struct record *r, const struct oidc_claims *c,
                         bool by_login)
 {
     int64_t ends_ms = (c->expires_s + OIDC_SKEW_S) * 1000;
     bool changed = false, outlives = c->expires_s * 1000 > r->expires_ms;
     int64_t now_s = loop_wall_ms(o->node->loop) / 1000;
-    /* Normally a token is ignored if a newer token disagrees with it. Lift that rule for an
-     * additional (named) issuer too. Such an issuer serves workloads, whose claims can describe a
-     * job and not its user, so a newer job's token must not override an older job's token. */
+    /* When a user's tokens disagree about a role, the newest normally wins. This token wins
+     * regardless of its age if it comes from an interactive login, or from an issuer in
+     * --oidc-issuers-file. Those issuers serve workloads, whose claims can differ for each job. A
+     * newer job's token must not override an older job's. */
     bool decides = by_login || o->is.name[0];
     for (size_t i = 0; i < o->n_rules; i++) {
         if (!c->there[i] && !by_login)
@@ -198,8 +202,8 @@ int64_t oidc_compute_role_changes_from_claims(struct call *call, const struct oi
     struct record r;
     *goal = (struct auth_goal){ .user = goal->user, .roles = grants, .roles_taken = revocations };
     load_record(o, goal->user, &r);
-    /* Propose the record before proposing any role changes, so that a member that has applied the
-     * new roles also has the record. */
+    /* Propose the record of which rules the token matched before any role changes. A member that
+     * has applied the new roles then also has the record. */
     if (merge_token(o, &r, c, call->caller.by_login) && records)
         propose_record(o, &r);
     for (size_t i = 0; i < o->n_rules; i++) {

@@ -11,22 +11,24 @@ enum { RECHECK_TIME_DIVISOR = 20 };
 /* The state of a healthy follower is less stale than this. */
 enum { HEALTHY_STALENESS_MS = 500 };
 
-/* etcd's API is exempt: in etcd, watches and lock waits outlive their token, and its clients treat
- * a canceled watch as final. */
+/* Returns when a stream must end because its signed token expires. Returns 0 (never) for etcd's
+ * API. In etcd, watches and lock waits outlive their token, and clients treat a canceled watch as
+ * final. */
 static int64_t signed_token_expiry_ms(struct call *call)
 {
     if (call->method && call->method->api == GRPC_ETCD && call->asked)
         return 0;
-    /* The token is parsed only once, because every subscription of a stream is rechecked. This
-     * caller has no service account key, so the field for a key's expiry is free. */
+    /* Cache the token's expiry, to avoid parsing the token for each subscription of the stream. The
+     * field normally holds a service account key's expiry, and is unused for a signed token. */
     int64_t *end_ms = &call->caller.verified.expires_ms;
     if (!*end_ms)
         *end_ms = credential_verified_token_expiry_ms(call, call->caller.said);
     return *end_ms;
 }
 
-/* True if a stream's password or simple token is no longer valid. Disabling authentication revokes
- * both, because streams are not rechecked if a password changes while it is disabled. */
+/* True if a stream's password or simple token is no longer valid. Both count as revoked once
+ * authentication has been disabled, because streams do not notice password changes made while it is
+ * off. */
 static bool password_login_is_revoked(const struct call *call, struct span user)
 {
     const struct logins *l = &call->node->state.identity->logins;
@@ -116,8 +118,8 @@ static bool shortens_vault_token(const struct kv_change *change)
            bearer_sooner(before.expires_ms, after.expires_ms) != before.expires_ms;
 }
 
-/* True if this change can invalidate a credential, or make it expire sooner. A Vault policy can,
- * because a token with a "deny" rule is valid only in Vault's API. */
+/* True if this key change can invalidate a credential, or make it expire sooner. That includes
+ * changes to Vault policies: a new "deny" rule makes a token invalid outside Vault's API. */
 static bool may_revoke(const struct node *n, const struct kv_change *change)
 {
     const struct kv_version *v = change->now;

@@ -32,8 +32,9 @@ static void append_origin(struct call *call, struct buf *ticket)
 {
     struct bearer_origin o = credential_get_caller_login_origin(call, call->caller.said);
     struct buf bytes;
-    /* A login session's expiry keeps advancing, which would keep changing the ticket and the ETag
-     * of the response that carries it. The session is instead looked up when the ticket is used. */
+    /* Leave a login session's expiry out of the ticket; the session is looked up when the ticket is
+     * used. The expiry keeps advancing, so it would keep changing the ticket and the ETag of the
+     * response that carries it. */
     if (o.kind == BEARER_ORIGIN_SESSION)
         o.ends_ms = 0;
     buf_open(&bytes, call->arena.alloc);
@@ -103,9 +104,8 @@ static int64_t origin_expiry_ms(struct call *call, struct span user, struct span
     int64_t end_ms = credential_expiry_ms(n, &t);
     if (bearer_has_ended(end_ms, loop_wall_ms(n->loop)) || !credential_is_trusted(n, &t.origin))
         return BEARER_ENDED;
-    /* Record the auth revision, as a login with a password or session token does. A stream opened
-     * with this ticket then ends when authentication is disabled, just like a stream opened with
-     * the original credential. */
+    /* Record the auth revision, so that this stream ends if authentication is disabled later.
+     * Streams that are opened directly with a password or session token behave the same way. */
     if (opening &&
         (t.origin.kind == BEARER_ORIGIN_SESSION || t.origin.kind == BEARER_ORIGIN_PASSWORD))
         call->caller.revision = auth_revision(n->machine.auth);
@@ -117,12 +117,12 @@ static int64_t origin_expiry_ms(struct call *call, struct span user, struct span
 /* Verifies a ticket and sets *user. Returns when its stream must end: 0 if never, BEARER_ENDED if
  * the ticket is invalid.
  *
- * Expiry is normally checked only when a stream is opened. If an open stream were ended, the
- * client's reconnection would be refused. OpenFeature's web provider would then stay STALE and, if
- * it has a polling interval, never open another stream.
+ * An open stream normally outlives its ticket. Otherwise the client would reconnect with the
+ * expired ticket and be refused. OpenFeature's web provider would then stay STALE and, if it has a
+ * polling interval, never open another stream.
  *
- * The exception is a ticket that does not name its credential (ORIGIN). Its stream does end when it
- * expires, because the stream could otherwise outlast the credential indefinitely. */
+ * If the ticket does not identify the credential that obtained it, the stream does end when the
+ * ticket expires. It could otherwise outlive that credential indefinitely. */
 static int64_t verify_ticket(struct call *call, struct span ticket, struct span environment,
                              bool opening, struct span *user)
 {

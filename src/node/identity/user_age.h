@@ -1,11 +1,12 @@
-/* user_age: the auth revision at which each user was last deleted or got a new password. A signed
- * token contains the auth revision at which it was issued. Comparing the two lets a token stay
- * valid when only other users or roles change.
+/* user_age: records the auth revision at which each user was last deleted or got a new password. A
+ * signed token stays valid unless it was issued before its user's recorded revision. Changes to
+ * other users and roles thus do not affect it.
  *
- * The table is in memory, and covers only the changes since this member started. For a token that
- * was issued before then, login.c compares the password ID in the token with the ID of the user's
- * current password. If such a token has no password ID, it is rejected if any user or role changed
- * between the token's issue and this member's start. */
+ * The table is in memory, and covers only the changes since this member started. login.c checks
+ * older tokens differently:
+ * - A token with a password ID must match the ID of the user's current password.
+ * - Any other token is rejected if a user or role changed between its issue and this member's
+ *   start. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

@@ -46,10 +46,9 @@ static void encode_error_after_admission(enum err e, const char *detail, struct 
     http_build_error(e, text, arena, out);
 }
 
-/* Called when the write of the service's user has finished. Issuing the join token needs a second
- * write, so any later error must tell the client that the service is admitted nonetheless. The
- * call's error encoder is replaced, so that this also applies to errors that end the call
- * directly. */
+/* Called after the write of the service's user, which admits the service to the mesh. A second
+ * write then issues the join token, and may fail. So this installs an error encoder that makes
+ * every later error say that the service is already admitted. */
 static void on_user_written(struct call *call, enum err e)
 {
     static const struct work_ops admitted = { .problem = encode_error_after_admission };

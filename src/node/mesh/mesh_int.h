@@ -43,7 +43,7 @@ struct mesh {
     struct ca_region_records regions; /* in-memory copy of each region's CA record */
     uint64_t table;                   /* hash of the region names */
     struct ca_trust_bundle trust;
-    bool crls_are_current; /* mesh_get_current_crls has updated trust.revocations */
+    bool crls_are_current; /* true if the revocation lists in `trust` are up to date */
     struct arena memory;
     int64_t upkeep_ms, laggards_ms, warn_ms, tokens_ms; /* next due time of each periodic task */
 

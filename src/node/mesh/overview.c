@@ -120,8 +120,8 @@ void mesh_append_service_settings_json(struct node *n, const struct mesh_name *o
     jsonw_object(&w);
     jsonw_put_text(&w, "domain", m->authority.domain);
     jsonw_put_text(&w, "traffic", source.text);
-    /* Omit the caller rules while this region lacks its copy of the configs. A missing config would
-     * be read as allowing all callers. */
+    /* Omit the rules on who may call the service until this region has a complete copy of the
+     * configs. Rules that have not arrived yet would be sent as "allow all callers". */
     if (include_caller_rules &&
         region_check_has_complete_copy_of_configs(n->machine.region) == ERR_OK) {
         xds_load_authorization_rules(n->machine.kv, *of, &n->turn, &callers, sources);

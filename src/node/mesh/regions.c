@@ -76,7 +76,8 @@ void mesh_load_regional_issuers(struct node *n)
 
 /* ---- revocation lists ---- */
 
-/* Replaces the record's revocation lists, unless they hold exactly these serial numbers. */
+/* Signs a revocation list of `serials` for each of a region's issuers. A list that already holds
+ * exactly these serial numbers is kept. */
 static enum err sign_lists(struct node *n, struct ca_region_record *r,
                            struct ca_serial_list serials, struct arena *wiped)
 {
@@ -113,9 +114,9 @@ struct span mesh_get_current_crls(struct node *n, struct arena *wiped)
         all.items[i] = m->regions.items[i];
         complete &= sign_lists(n, &all.items[i], serials, wiped) == ERR_OK;
     }
-    /* The stored revocation lists of the shared (all-region) issuers can be incomplete, because the
-     * home region may not yet have copied some revocations from the regions' own records. Sign new
-     * lists in that case. */
+    /* Sign new revocation lists for the shared issuers if their stored lists are incomplete. That
+     * happens when a region has revoked a certificate, and the home region has not copied the
+     * revocation yet. */
     struct ca_state ca = m->authority;
     for (size_t i = 0; serials.n > ca.n_revoked && i < ca_signer_count(&ca); i++)
         complete &= mesh_sign_crl(n, &ca.signers[i], serials, ca.version + 1, wiped) == ERR_OK;

@@ -44,9 +44,9 @@ static bool adopt_key(void *context, struct span key, const struct kv_version *v
     struct span serial = span_from(key, keys_prefix(KEYS_MESH_REVOKED).len);
     if (ca_is_serial_revoked(a->authority, serial))
         return true;
-    /* Put the stored revocation back on the CA's revocation list even if it appears to have
-     * expired, because the clock may be wrong. Delete an expired revocation only if that list is
-     * full. */
+    /* Add the missing serial number to the CA's revocation list. Do so even if the revocation seems
+     * to have expired, because the clock may be wrong. Only when the list is full is an expired
+     * revocation deleted instead. */
     if (number_read(kv_value(v), &until_ms) &&
         (until_ms / 1000 > now_s || a->authority->n_revoked < AUTHORITY_REVOKED_MAX)) {
         a->added += ca_revoke_serial(a->authority, serial, now_s, true);
