@@ -65,9 +65,10 @@ struct subsystem {
     /* If true, the `changed` callback runs only when one of confman's own reserved keys has
      * changed. */
     bool ours_alone;
-    /* Called when the service catalog c has changed. Either c is this region's catalog and a
-     * registration was accepted without a quorum or a member's node has changed, or c is the local
-     * copy of another region's catalog. */
+    /* Called when the service catalog `c` has changed in one of these ways:
+     * - A provisional write was accepted.
+     * - The catalog node of a cluster member has changed.
+     * - `c` is a copy of another region's catalog, and was updated. */
     void (*catalog)(struct node *n, const struct catalog *c);
     /* Called when replica_members may have changed, also before `open`. It must not call Raft. */
     void (*members)(struct node *n);
@@ -118,9 +119,9 @@ struct subsystems {
     size_t n;
     const struct checkpoint_readers *readers;
     const struct hooks *hooks; /* see node/call/hooks.h */
-    /* NULL-terminated lists of the callbacks that run most often, so that dispatching need not
-     * visit subsystems that lack them. `foreign` is the subset of `changed` that is called even if
-     * none of confman's reserved keys has changed (see `ours_alone`). */
+    /* NULL-terminated lists of the most frequent callbacks, so that dispatching skips subsystems
+     * that lack them. `changed` is used when one of confman's reserved keys has changed. `foreign`
+     * is used when only other keys have changed. */
     void (*changed[SUBSYSTEMS_MAX + 1])(struct node *n, const struct machine_done *d);
     void (*foreign[SUBSYSTEMS_MAX + 1])(struct node *n, const struct machine_done *d);
     bool (*step[SUBSYSTEMS_MAX + 1])(struct node *n);
@@ -143,7 +144,7 @@ void subsystems_on_catalog_changed(struct node *n, const struct catalog *c);
 void subsystems_on_members_changed(struct node *n);
 void subsystems_recheck_permissions(struct node *n);
 bool subsystems_try_release_mvcc_version_refs(
-    struct node *n); /* true if no subsystem pins a version any more */
+    struct node *n); /* true if no subsystem still uses old key versions */
 /* Saves the current gauge values, which are reported while a checkpoint is being loaded. */
 void subsystems_cache_gauges_before_checkpoint_load(struct node *n);
 void subsystems_on_state_machine_unloaded(struct node *n);
@@ -194,7 +195,7 @@ struct states {
     struct mesh *mesh;
     struct doctor *doctor;
     struct enroll *enroll;
-    /* The catalog is not built yet, because it had to wait for the members' addresses. */
+    /* True if building the service catalog was postponed until the members' addresses are known. */
     bool catalog_awaits_members;
     bool stopping;
     bool again; /* the next loop iteration must run without waiting */

@@ -113,8 +113,8 @@ void net_notify_when_output_drained(struct net_conn *c)
         transport_mark_dirty(c->transport);
     } else if (c->thread) {
         net_thread_add_command(c, ORDER_AWAIT_DRAIN);
-        /* The `drained` callback runs only when the network thread reports progress. Count one byte
-         * that is never sent, so that there is progress even if no output is queued. */
+        /* Count one dummy byte as written, so that the network thread reports sent bytes even if no
+         * output is queued. Only such a report triggers the `drained` callback. */
         c->written++;
     }
 }

@@ -190,9 +190,9 @@ static void run_commands(struct io_thread *f)
         preparsed_request_list_recycle(&f->spares, &b->preparsed);
         CHECK(f->unheard >= b->credit);
         f->unheard -= b->credit;
-        /* The core thread computes this thread's memory use by adding the published counter and
-         * `unobeyed`, the size of the commands not yet run. Publish the counter before lowering
-         * `unobeyed`, so that the sum is never too low. */
+        /* Publish this thread's memory use before subtracting the batch from `unobeyed`, the size
+         * of the pending commands. The core thread adds the two numbers, and the opposite order
+         * would briefly make the sum too low. */
         publish_memory_use(f);
         atomic_fetch_sub(&f->unobeyed, batch_bytes(b));
         mailbox_pop(from);

@@ -238,13 +238,13 @@ void io_thread_report_sent_bytes_to_core_thread(struct net_conn *c)
         if (taken == s->local.written || s->local.finished)
             unlist(s);
     }
-    /* Report to the core thread how much of the connection's output has been sent.
+    /* Report the connection's send progress, from which the core thread computes the unsent bytes.
      *
-     * On a connection that carries only HTTP/2 streams or complete HTTP/1.1 responses, `c->written`
-     * stays 0, so the report consists only of the unsent bytes. To send fewer events between the
-     * threads, those are reported only if they fill the output buffer or if the socket is full. A
-     * full socket means that the client is not reading, so the bytes must count against the memory
-     * limit of streams. */
+     * `c->written` is 0 if the connection carries only HTTP/2 streams or complete HTTP/1.1
+     * responses. To save events, such a connection reports unsent bytes in only two cases:
+     * - They fill the output buffer.
+     * - The socket is full. The client is then not reading, so the bytes must count against the
+     *   memory limit of streams. */
     size_t queued = net_conn_unsent_bytes(c);
     bool reports = c->written || queued >= OUTPUT_BYTES || c->transport->socket_full;
     int64_t taken = c->written - (int64_t)(reports ? queued : 0);

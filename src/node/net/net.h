@@ -55,8 +55,8 @@ struct net_stream {
     size_t finished_place;
     int64_t written, taken; /* bytes passed to the network thread, and bytes that it has sent */
     /* These fields detect a client that has stopped reading the stream. `checked_bytes` is the
-     * number of unsent bytes at the last check. `progress_at` is the transport's `stall_clock` when
-     * the stream was last known not to be stalled. */
+     * number of unsent bytes at the last check. `progress_at` is the last time that the stream was
+     * not stalled, in seconds on the connection's `stall_clock`. */
     size_t checked_bytes;
     uint32_t progress_at;
 };
@@ -86,10 +86,10 @@ void net_release_preparsed_request(struct net_preparsed *p); /* may be called af
 
 /* Callbacks for network events. Spans are valid only during the call unless noted otherwise. */
 struct net_events {
-    /* Called when the TLS handshake is complete, before any request. `peer` holds the name from the
-     * client's certificate, with a length prefix (buf_sized), followed by the certificate in DER.
-     * If `mesh` is set, the client claims a mesh identity, and `peer` holds only its unverified
-     * certificate in PEM. */
+    /* Called when the TLS handshake is complete, before any request. `peer` holds the client's
+     * certificate in one of two forms:
+     * - Normally: the certificate's name with a length prefix (buf_sized), then its DER.
+     * - If `mesh` is set: only the PEM of a mesh certificate, which is not verified yet. */
     void (*secured)(struct net_conn *c, bool mesh, struct span peer);
     void (*refused)(struct net_conn *c, const char *why); /* the TLS handshake failed */
     /* An HTTP/1.1 request was refused for the size of its body, and has been answered already. */
@@ -216,8 +216,8 @@ enum net_eviction {
     NET_EVICT_UNSENT,  /* close the client if any output is unsent */
 };
 
-/* Call these once a second to track whether the client reads its output. They close the connection
- * or reset the stream under the condition that `evict` names. */
+/* Close the connection, or reset the stream, if the client does not read its output. `evict`
+ * selects how strict the test is. Both functions must be called once a second. */
 void net_conn_evict_if_slow_reader(struct net_conn *c, enum net_eviction evict);
 void net_stream_evict_if_slow_reader(struct net_stream *s, enum net_eviction evict);
 

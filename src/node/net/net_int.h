@@ -90,17 +90,15 @@ struct transport {
     /* Data was written that the peer's TCP stack may not have acknowledged yet. While this is set,
      * the socket is checked for an unreachable peer. */
     bool unproven;
-    /* True if the check for a slow reader (net_conn_evict_if_slow_reader) has run since the last
-     * attempt to send. The next attempt then adds one second to `stall_clock`, which measures how
-     * long the client has not read its output. */
+    /* Set once a second by the check for slow readers. The next attempt to send clears it and
+     * advances `stall_clock` by one second. */
     bool stall_check_pending;
     bool socket_full; /* the last attempt to send would have blocked */
-    /* A clock, in seconds, that measures how long the client has not read its output. It advances
-     * only at a send attempt that follows a call of net_conn_evict_if_slow_reader. Time during
-     * which this thread is paused therefore does not count against the client. */
+    /* A clock, in seconds, for timing out clients that do not read. It advances by at most one
+     * second per attempt to send, so a pause of this thread does not count against the client. */
     uint32_t stall_clock;
-    /* The values of `stall_clock` when output last made progress: on the socket, and on any HTTP/2
-     * stream that net_stream_evict_if_slow_reader monitors. */
+    /* When data was last sent on the socket, and on any HTTP/2 stream that is checked for a slow
+     * reader. Both times are values of `stall_clock`. */
     uint32_t socket_progress_at, stream_progress_at;
     /* When the current timeout period began. For HTTP/1.1 that is the accept or the end of the last
      * request; for HTTP/2 and WebSocket, the last input, ping or close frame. */

@@ -41,8 +41,7 @@ enum event_kind {
     EVENT_BROKEN,
     EVENT_END,
     EVENT_CLOSED,
-    /* Reports send progress. The record's `number` says how many of the connection's `written`
-     * bytes have been sent. */
+    /* Reports in `number` how many bytes of the connection's output have been sent so far. */
     EVENT_TAKEN,
     EVENT_STREAM_TAKEN,
     EVENT_RECALLED, /* acknowledges ORDER_RECALL; has no connection */
@@ -81,7 +80,8 @@ enum order_kind {
     ORDER_GRPC_FINISH,
 };
 
-/* An event or a command. The fields hold the arguments of the corresponding function. */
+/* An event from a network thread, or a command to one. It stands for a callback or function of
+ * net.h, and its fields hold the arguments. */
 struct record {
     uint8_t kind;
     bool flag, second_flag;
@@ -217,8 +217,8 @@ struct net {
     struct net_thread *threads;
     int n_threads;
     int64_t adopted;
-    /* `room` is set when a network thread reports that it has sent output, which frees buffer
-     * space. `sent` is the value that `room` had in the last net_flush. */
+    /* Whether a network thread has reported sending output: since the last net_flush (`room`), and
+     * between the last two calls of net_flush (`sent`). */
     bool room, sent;
     bool ended;
     size_t threads_used, preparsed_bytes;

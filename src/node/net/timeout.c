@@ -17,8 +17,8 @@ static void drop(struct transport *t)
     transport_abort(t);
 }
 
-/* Pings a quiet peer. A peer that answers neither a ping nor our close frame is dropped, because
- * pending output would not reach it. */
+/* Pings an idle WebSocket peer. If the peer has not answered the previous ping or our close frame,
+ * drops the connection at once, because pending output would not reach the peer. */
 static void check_websocket(struct transport *t, int64_t age)
 {
     if (age <= t->on->options->params->websocket_ping_interval_ms)
@@ -127,12 +127,12 @@ void net_stream_evict_if_slow_reader(struct net_stream *s, enum net_eviction evi
         return;
     }
     net_conn_evict_if_slow_reader(s->conn, evict ? NET_EVICT_STALLED : NET_EVICT_NONE);
-    /* Decide whether the client has stopped reading this HTTP/2 stream. The stream does not count
-     * as stalled while the socket itself has unsent output, or while the client is reading another
-     * stream that this function monitors. */
+    /* Decide whether the client has stopped reading this HTTP/2 stream. The stream is not blamed
+     * while the whole socket is backed up, or while the client is busy reading another monitored
+     * stream. */
     size_t unsent = h2_stream_queued(s->h2);
-    /* A push stream refills its queue, so an unchanged queue length does not prove that nothing was
-     * sent. */
+    /* Ask the HTTP/2 layer whether data was sent. The queue's length is not enough to tell, because
+     * new updates may have replaced the sent bytes. */
     bool progressed = h2_stream_take_progress(s->h2);
     if (progressed && s->checked_bytes)
         t->stream_progress_at = t->stall_clock;

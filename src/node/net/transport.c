@@ -271,8 +271,8 @@ static bool send_output(struct transport *t, size_t most)
 {
     bool was_full = t->events & LOOP_WRITE, full = false;
     size_t done = 0, all = t->out.len - t->out_sent;
-    /* Send `most` bytes, but send everything if the rest would be smaller than that. h2_output may
-     * produce slightly more than `most`, and the few extra bytes should not need another send. */
+    /* Send `most` bytes, or everything if less than twice that is queued. HTTP/2 output can
+     * slightly exceed `most`, and the few extra bytes should not need another send. */
     size_t end = all < 2 * most ? all : most;
     while (done < end) {
         long sent = tcp_write(t->fd, span_of(t->out.data + t->out_sent + done, end - done));
@@ -337,9 +337,9 @@ static void flush(struct transport *t)
         transport_parse_buffered_input(t);
     /* Pipelined HTTP/1.1 requests are not parsed while too much output is unsent. */
     bool input_waits = t->in.len && transport_unsent_bytes(t) >= OUTPUT_BYTES;
-    /* Choose how much to send now. If this loop iteration has not sent much yet, let a large
-     * response go out whole. Any unsent part would have to stay in a buffer of this connection,
-     * while a complete send needs only the shared output buffer. */
+    /* Choose how much to send now. Allow a large send if this loop iteration has sent little so
+     * far. This saves memory: a response that is sent whole uses only the shared output buffer,
+     * while an unsent remainder needs a buffer of its own. */
     size_t sent = t->on->sent_in_turn;
     size_t left = sent < OUTPUT_BYTES ? OUTPUT_BYTES - sent : 0;
     size_t most = t->large ? OUTPUT_BYTES : left > SMALL_BYTES ? left : SMALL_BYTES;

@@ -25,9 +25,9 @@ void staleness_tracker_update_last_caught_up_time(struct staleness_tracker *t,
         t->at_ms = t->due.at_ms;
         t->due.at_ms = 0;
     }
-    /* Stop waiting for t->due.index to be applied if a more recently learned commit index is lower.
-     * The wait might never end: a new leader's read index can name an entry that is never
-     * committed, and the next leader's log may never grow that long. */
+    /* Drop the commit index that we are waiting to apply (t->due) if a newer report has a lower
+     * one. We might otherwise wait forever. A new leader's read index can name an entry that never
+     * commits, and the next leader's log may never reach that index. */
     if (known_commit.at_ms > t->due.at_ms && known_commit.index < t->due.index)
         t->due.at_ms = 0;
     if (t->due.at_ms || known_commit.at_ms <= t->at_ms)

@@ -52,8 +52,8 @@ static void count_applied(struct metrics *m, const struct reply *reply)
     m->leases_revoked += is_revoke(reply->type);
 }
 
-/* Notifies the subsystems once for all changes of one auth update. If the update creates or deletes
- * a user, it is reported as that operation. */
+/* Sends the subsystems one notification for all changes of an auth update. Its type is
+ * REQUEST_USER_ADD or REQUEST_USER_DELETE if the update creates or deletes a user. */
 static void publish_auth_changes(struct node *n, struct auth_changes changes)
 {
     struct reply summary = { .type = REQUEST_AUTH_UPDATE };
@@ -133,8 +133,9 @@ static void apply_members(struct node *n, const struct raft_entry *e, struct pro
 }
 
 /* Removes and returns the proposal that waits for the log entry with this `index` and `term`. All
- * other proposals up to `index` fail. One with the same index but another term was overwritten by a
- * new leader, so it certainly had no effect. For the others, the outcome is unknown. */
+ * other proposals up to `index` fail:
+ * - A proposal at `index` from another term had no effect, because a new leader overwrote it.
+ * - A proposal at a lower index has an unknown outcome. */
 static struct proposal pop_awaited(struct node *n, uint64_t index, uint64_t term)
 {
     struct proposal found = { .waiter = NULL };

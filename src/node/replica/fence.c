@@ -10,9 +10,8 @@ static void on_read_index(struct waiter *t, enum err e)
     CHECK(f->passed < f->asked);
     if (e == ERR_OK)
         f->passed = f->asked;
-    /* After an error, give up on the pending barriers, unless a newer one has been requested. A
-     * timeout is an exception: streams are still waiting then, so the read index request is sent
-     * again. */
+    /* The read index request failed. Retry it if it timed out, because streams are still waiting,
+     * or if a newer barrier has been requested. Otherwise give up on the pending barriers. */
     else if (e != ERR_TIMEOUT && f->wanted <= f->asked)
         f->wanted = f->passed;
     node_request_loop_iteration(f->node);

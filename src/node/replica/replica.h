@@ -46,11 +46,10 @@ enum err replica_propose(struct node *n, const struct request *r, struct waiter 
  * leader delays competing writes while this member retries (write_turn.h). */
 enum err replica_propose_planned(struct node *n, const struct request *r, struct waiter *t,
                                  uint8_t conflicts) MUST_CHECK;
-/* Call this when a write that another region has planned fails its compares. The leader may be
- * delaying competing writes so that this member's contended write can commit; that period is called
- * a turn (write_turn.h). If so, this extends the turn until cas_scheduler_on_retried_write_received
- * is called with the same nonzero ID, or until it times out. A turn is extended for one write
- * only. */
+/* Extends this member's write turn, if it has one, so that another region has time to retry a write
+ * whose compares failed (write_turn.h). The extension ends on a timeout, or when
+ * cas_scheduler_on_retried_write_received reports the retry with the same nonzero `write_id`. A
+ * turn is extended for one write only. */
 void replica_extend_cas_retry_window(struct node *n, uint64_t write_id, uint8_t conflicts);
 void cas_scheduler_on_retried_write_received(struct node *n, uint64_t write_id);
 /* When a write keeps conflicting, the leader briefly delays competing writes so that it can be

@@ -68,7 +68,7 @@ struct compactor {
     int64_t keep_ms, keep_revisions;
     int64_t next_ms;   /* time of the next check */
     int64_t asked;     /* the newest revision proposed for compaction */
-    struct past *past; /* ring of samples */
+    struct past *past; /* ring buffer of (time, revision) samples */
     size_t first, n;
 };
 
@@ -85,9 +85,8 @@ struct staleness_tracker {
 struct age {
     /* All entries that were committed by this time have been applied here. */
     struct staleness_tracker confirmed;
-    /* Like `confirmed`, except that a follower treats a commit index as current at the time when it
-     * arrives from the leader, ignoring network delay. The result shows whether the member applies
-     * entries as fast as it receives them. */
+    /* Tracks whether this member applies entries as fast as it receives them. Unlike `confirmed`,
+     * it ignores network delay: the leader's commit index counts as current when it arrives. */
     struct staleness_tracker reported;
     /* The last read index received from a leader, and the time at which we requested it. */
     struct raft_known read_index;
@@ -112,8 +111,7 @@ struct space {
     bool log_blocked; /* the preallocated log space is used up, and a batch is waiting */
     bool quorum_low;  /* on the leader: too few voters have disk space to form a quorum */
     bool logged;      /* the message that writes are refused has been logged */
-    /* True if, at the last check, the member was full and could accept only writes that are allowed
-     * to use the space reserve. */
+    /* True if, at the last check, this member was out of space except for the space reserve. */
     bool was_needed;
     int64_t reserve_used_bytes;
     /* The store's smallest size since it became full. Growth beyond this size counts against the
@@ -121,7 +119,8 @@ struct space {
     int64_t floor_bytes;
     /* Unused space in the newest log segment after the last append. */
     uint32_t unused_segment_bytes;
-    /* An estimate of the log space that each follower has used while quorum_low was set. */
+    /* Estimated bytes of log that each follower has written while too few voters had free disk
+     * space for a quorum. */
     int64_t follower_log_bytes;
 };
 
@@ -130,8 +129,8 @@ struct space {
 struct member_vitals {
     uint64_t id;
     int64_t at_ms, clock_base_ms;
-    /* The leader's count of log bytes sent to followers (follower_log_bytes) when this member last
-     * reported a spare log segment. It serves to estimate the member's remaining log space. */
+    /* The value of the leader's counter follower_log_bytes when the member last reported a spare
+     * log segment. The counter's growth since then estimates how much of that segment is used. */
     int64_t log_bytes_at;
     uint8_t fitness;
     bool disk_low;
@@ -223,7 +222,9 @@ struct replica {
     uint32_t next_segment_bytes; /* from storage_next_segment_bytes */
     /* The index of the last auth change or login in the log that was read at startup. */
     uint64_t auth_index;
-    uint64_t auth_change_index; /* like auth_index, but ignoring logins */
+    /* The index of the last auth change, not counting logins, in the log that was read at
+     * startup. */
+    uint64_t auth_change_index;
     /* True if authentication is enabled after applying the checkpoint and log found at startup. */
     bool auth_asked;
     uint64_t ready_index;    /* index of the last log entry that this member had at startup */
@@ -279,7 +280,7 @@ bool restored_data_dir_matches_command_line(struct node *n, const struct raft_st
 
 /* ---- proposer.c ---- */
 
-/* Like replica_propose, for a command that another member has forwarded. May also return
+/* Queues a command that another member has forwarded. Returns the errors of replica_propose,
  * ERR_NO_LEADER or a validation error. */
 enum err proposer_add_forwarded(struct node *n, struct span command, struct proposal p) MUST_CHECK;
 /* Queues a write that the leader had delayed so that another, repeatedly conflicting write could
@@ -302,9 +303,9 @@ void proposer_process_pending(struct node *n);
 void proposer_fail_all(struct node *n); /* at shutdown, fails all pending requests */
 void proposer_on_checkpoint_installed(
     struct node *n); /* called after a received checkpoint replaced the state */
-/* Reports ERR_TIMEOUT both to the request that waits for proposal `p` and to its outcome callback
- * (struct proposal_observer). Neither is notified again. The callback is not kept for the real
- * outcome, because this process may be killed before that is known. */
+/* Reports ERR_TIMEOUT to the waiter and the observer of proposal `p`. Neither is notified again.
+ * The observer does not wait for the real outcome, because the process may be killed before that is
+ * known. */
 void proposal_time_out(struct node *n, struct proposal *p);
 void proposer_expire_requests(struct node *n);
 void proposer_on_raft_timer(void *context);
@@ -331,20 +332,20 @@ void store_space_update_usage(struct node *n, bool segment_alloc_failed);
 void store_space_check_disk_after_log_append(struct node *n, size_t bytes);
 /* True if writes are refused for any space-related reason, including the NOSPACE alarm. */
 bool store_space_is_exhausted(const struct node *n);
-/* True if the store exceeds its limit largely because of tombstones that only a later compaction
- * can free (kv_held_deletion_bytes). */
+/* True if the store is over its size limit, and tombstones that only a later compaction can free
+ * take more than 5% of that limit. */
 bool store_is_full_of_tombstones(const struct node *n);
-/* Returns the write's class, which decides whether a full store accepts it. Calls
- * emergency_space_compute_write_priority unless the request is already classified. */
+/* Returns the write's priority for the space reserve, which decides whether a full store accepts
+ * the write. A priority that is already set in `r` is kept. */
 struct request_reserve store_space_classify_write_for_full_store(struct node *n,
                                                                  const struct request *r);
 /* Returns ERR_NOSPACE if this member has too little space for the write. */
 enum err store_space_admit_write(struct node *n, const struct request *r) MUST_CHECK;
-/* Returns the preallocated log space that commands could still use if no more can be allocated. */
+/* Returns how many more bytes of commands fit in the log without allocating disk space. */
 int64_t store_space_log_bytes_left(const struct node *n);
-/* Returns ERR_NOSPACE if disks are full and the pending commands would leave less free log space
- * than a request with the priority of `r` must leave. Call it after appending the command of
- * `r`. */
+/* While disks are full, part of the preallocated log space is kept for more important requests.
+ * Returns ERR_NOSPACE if `r` would use that part. Call it after adding `r` to the pending
+ * commands. */
 enum err store_space_require_log_space_for_request(struct node *n,
                                                    const struct request *r) MUST_CHECK;
 /* Adds a batch of log records to the estimate of the log space that followers with full disks have
@@ -361,8 +362,9 @@ void member_health_compare_clock_to_peers_if_unknown(struct node *n);
 void member_health_handle_peer_message(struct node *n, uint64_t from, const struct peer_frame *f);
 bool member_health_clock_is_suspect(const struct node *n);
 bool member_health_is_fit_to_lead(const struct node *n);
-/* Returns why member `id` is less fit to lead than this member, such as "its disk is full", or NULL
- * if it is not. An unfit member would give up the leadership again at once. */
+/* Returns a reason not to transfer the leadership to member `id`, such as "its disk is full". Such
+ * a member would give up the leadership at once. Returns NULL if it is at least as fit to lead as
+ * this member. */
 const char *replica_explain_why_member_cannot_lead(const struct node *n, uint64_t id);
 bool replica_member_has_full_disk(const struct node *n, uint64_t id);
 /* True if so many voting followers have full disks that the rest cannot form a quorum. */
