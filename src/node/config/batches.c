@@ -28,9 +28,8 @@ struct flight {
 };
 
 struct running {
-    /* True if the batch's last proposed transaction writes "confman/fence", the key that detects
-     * concurrent changes of config dependencies (core/config/fence.c). The next transaction
-     * compares that key, so it must wait until the last one is applied. */
+    /* True if the batch's last proposed step writes the fence key. The next step has a compare on
+     * the fence key, so it must wait until the last step is applied. */
     bool fenced;
     bool step_failed; /* A step was not written, and must be repeated before the batch goes on. */
     int64_t id;
@@ -120,8 +119,8 @@ static const char *rejection_text(struct node *n, const struct change_outcome *o
 /* Builds and validates the transaction for the batch's next step, in `r`. Returns NULL on success,
  * or the reason why the step is rejected.
  *
- * The step is authorized as the batch's author. That check leaves out the transaction's compare and
- * its last two operations, which only touch the batch's bookkeeping keys. */
+ * The batch's author needs permission for the step's changes. No permission is needed for the
+ * transaction's compare and last two operations, which only track the batch's progress. */
 static const char *make_step(struct node *n, const struct batch *b, const struct kv_version *next,
                              struct request *r)
 {
@@ -152,9 +151,8 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     if (out.kind != OUTCOME_WRITES)
         return rejection_text(n, &out);
     struct kv_op *ops = ARENA_ARRAY(&n->turn, struct kv_op, r->txn.n_success + 2);
-    /* After the changes, insert the two operations that record the batch's progress. The
-     * transaction may end with a put of "confman/fence", the key by which guarded writes detect
-     * concurrent ones (core/config/fence.c). That put must stay last. */
+    /* Add the two operations that record the batch's progress after the step's changes. If the
+     * transaction puts the fence key, that put must remain the last operation. */
     size_t changes = r->txn.n_success - machine_puts_fence(r);
     memcpy(ops, r->txn.success, changes * sizeof(*ops));
     memcpy(ops + changes, bookkeeping, 2 * sizeof(*ops));

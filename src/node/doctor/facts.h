@@ -4,14 +4,15 @@
 #include "node/doctor/rules.h"
 #include "node/host/host.h"
 
-/* The counters whose recent growth is reported. */
+/* Metrics whose recent increase is reported to `confman doctor`. */
 struct facts_counters {
     uint64_t elections, overloaded, audit_dropped, syncs;
     double sync_seconds;
 };
 
 struct facts_history {
-    struct facts_counters older, newer; /* growth is measured from the older sample */
+    /* Two periodic samples of the counters. The increase since `older` is reported. */
+    struct facts_counters older, newer;
     unsigned ticks;
     struct {
         int64_t end_s, at_ms;

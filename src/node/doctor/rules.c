@@ -365,10 +365,9 @@ static const char *advise_on_certificate(struct doctor_report *r, const struct d
                         x->option);
 }
 
-/* True if member `m` can be expected to renew its certificate, which expires at `end_s`,
- * automatically, so that no warning is needed. A close expiry is not a problem in itself, because
- * `m` may use a shorter --managed-tls-ttl than this member, and `m` would report a failed
- * renewal. */
+/* True if member `m` is expected to renew its certificate automatically before it expires at
+ * `end_s`. No warning is needed then, even if the expiry is close. `m` may simply use a shorter
+ * --managed-tls-ttl than this member, and would report a failed renewal. */
 static bool will_renew(const struct doctor_cluster *c, const struct doctor_member *m, int64_t end_s)
 {
     return m != c->self && end_s == m->managed_end_s && end_s < m->facts.peer_ca_end_s &&

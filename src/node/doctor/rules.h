@@ -95,9 +95,8 @@ struct doctor_cluster {
     int64_t managed_ttl_s; /* lifetime of automatically renewed certificates, or 0 */
     unsigned version;
     int64_t revision;
-    /* Expiry times of the current and the former cluster CA, or 0. They also identify these CAs: a
-     * certificate that a member reports is assumed to be one of them if it has the same expiry
-     * time. */
+    /* Expiry times of the current and the former cluster CA, or 0. They are also used to recognize
+     * these CAs among the certificates that members report. */
     int64_t ca_end_s, former_ca_end_s;
     bool auth_enabled;
     /* Whether the cluster CA, which `confman init` creates, exists, and whether it is being

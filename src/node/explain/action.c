@@ -49,12 +49,11 @@ static enum err add_rest(struct can_i_evaluation *x, const char *verb, const cha
     return plan_rest(x, verb, add_request(x, (struct request){ 0 }), detail);
 }
 
-/* Adds `read` to the requests to authorize, and sets x->action.scope to the environment in which
- * the user needs a grant. For an inherited config or flag, that is the ancestor environment that
- * defines it.
+/* Adds `read` to the requests to authorize. Sets x->action.scope to the environment that defines
+ * the config or flag, since the user needs a grant there.
  *
- * Naming the ancestor reveals that the key exists. So the scope is set only if the caller of can-i
- * may read the key in the queried environment. */
+ * That environment may be an ancestor of the queried one, and naming it reveals that the key
+ * exists. The scope is therefore set only if the caller of can-i may read the queried key. */
 static void add_read(struct can_i_evaluation *x, struct request read)
 {
     struct request own =

@@ -29,8 +29,8 @@ struct database {
  * has a message and only machine_close may be called. */
 enum err database_load_etcd_file(struct database *d, struct machine *m, char *why) MUST_CHECK;
 
-/* True if the state contains confman's reserved keys, which means that etcd's file format cannot
- * represent all of the state. */
+/* True if the store has any of confman's reserved keys. An export in etcd's file format would then
+ * lose some of the state. */
 bool store_has_keys_that_etcd_file_would_omit(const struct machine *m);
-/* Prints a warning to standard error if store_has_keys_that_etcd_file_would_omit is true. */
+/* Warns on standard error if an export in etcd's file format loses some of confman's state. */
 void etcd_export_warn_of_omitted_data(const char *path, const struct machine *m);

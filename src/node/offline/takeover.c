@@ -39,10 +39,11 @@ static enum err refuse(struct takeover *t, const char *what)
     return storage_format_path_error(ERR_BAD_REQUEST, t->why, t->params.data_dir, what);
 }
 
-/* Writes a data directory for a single-member cluster. The directory's random ID (its incarnation)
- * is recorded in the membership right away, so that the server does not treat its next start as the
- * first. A first start checks --initial-cluster and --join, which still describe the old
- * cluster. */
+/* Writes a data directory for a single-member cluster.
+ *
+ * The membership includes the directory's random ID (its incarnation), which marks the member as
+ * having started before. Otherwise the next start would check --initial-cluster and --join, which
+ * still describe the old cluster. */
 static enum err write_sole_member(struct takeover *t, uint64_t cluster, uint64_t member,
                                   struct span peer_url)
 {

@@ -194,9 +194,9 @@ static enum err read_text(struct params *p, const char *path, struct span text, 
     return e == ERR_OK ? read_mapping(&f, &root) : e;
 }
 
-/* Parses the file as YAML first, and as JSON with comments only if that fails. Some files are valid
- * as both, with YAML reading a comment as part of an unquoted value. Trying YAML first reads them
- * as earlier releases did. */
+/* Parses the file as YAML, or as JSON with comments if that fails. YAML comes first for
+ * compatibility with earlier releases. The order matters because YAML can accept a JSON comment as
+ * part of an unquoted value. */
 static enum err read_yaml_or_json(struct params *p, const char *path, struct span text,
                                   struct arena *arena, char *why)
 {
