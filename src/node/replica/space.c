@@ -70,8 +70,8 @@ bool replica_writes_blocked_by_full_peer_disks(const struct node *n)
 
 /* ---- the reserve ---- */
 
-/* Returns the space that the write needs if it has to come from the emergency reserve, because the
- * store is full or the write would exceed the quota. Otherwise returns 0. */
+/* Returns how many bytes the write takes from the space reserve. That is 0 unless the store is full
+ * or the write would exceed the quota. */
 static int64_t cost_in_reserve(const struct node *n, const struct request *r)
 {
     bool exhausted = store_space_is_exhausted(n);
@@ -113,8 +113,7 @@ enum err store_space_admit_write(struct node *n, const struct request *r)
     return replica_refuses_writes_for_lack_of_space(n) ? ERR_NOSPACE : ERR_OK;
 }
 
-/* Adds back to the emergency reserve the space that deletes and compaction have freed in the
- * store. */
+/* Refills the space reserve with the space that deletes and compaction have freed. */
 static void refill_reserve(struct node *n)
 {
     struct space *s = space_of(n);
@@ -131,9 +130,9 @@ void store_space_charge_write_to_emergency_space(struct node *n, const struct re
     int64_t cost = cost_in_reserve(n, r);
     if (!cost || !store_space_classify_write_for_full_store(n, r).class)
         return;
-    /* Record the store's size before the first write that uses the space reserve. Use of the
-     * reserve is measured from this size, so recording it only at the next periodic check would
-     * leave this write uncounted. */
+    /* If this is the first write to use the space reserve, record the store's size now. Use of the
+     * reserve is measured as growth from that size, so a later measurement would miss this
+     * write. */
     if (!space_of(n)->was_needed)
         refill_reserve(n);
     space_of(n)->reserve_used_bytes += cost;
@@ -141,11 +140,13 @@ void store_space_charge_write_to_emergency_space(struct node *n, const struct re
 
 /* ---- the preallocated log ---- */
 
-/* A member whose disk becomes full still has at least about one unused segment of preallocated log.
- * Each member measures what remains of its own log, so a restart or an election does not reset that
- * amount. Followers, however, report only whether they have a spare segment. If the quorum depends
- * on followers with full disks, the leader must estimate their remaining space. It uses the bytes
- * that it has sent since they last had a spare segment. */
+/* When a disk becomes full, about one preallocated log segment or more is still unused. The
+ * functions below track how much of this log space remains.
+ *
+ * Each member measures its own log, so a restart or an election does not reset the amount.
+ * Followers report only whether they have a spare segment. If the quorum needs followers with full
+ * disks, the leader estimates their space from the bytes that it has sent since they last had a
+ * spare. */
 
 void store_space_update_estimate_of_follower_log_size(struct node *n, size_t bytes)
 {

@@ -24,12 +24,12 @@ struct waiter_ops {
     void (*read)(struct waiter *t, enum err e);
     void (*renewed)(struct waiter *t, int64_t lease, enum err e, int64_t ttl_s);
     void (*looked)(struct waiter *t, enum err e, int64_t ttl_ms);
-    /* Optional. Returns an object (struct proposal_observer) that receives the proposal's outcome,
-     * or its timeout, before the waiter does. */
+    /* Optional. Returns an observer for the proposal of `r`. The observer is notified of the
+     * outcome or timeout first, and the waiter second. */
     struct proposal_observer *(*note)(struct waiter *t, const struct request *r);
-    /* Optional. `unconfirmed` returns true if the client's credential may have been revoked without
-     * this member knowing. The proposal then waits until the state is up to date, and `confirm`
-     * checks the credential again; an error rejects the proposal. `confirm` must not propose
+    /* Two optional callbacks that recheck the client's credential before a proposal. `unconfirmed`
+     * returns true if this member may have missed a revocation. The proposal then waits for the
+     * member to catch up, and is rejected if `confirm` returns an error. `confirm` must not propose
      * anything. */
     bool (*unconfirmed)(struct waiter *t);
     enum err (*confirm)(struct waiter *t);

@@ -69,10 +69,9 @@ static void release_write(struct node *n, struct held_write *w)
         proposal_report_failure(n, &w->proposal, e);
 }
 
-/* The leader holds back competing writes so that a write that keeps conflicting can commit
- * (write_turn.h). This proposes the held writes that need not wait any longer. It also proposes the
- * repeatedly conflicting writes of `member`, the member that has just been given priority (0 for
- * none). A held write that is marked as refused fails instead. */
+/* Proposes the writes that were delayed for a write turn and need not wait any longer. These
+ * include the repeatedly conflicting writes of `member`, which has the turn (0 for none). Delayed
+ * writes that are marked as refused fail with their error. */
 static void release_writes(struct node *n, uint64_t member)
 {
     struct write_turns *t = &n->state.replica->turns;
@@ -131,8 +130,8 @@ static void end_turn(struct node *n)
     for (size_t i = 1; i < RAFT_MEMBERS_MAX; i++)
         if (t->backoffs[i].until_ms < oldest->until_ms)
             oldest = &t->backoffs[i];
-    /* A member normally has to wait before its next turn only if it is a follower. But if the turn
-     * was extended to wait for another region's retry, the leader has to wait too. */
+    /* Set how long the member must wait for its next write turn. Normally only followers wait.
+     * After a turn that was extended for another region's write, even the leader waits. */
     if (t->extended_for)
         *oldest = (struct turn_backoff){ t->member, now_ms + took_ms };
     else if (t->member != n->header.member_id && delays_other_members(n))
@@ -231,9 +230,8 @@ void cas_scheduler_announce_retry_window_start_or_end(struct node *n)
         t->index = raft_last_index(r->raft);
         struct peer_frame f = { .type = PEER_TURN, .turn = { t->index } };
         if (t->member == n->header.member_id)
-            /* The turn belongs to the leader itself, so no peer has to be notified. Request another
-             * loop iteration, in which cas_scheduler_let_next_member_retry_if_due may already be
-             * able to end the turn. */
+            /* The leader itself has the write turn, so there is no peer to notify. Request another
+             * loop iteration to check whether the turn can already end. */
             node_request_loop_iteration(n);
         else if (peers_protocol_version(n, t->member) >= peer_since(PEER_TURN))
             peers_send(n, t->member, &f);

@@ -26,10 +26,10 @@ enum {
     WRITE_TURN_CONFLICTS = 3,
     /* Maximum length of a turn, during which the leader delays competing writes for one member. */
     WRITE_TURN_MS = 500,
-    /* A turn is a period in which the leader delays other writes, so that one member can retry its
-     * conflicting writes. A follower whose turn timed out must wait this long for its next turn.
-     * After any other turn it waits as long as that turn took, so that a slow follower leaves time
-     * for the other members. It need not wait if its turn delayed no other member. */
+    /* How long a follower must wait for its next write turn after its turn has timed out. If the
+     * turn ended in time, the wait is only as long as the turn took. These waits keep a slow
+     * follower from starving other members, so they are skipped if the turn delayed no other
+     * member. */
     WRITE_TURN_BACKOFF_MS = 2000,
 };
 
@@ -56,30 +56,26 @@ struct write_turns {
     struct turn_backoff backoffs[RAFT_MEMBERS_MAX];
     struct loop_timer timer;
 
-    /* Used on a follower while the leader holds back competing writes so that this member can retry
-     * its own. `granted_by` is the id of that leader, which announced this with a TURN frame.
-     * `granted_index` is the log index that this member must apply before it retries. `granted_by`
-     * is reset to 0 when this member reports that it is done (TURN_END). */
+    /* Set on a follower during its write turn. `granted_by` is the id of the leader that granted
+     * the turn, or 0 once the follower has sent TURN_END. The follower must apply the log up to
+     * `granted_index` before it retries its writes. */
     uint64_t granted_by, granted_index;
 
-    /* These fields are used on the member whose turn it is to retry its conflicting writes.
-     * `extended_for` is the ID of the write for which the member has extended its turn, or 0.
-     * `awaits_retry` is true until the retry of that write arrives. */
+    /* A member can extend its write turn to wait for another region to retry a write.
+     * `extended_for` is that write's ID, or 0. `awaits_retry` is true until the retry arrives. */
     uint64_t extended_for;
     bool awaits_retry;
 };
 
 void cas_scheduler_open(struct node *n);
 void cas_scheduler_close(struct node *n);
-/* On the leader, delays a conditional write (replica_propose_planned) while some member has a turn,
- * which is a period reserved for retrying that member's conflicting writes. Also delays a write
- * that has conflicted so often that it needs such a turn itself. Returns true if the write is
- * delayed; the proposal and a copy of the command are then saved. */
+/* On the leader, delays a conditional write if a write turn is in progress, or if the write has
+ * conflicted so often that it needs its own turn. Returns true if it has queued the proposal, with
+ * a copy of `command`. */
 bool cas_scheduler_delay_write_if_contended(struct node *n, struct span command,
                                             const struct proposal *p);
-/* The leader gives one member at a time a turn to retry its conflicting writes, and delays
- * competing writes meanwhile. This function ends the current turn if it is over and starts the next
- * member's turn. It then proposes the writes that need no further delay. */
+/* Ends the current write turn if it is over, and starts the next member's turn. Proposes the
+ * delayed writes that need not wait any longer. */
 void cas_scheduler_let_next_member_retry_if_due(struct node *n);
 /* On the leader, sends the frame TURN to tell a follower that it may retry its conflicting writes.
  * On that follower, sends TURN_END once it has retried them. Call this after the pending proposals
@@ -87,9 +83,7 @@ void cas_scheduler_let_next_member_retry_if_due(struct node *n);
 void cas_scheduler_announce_retry_window_start_or_end(struct node *n);
 void cas_scheduler_receive_retry_window_start_or_end(struct node *n, uint64_t from,
                                                      const struct peer_frame *f);
-/* The leader can delay competing writes while one member retries a write that keeps conflicting.
- * This function drops a disconnected peer's delayed writes, and stops delaying others for that
- * peer. The dropped writes could not be answered later, because a restarted peer reuses its request
- * ids. */
+/* Drops the delayed writes of a disconnected peer, and ends its write turn if it has one. Answering
+ * these writes later would be unsafe, because a restarted peer reuses its request ids. */
 void cas_scheduler_drop_writes_of_lost_peer(struct node *n, uint64_t peer);
 void cas_scheduler_fail_all_queued_writes(struct node *n); /* at shutdown */

@@ -86,8 +86,8 @@ void region_channel_send_frame(struct replication *r, struct region_channel *c,
                                const struct region_frame *f)
 {
     if (c->version < oldest_version(r))
-        /* Drop the frame. The peer's protocol version is too old, and
-         * region_channel_drop_if_protocol_outdated is about to disconnect the peer. */
+        /* Drop the frame. The peer is about to be disconnected, because its protocol version is too
+         * old. */
         return;
     if (region_conn_queued_bytes(c->line) > PEER_FRAME_MAX + PEER_QUEUE_BYTES_MAX)
         region_conn_disconnect(c->line, "it does not read what it is sent");

@@ -202,8 +202,8 @@ const char *region_explain_why_rollout_reports_are_blocked(const struct node *n,
         return NULL;
     if (region_fault_blocks_writes(x->fault))
         return reported_health(REGION_REPORTED_UP, x->fault).reason;
-    /* A joining region does not count as blocked: either it has no rollout report yet, or it is
-     * only copying an additional prefix. */
+    /* Joining does not block a region's rollout reports. A new region has no report yet, and an
+     * existing region is only copying an additional prefix. */
     if (x->state == REGION_REPORTED_UP || x->state == REGION_REPORTED_JOINING)
         return NULL;
     return reported_health(x->state, x->fault).reason;

@@ -377,11 +377,11 @@ void region_on_version_vector_frame(struct replication *r, struct region_channel
     update_staleness(r, p);
 }
 
-/* Proposes the region table gossip received on this connection, if it contains a change.
+/* Proposes the region table gossip received on `c`, if it contains a change.
  *
- * A follower normally leaves this to the leader, which has its own connection to every region in
- * the table. The follower proposes only if the leader may not get the message: the sender is new,
- * removed or unreachable, or may be a restored cluster at an unlisted address. */
+ * The leader normally receives the same gossip on its own connections, and proposes it. A follower
+ * proposes only gossip that the leader may miss. Such gossip comes from a new, removed or
+ * unreachable region, or from a restored cluster at an unlisted address. */
 static void evaluate_gossip(struct replication *r, struct region_channel *c)
 {
     const struct remote_region *x = remote_region_find(r, span_text(c->name));

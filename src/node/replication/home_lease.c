@@ -33,9 +33,9 @@ enum {
     FIRST_CONTACT_MS = 2000,
 };
 
-/* Returns a hash of the prefixes whose home region is `home` according to this member's state, or 0
- * if there are none. `witness` is the region that is to confirm these homes. Only prefixes that
- * `witness` stores are included, because it cannot confirm the home of any other prefix. */
+/* Returns a hash of the prefixes whose home region is `home` in this member's state, or 0 if there
+ * are none. `witness` is the region that confirms the home lease. Prefixes that it does not store
+ * are left out, because it cannot confirm their home. */
 static uint64_t hash_homes(const struct replication *r, struct span home, struct span witness)
 {
     const struct region_table *t = region_active_table(r);
@@ -115,9 +115,9 @@ static bool awaits_rollback_check(struct replication *r)
         awaits = awaits ||
                  (x->ever_heard ? !x->saw_no_rollback && remote_region_is_alive(r, x) : starting);
     }
-    /* Writes wait until the other regions have confirmed that our disk was not rolled back. Skip
-     * the wait if the cluster is on standby, or is replacing the id under which it replicates its
-     * writes. Writes are then refused anyway, with a more specific error. */
+    /* Writes wait until the other regions have confirmed that our disk was not rolled back. They do
+     * not wait on standby or during a change of the writer ID, when they are refused anyway with a
+     * more specific error. */
     return (awaits || !r->first_tick_ms) && !standby_mode_is_on(r) &&
            !regions_get_reason_for_new_writer_id(r->n->machine.regions) &&
            hash_homes(r, region_own_name(r), region_own_name(r));

@@ -111,9 +111,9 @@ static void on_read_index(struct waiter *t, enum err e)
     region_schedule_replication_timer(p->reader.room, 0);
 }
 
-/* Queues another region's request for our vote on a GLOBAL_QUORUM request. In the first of the two
- * rounds (core/region/quorum.h), the vote reports which replication records our region has. This
- * member may lag behind its leader, so it waits for a read index before it sends such a vote. */
+/* Queues another region's request for our vote in a global quorum (core/region/quorum.h). A
+ * first-round vote must list the records that our region has. This member may lag behind its
+ * leader, so it waits for a read index before sending that list. */
 void global_quorum_on_vote_request_frame(struct replication *r, const struct region_channel *c,
                                          const struct region_frame_poll *f)
 {

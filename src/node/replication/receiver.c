@@ -38,9 +38,9 @@ struct replication_receiver {
     /* `credit` is the flow-control window; `granted` is how many bytes the source may still
      * send. */
     int64_t credit, granted;
-    /* These record numbers are used while this member is out of space. The queue has been searched
-     * for emergency writes (core/reserve) up to record `examined`. The last one found is in record
-     * `emergency`. */
+    /* A member that is out of space searches `queue` for emergency writes (core/reserve).
+     * `examined` is the number of the last record searched. `emergency` is the number of the last
+     * record that contained such a write. */
     uint64_t examined, emergency;
     struct region_relay relay;
     enum alarm_kind trouble;
@@ -281,9 +281,9 @@ static bool pause_for(struct replication_receiver *in, enum alarm_kind trouble, 
 
 /* True if there is space to propose records received from other regions.
  *
- * A full region must still accept emergency writes (core/reserve). It cannot pick out the records
- * that hold them, because records must be applied in order and may depend on other streams. So
- * while an emergency write is queued, it accepts every record, up to RESERVE_BYTES in total. */
+ * A full region must still accept emergency writes (core/reserve). Such a write can be applied only
+ * after the records that it depends on, which may be in any stream. So while one is queued, all
+ * records are accepted, up to RESERVE_BYTES in total. */
 static bool has_space(const struct replication *r)
 {
     const struct intakes *all = &r->intakes;

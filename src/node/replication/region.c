@@ -36,9 +36,9 @@ enum err region_propose_command_with_seal_fingerprint(struct replication *r,
                                                       struct region_command c,
                                                       uint64_t federation_id, struct waiter *waiter)
 {
-    /* A cluster on standby must not propose the command. Also refuse to apply a region table from
-     * gossip if gossip suggests that another cluster now serves our region. Applying it could make
-     * us the region's active cluster again, displacing that one. */
+    /* Propose nothing on standby. If another cluster seems to have replaced ours, do not propose
+     * gossip either: applying it could make our cluster active again and displace the
+     * replacement. */
     if (standby_mode_is_on(r) ||
         (c.kind == REGION_DO_GOSSIP && standby_peer_reports_this_cluster_replaced(r)))
         return ERR_REGION_STANDBY;
@@ -146,9 +146,9 @@ static void step_down(struct replication *r)
     replication_receivers_clear(r);
 }
 
-/* Starts or stops the replication work that only the leader does. A new leader first proposes a
- * REGION_DO_CLOCK command with this cluster's id. If that differs from the recorded id, the state
- * machine knows that it was restored from a backup. */
+/* Starts or stops the replication work that only the leader does. A new leader first proposes
+ * REGION_DO_CLOCK, which carries the cluster id. The state machine compares it with the stored id
+ * to detect a restore from a backup. */
 static void follow_leadership(struct replication *r)
 {
     struct node *n = r->n;
@@ -232,13 +232,12 @@ static bool is_low_on_space(const struct node *n)
            replica_store_is_nearly_full(n);
 }
 
-/* Refuses to compact history that an unfinished anti-entropy run with another region still needs. A
- * member that is low on space compacts anyway, so that it can keep accepting writes. From cluster
- * version MACHINE_LEVEL_RECOVERY on, the needed values are also saved outside the history.
+/* Refuses a compaction if an unfinished anti-entropy run still needs the history. A member that is
+ * low on space compacts anyway, so that it can keep accepting writes. From cluster version
+ * MACHINE_LEVEL_RECOVERY on, the values that the run needs are also saved outside the history.
  *
- * The leader proposes a run's writes only after it has applied the entry that starts the run. So
- * once it has applied all entries of earlier terms, its applied state shows every run that has
- * writes in the log, and unapplied log entries need not be checked. */
+ * A leader that has applied all entries of earlier terms need not search its unapplied log for
+ * runs. The start of a run is always applied before any of the run's writes are proposed. */
 static enum err admit_compaction(struct node *n, int64_t revision)
 {
     if (revision > kv_revision(n->machine.kv) && replica_is_leader(n) &&
@@ -274,9 +273,8 @@ static enum err admit_request(struct node *n, const struct request *q, bool *sta
         n->metrics.region_writes_fenced++;
         return ERR_REGION_FENCED;
     }
-    /* Request a replication timestamp (HLC) even if `e` says that this region may not make the
-     * write. The state machine decides that again when it applies the write. If it allows the write
-     * then, the timestamp is needed. */
+    /* Give the write an HLC timestamp even if the region check above has failed (`e`). The state
+     * machine repeats that check when it applies the write, and may allow it then. */
     *stamped = true;
     return ERR_OK;
 }
@@ -412,9 +410,8 @@ static bool begin(struct node *n)
     replication_outbox_load_from_disk(&r->outbox, n->machine.region);
     replica_set_region_hooks(n, &hooks);
     region_conn_set_callbacks(n, &channel_events);
-    /* Tell core/region that the state comes from a backup, but only if the backup was taken from
-     * this region's active cluster. A backup of a standby cluster has local keys that were never
-     * part of the region. */
+    /* On the first start after a restore, notify core/region. Skip this if the backup was taken
+     * from a standby cluster, whose local keys were never the region's data. */
     if (n->machine.region &&
         replica_is_first_start_after_restore(n, region_cluster_id(n->machine.region)))
         region_sync_on_backup_restored(r->sync);

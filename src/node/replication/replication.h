@@ -47,9 +47,9 @@ bool region_has_published_services(const struct node *n, const struct region_inf
  * writes older than the result have been applied here. */
 int64_t region_staleness_ms(const struct node *n, struct span source_region, uint32_t group);
 int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if unknown */
-/* Adds to `t` a put that raises the alarm named "lost". This region had switched the flag
- * `flag_key` off with a local override, and the alarm reports that the override has ended. The home
- * region has either deleted the flag (`flag_deleted`) or switched it on again. */
+/* Adds to `t` a put that raises the "lost" alarm, to report that this region's override of the flag
+ * `flag_key` has ended. `flag_deleted` is true if the home region deleted the flag, and false if it
+ * switched the flag on again. */
 void region_add_flag_override_ended_alarm(struct node *n, struct txn *t, struct span flag_key,
                                           bool flag_deleted);
 /* True if --region-trust-strict is set and this region's copy of the users and roles cannot be
@@ -278,7 +278,7 @@ struct unreplicated_writes_query;
 struct unreplicated_writes_query *
 unreplicated_writes_query_start(struct node *n, struct span region, size_t writes_max,
                                 region_exposure_callback *done, void *context);
-/* Cancels the inquiry. Its callback will not be called. */
+/* Cancels the query. Its callback will not be called. */
 void unreplicated_writes_cancel_query(struct node *n, struct unreplicated_writes_query *q);
 
 /* Records that the conflict stored under `conflict_key` is resolved, by writing a marker that is

@@ -61,8 +61,8 @@ struct region_channel {
     /* True if the peer reports that it has not heard from an active cluster of our region for
      * REGION_AWAY_MS. Only used while this cluster is on standby. */
     bool misses_us;
-    /* The time since which the peer has been reporting contact with another cluster that acts as
-     * our region, or 0 if it reports none. Only used while this cluster is on standby. */
+    /* Used on standby: when the peer began to report that another cluster acts as our region. 0 if
+     * the peer reports no such cluster. */
     int64_t hears_us_ms;
     bool recovering;       /* the peer's last heartbeat had the state REGION_REPORTED_RECOVERING */
     int64_t delay_ms;      /* upper bound on the heartbeat's transit time */
@@ -71,17 +71,16 @@ struct region_channel {
     struct buf word;       /* the last gossip message with the peer's region table */
     enum err word_err;
     bool word_due; /* the received gossip message has not been evaluated yet */
-    /* The gossip sequence number, plus 1, of the region table that we last sent on this connection,
-     * or 0 if none was sent. It prevents sending the same table twice. */
+    /* Identifies the region table that we last sent on this channel, so that it is not sent twice.
+     * The value is the table's gossip sequence number plus 1, or 0 if none was sent. */
     uint64_t word_sent;
     VEC(struct replication_sender) supplies;
     struct anti_entropy_server *source;
     bool source_due;
 };
 
-/* How many samples of this region's newest replication record number are kept in
- * region_group_progress.written, and the interval between them. The oldest sample is thus at least
- * 10 s old. */
+/* To find the records that are at least 10 s old, we sample our newest record number every
+ * WRITTEN_SAMPLE_MS, and keep the last WRITTEN_SAMPLES samples. */
 enum { WRITTEN_SAMPLES = 3, WRITTEN_SAMPLE_MS = 5000 };
 
 /* Another region's replication progress in one group. */
@@ -90,14 +89,13 @@ struct region_group_progress {
     struct version_vector has;
     struct region_record_id told; /* the last record that the region had written at told_ms */
     int64_t told_ms;
-    /* `awaited` is the record that was the other region's newest at the time `awaited_ms`. It is
-     * used to measure staleness: once this member has applied that record, it has everything that
-     * the region wrote until then, and `complete_ms` advances to `awaited_ms`. */
+    /* The remote region's newest record as of `awaited_ms`. Once this member has applied it, our
+     * copy is known to be complete up to `awaited_ms`, which is then stored in `complete_ms`. */
     struct region_record_id awaited;
     int64_t awaited_ms;
     int64_t complete_ms; /* everything the region wrote before this time is applied here */
-    /* Samples of this region's newest record number, taken every WRITTEN_SAMPLE_MS, oldest
-     * first. */
+    /* `written` has samples of our own newest record number, oldest first, taken every
+     * WRITTEN_SAMPLE_MS. `written_origin` is the writer ID that the numbers belong to. */
     uint64_t written[WRITTEN_SAMPLES], written_origin;
     int64_t sampled_ms;
 };
@@ -117,25 +115,24 @@ struct remote_region {
     char url[REGION_URL_MAX + 1];
     size_t next_url;
     int64_t heard_ms; /* last heartbeat; initially when we began connecting */
-    /* When a heartbeat last arrived on the connection that we dialed. It is also reset when a
-     * silent region is heard again. If it falls far behind heard_ms, the region can connect to us
-     * but we cannot connect to it. */
+    /* When a heartbeat last arrived on our outbound connection, or when the region came back after
+     * an outage. `heard_ms` also counts inbound connections, so a large gap between the two means
+     * that the link works in only one direction. */
     int64_t reached_ms;
     int64_t listed_ms;  /* When the region table last listed the remote region. */
     int64_t relayed_ms; /* when a third region last relayed the remote region's gossip, or 0 */
-    /* `writable_ms` is the last time at which the region was known to accept writes to its service
-     * catalog, or 0. The region counts as read-only until `read_only_until_ms`, which gives it time
-     * to publish its services. See region_ms_since_catalog_became_read_only. */
+    /* `writable_ms` is when the region was last known to accept writes to its service catalog, or
+     * 0. A region that has refused such writes counts as read-only until `read_only_until_ms`. This
+     * includes a grace period in which it can publish its services again. */
     int64_t writable_ms, read_only_until_ms;
-    /* `publishing_origin` is the latest writer id under which the remote region was able to publish
-     * its services. `publishing_ms` is when this member first saw the region in that state under
-     * that id. */
+    /* `publishing_origin` is the newest writer ID with which the remote region was able to publish
+     * its services. `publishing_ms` is when `publishing_origin` last changed. */
     uint64_t publishing_origin;
     int64_t publishing_ms;
     int64_t compared_ms;
-    /* `lost` counts this remote region's records that reached no other region. `left_behind` counts
-     * those that were not replicated before the region was removed.
-     * data_loss_detect_and_queue_alarms raises an alarm when either count grows. */
+    /* Counts of the remote region's missing records; an increase raises a data loss alarm. `lost`
+     * records reached no other region. `left_behind` records were still unreplicated when the
+     * region was removed. */
     uint64_t lost, left_behind;
     bool ever_heard, takes_homes;
     /* True once we know that the remote region has no replication record from our region that this
@@ -148,8 +145,8 @@ struct remote_region {
     struct smoothed_health verdict;
     unsigned refusal;
     uint64_t epoch, origin;
-    /* The seconds since this remote region last received a message from each other region. The
-     * index is the other region's position in this remote region's region table. */
+    /* silences_s[i] is how many seconds the remote region has had no message from region i. The
+     * index refers to the remote region's own copy of the region table. */
     uint64_t silences_s[REGIONS_MAX];
     VEC(struct region_group_progress) groups;
     char error[REGION_FRAME_TEXT_MAX + 1];
@@ -179,11 +176,11 @@ struct fence {
     /* True if we know enough peers' clocks to outvote our own. Only then are `low_ms` and `high_ms`
      * valid. */
     bool known;
-    /* Lower limit for the offset between our wall clock and our monotonic clock. Below it, our wall
-     * clock is too far behind the peers' clocks. */
+    /* If our wall clock minus our monotonic clock is below this value, our wall clock is too far
+     * behind the peers' clocks. */
     int64_t low_ms;
-    /* Upper limit for the offset between our wall clock and our monotonic clock. Above it, our wall
-     * clock is too far ahead of the peers' clocks. */
+    /* If our wall clock minus our monotonic clock is above this value, our wall clock is too far
+     * ahead of the peers' clocks. */
     int64_t high_ms;
     int64_t handed_ms;
 };
@@ -197,8 +194,7 @@ struct standby {
     /* True once this member is sure that another cluster has replaced this one, and that it is not
      * merely lagging behind its leader. */
     bool confirmed;
-    /* The next time to check whether another cluster has replaced this one, and to record that in
-     * the store. */
+    /* When to try next to store the fact that another cluster has replaced this one. */
     int64_t store_ms;
     /* The name of a region that has reported a rival, which is another cluster that claims to be
      * our region. Empty if there is no such report. */
@@ -208,9 +204,8 @@ struct standby {
 
 /* The lease that lets this region write as a home region. All times are from loop_lasting_ms. */
 struct home_lease {
-    /* Used to detect that `homes` is out of date. It is the region table's change counter
-     * (regions_get_gossip_sequence_number) plus 1, as of when `homes` was computed. 0 forces a new
-     * computation. */
+    /* The region table's gossip sequence number, plus 1, when `homes` was computed. `homes` is
+     * recomputed when the number changes. Set it to 0 to force that. */
     uint64_t version;
     /* Hash of the prefixes that have this region as their home; 0 if it needs no lease. */
     uint64_t homes;
@@ -227,13 +222,11 @@ struct trust {
      * trust. */
     bool refuses;
     int64_t current_ms; /* when the users and roles were last current, from loop_lasting_ms */
-    /* The time up to which this member had all writes of the other regions, as of the last
-     * computation of `current_ms`. Replication updates `current_ms` again only when that time has
-     * changed. */
+    /* This member has applied the other regions' writes up to this time. It is remembered so that
+     * `current_ms` is recomputed only when replication has made progress. */
     int64_t complete_ms;
-    /* The leader stores, under a key, the time at which users and roles were last up to date. This
-     * is that key's revision when it was last read, so that each stored time updates `current_ms`
-     * only once. */
+    /* The last seen revision of the key that stores when the users and roles were last up to date.
+     * `current_ms` is updated from that key only when its revision changes. */
     int64_t revision;
 };
 
@@ -316,9 +309,9 @@ struct replication {
     uint64_t last_id;
     uint64_t term; /* the term in which this member leads, or 0 */
     uint64_t proof;
-    /* The last seen values of four counters: region table changes (`version`), version vector
-     * resets (`jumps`), the auth revision, and entries repaired by anti-entropy. When a counter
-     * changes, the work that depends on it runs. */
+    /* The last seen values of four counters, kept to detect when they change. `version` counts
+     * changes of the region table, `jumps` resets of version vectors, and `repaired` the entries
+     * that anti-entropy has repaired. */
     uint64_t version, jumps, auth_revision, repaired;
     uint8_t state; /* enum region_reported_state */
     bool running, working, sync_due, advanced, vectors_due;
@@ -527,28 +520,24 @@ enum region_fault standby_get_reason(const struct replication *r);
  * table. */
 void standby_detect_if_this_cluster_was_replaced(struct replication *r,
                                                  const struct region_channel *c);
-/* True if a peer's region table suggests that another cluster has replaced this one: it lists a
- * writer id for our region that differs from ours
- * (standby_detect_if_this_cluster_was_replaced). */
+/* True if a peer's region table lists a writer ID for our region that is not ours. This suggests
+ * that another cluster has replaced this one. */
 bool standby_peer_reports_this_cluster_replaced(const struct replication *r);
-/* True if gossip from other regions suggests that another cluster has taken over this cluster's
- * region. Unlike standby_peer_reports_this_cluster_replaced, it also checks messages that were
- * received but not processed yet. */
+/* True if any received gossip, even gossip that is not processed yet, suggests that another cluster
+ * has taken over our region. */
 bool standby_cluster_may_have_been_replaced(struct replication *r);
-/* True if this cluster is about to become its region's active cluster again after having been
- * replaced, but is still waiting for a new writer id. The writer id is the id under which a region
- * writes its replication records. Always false if this cluster has lost replication records that it
- * wrote. */
+/* True if this cluster was replaced, is now taking its region back, and is still waiting for a new
+ * writer ID. Always false if the cluster has lost any of its own records. */
 bool standby_needs_new_writer_id_to_become_active(struct replication *r);
 void standby_detect_rival_cluster_from_heartbeat(struct replication *r, struct region_channel *c,
                                                  const struct region_frame_heartbeat *h);
 void standby_persist_state_and_try_takeover(struct replication *r);
-/* Returns a region that keeps this standby cluster from becoming active, or an empty name. Each
- * other region must first report that it hears from no other cluster acting as our region. */
+/* Returns a region that has not consented to our standby takeover, or an empty name. A region
+ * consents by reporting that no other cluster acts as our region. */
 struct span standby_find_region_that_blocks_takeover(struct replication *r);
-/* True if this standby cluster cannot yet take over its region because of the region `region_name`.
- * Each other region must first report that it sees no other cluster acting as our region. If some
- * regions do see such a cluster, the result is true only for the first of them. */
+/* True if our standby takeover is waiting for the consent of `region_name`. A region consents by
+ * reporting that no other cluster acts as our region. If any regions report such a cluster, only
+ * the first of those regions counts as blocking the takeover. */
 bool standby_awaits_takeover_consent_from(struct replication *r, struct span region_name);
 enum err standby_propose_takeover_of_region(struct replication *r, struct waiter *waiter);
 void standby_raise_alarms(struct replication *r);
@@ -644,9 +633,8 @@ void region_format_unreachable_error(struct replication *r, const char *message_
  * explanation is written to `detail`. */
 bool region_change_both_adds_and_removes_regions(struct replication *r,
                                                  const struct region_change *c, char *detail);
-/* True if the change `c` to the list of regions that store a prefix needs --force. That is the case
- * if the list still has a region that was removed from the federation by force, because the change
- * would drop that region. The explanation is written to `detail`. */
+/* True if the prefix rule change `c` needs --force, because it would drop a forcibly removed region
+ * from the prefix's list of regions. Writes the explanation to `detail`. */
 bool region_change_needs_force(struct replication *r, const struct region_change *c, char *detail);
 
 /* ---- loss.c ---- */

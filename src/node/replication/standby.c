@@ -155,14 +155,13 @@ static bool has_intact_history(struct replication *r, const struct region_table 
            !region_sync_find_possibly_diverged_groups(r->sync, gossip);
 }
 
-/* Proposes to record in REPLACEMENT_KEY that another cluster has replaced this one as our region.
- * Does nothing if the record is up to date.
+/* Proposes to store in REPLACEMENT_KEY that another cluster has taken over our region. Does nothing
+ * if the key is up to date.
  *
- * A replacement is detected when other regions list a different writer id for our region. A lagging
- * member can be misled: it sees the same difference if its own cluster has changed the id. The
- * record that it proposes is harmless, because it is applied after that change and names an id that
- * is no longer in use. Only a caught-up leader cannot be misled, so no other member sets
- * `intact`. */
+ * The sign of a takeover is that other regions list a different writer ID for our region. A lagging
+ * member sees the same sign if its own cluster has changed the ID. Its proposal is harmless: by the
+ * time it is applied, the ID that it names is no longer in use. A caught-up leader cannot make this
+ * mistake, so only it may set `intact`. */
 static void store_replacement(struct replication *r)
 {
     struct replacement stored = stored_replacement(r);
@@ -212,13 +211,11 @@ static struct span rival_key(const struct replication *r)
     return ARENA_JOIN(&r->n->turn, keys_prefix(KEYS_FAILOVER), SPAN("/duplicate"));
 }
 
-/* Returns a string that identifies this cluster's current period on standby. It consists of the
- * cluster id, and the id under which the cluster last wrote replication records (0 after a
- * restore).
+/* Returns an ID for this cluster's current period on standby: the cluster id and the last writer ID
+ * (0 after a restore).
  *
- * When a peer reports that another cluster is acting as our region, the report is stored with this
- * string. The string changes after a takeover or a restore from backup, so older reports are then
- * ignored. */
+ * A report that another cluster acts as our region is stored with this ID. A takeover or restore
+ * changes the ID, which invalidates the stored report. */
 static struct span standby_id(const struct replication *r)
 {
     uint64_t replaced = is_restored(r) ? 0 : regions_local_writer_id(r->n->machine.regions);
@@ -278,11 +275,12 @@ static int64_t reported_silence_s(struct replication *r, const struct region_cha
     uint64_t seconds = 0;
     if (!read_tables(r, c, &t, &next))
         t = *region_active_table(r);
-    /* `silences` lists how long the sender has had no contact with each region, in the order of the
-     * sender's region table. It can therefore be read only with the same version of that table. A
-     * sender on standby never sends its table, so assume that it has no contact with our region.
-     * Without that assumption, regions that were all restored from backups would wait for each
-     * other forever. */
+    /* `silences` is indexed by the sender's region table, so we can read it only if we have that
+     * version of the table.
+     *
+     * A sender on standby never sends its table. Assume that such a sender has no contact with our
+     * region. Otherwise, if all regions were restored from backups, they would wait for each other
+     * forever. */
     if (t.epoch != h->epoch)
         return h->fault == REGION_FAULT_STANDBY ? INT64_MAX : -1;
     if (h->age_ms > REGION_AWAY_MS && h->fault != REGION_FAULT_STANDBY)
@@ -309,9 +307,8 @@ void standby_detect_rival_cluster_from_heartbeat(struct replication *r, struct r
 
 /* ---- taking over ---- */
 
-/* True if, as far as the region `name` is concerned, this standby cluster may become active. That
- * is the case if `name` is being removed, or has reported that it sees no other cluster acting as
- * our region. */
+/* True if the region `name` does not block our standby takeover. Either it has reported that no
+ * other cluster acts as our region, or it is being removed. */
 static bool has_no_objection(struct replication *r, struct span name)
 {
     struct region_table t, next;
@@ -388,11 +385,10 @@ void standby_persist_state_and_try_takeover(struct replication *r)
         s->store_ms = region_now_ms(r) + NODE_TICK_MS;
         store_replacement(r);
     }
-    /* Gossip has reported that another cluster has replaced ours as this region. That is not yet
-     * certain, because this member may merely lag behind its leader. So go on standby only once the
-     * member is known to have been up to date more than RIVAL_MS after that gossip. Normally the
-     * write of REPLACEMENT_KEY puts a follower on standby, but a full store can block that
-     * write. */
+    /* Gossip suggests that another cluster has replaced ours, but this member may only be lagging
+     * behind its leader. Go on standby once the member's state is more than RIVAL_MS newer than the
+     * gossip. We cannot rely on the write of REPLACEMENT_KEY to put followers on standby, because a
+     * full store can block it. */
     if (standby_peer_reports_this_cluster_replaced(r) &&
         (int64_t)region_get_local_member_staleness_ms(r->n) + RIVAL_MS <
             loop_lasting_ms() - s->superseded_ms)
@@ -416,9 +412,8 @@ void standby_persist_state_and_try_takeover(struct replication *r)
 
 /* ---- alarms ---- */
 
-/* Counts the replication records that this cluster wrote, but that the other regions had not
- * accepted when another cluster took over this region. The last accepted record is taken from the
- * other regions' region table. */
+/* Counts our records that were still unreplicated when another cluster took over this region. The
+ * newest region table says which of our records the other regions accepted last. */
 static uint64_t count_unreplicated(struct replication *r)
 {
     const struct region_table *own = region_active_table(r);

@@ -50,9 +50,9 @@ static struct span find_prefix_being_sent(const struct replication *r)
     return SPAN_NONE;
 }
 
-/* Fails a drain that can no longer succeed, and returns true if it did. Without this check, the
- * drain of an expelled region would wrongly appear complete. Such a region has a new writer id, so
- * the discarded records of its old id do not count as unconfirmed. */
+/* Fails the drain, and returns true, if the region was expelled or a rejoin has undone the drain.
+ * An expelled region gets a new writer ID, which has no unconfirmed records. Its drain would thus
+ * look complete, although records of the old ID were discarded. */
 static bool fail_interrupted_drain(struct replication *r, struct region_admin_task_run *t)
 {
     const struct regions *regions = r->n->machine.regions;
@@ -68,13 +68,11 @@ static bool fail_interrupted_drain(struct replication *r, struct region_admin_ta
     return !t->step;
 }
 
-/* The step of a drain that waits until the other regions have confirmed this region's replication
- * records, up to the record t->drained_at.
+/* The step of a drain that waits until the other regions have confirmed our records up to
+ * t->drained_at. Later records carry only service and rollout status, and are not waited for.
  *
- * Records after t->drained_at are ignored, because a drained region normally writes only service
- * and rollout status. The exception is while the region sends a prefix's existing keys or changes
- * its writer id, when its records still carry real data. So t->drained_at is set only after that
- * work has finished. */
+ * A drained region still replicates real data while it sends a prefix's existing keys or changes
+ * its writer ID. So t->drained_at is set only after both have finished. */
 static void drain_wait(struct replication *r, struct region_admin_task_run *t)
 {
     if (fail_interrupted_drain(r, t))
@@ -249,8 +247,8 @@ static void rejoin_begin(struct replication *r, struct region_admin_task_run *t)
     if (t->task.region.len && !c && end_needless_rejoin(r, t))
         return;
     if (c && r->sync_proposer.waiter.waiting)
-        /* Wait until the command that region_sync has proposed is applied. That command may drop
-         * tombstones, and the check below depends on which tombstones are left. */
+        /* Wait until the pending replication command is applied. It may drop tombstones, which can
+         * change the result of the check below. */
         return;
     if (c && region_new_table_would_resurrect_deleted_data(r->sync, buf_all(&c->word))) {
         EXPLAIN(t, "this region no longer remembers all that it deleted or revoked since the "
@@ -281,10 +279,10 @@ static void takeover_wait(struct replication *r, struct region_admin_task_run *t
 
 static task_step begin_task;
 
-/* Starts an operator task on a cluster that is on standby, meaning that it may not act as its
- * region yet (standby.c). Most tasks must wait until the cluster is active. Two tasks make it
- * active at once: a forced rejoin, and the forced removal of an unreachable region whose consent
- * the cluster is waiting for. */
+/* Starts an operator task on a standby cluster. Most tasks wait until the cluster is active. Two
+ * tasks trigger a standby takeover at once:
+ * - a forced rejoin;
+ * - the forced removal of an unreachable region that has not consented to the takeover. */
 static void begin_on_standby(struct replication *r, struct region_admin_task_run *t)
 {
     bool rejoins = t->task.kind == REGION_TASK_REJOIN && t->task.force;

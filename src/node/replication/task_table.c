@@ -71,9 +71,8 @@ void region_propose_table_version_upgrade_if_ready(struct replication *r)
     bool ready = others_can_upgrade(r, region_active_table(r));
     if (ready && !next)
         propose_change(r, &(struct region_change){ .kind = REGION_CHANGE_UPGRADE }, NULL);
-    /* A pending change would mark all regions as upgraded in the region table, but some region is
-     * no longer ready for that. Withdraw the change, because it blocks all other changes of the
-     * table. */
+    /* An upgrade of the region table is pending, but some region is no longer ready for it.
+     * Withdraw the upgrade, because it blocks all other changes of the table. */
     else if (!ready && next && next->upgraded)
         propose_change(r, &(struct region_change){ .kind = REGION_CHANGE_WITHDRAW }, NULL);
 }
@@ -201,8 +200,8 @@ static bool is_target(const struct replication *r, const struct region_change *c
     return c->prefix.len && span_equal(region_active_table(r)->target.prefix, c->prefix);
 }
 
-/* After a change of a prefix's replication rule, waits until the regions that share the prefix have
- * exchanged all writes made under the old rule. */
+/* After a prefix rule has changed, waits until the regions that share the prefix have exchanged all
+ * writes made under the old rule. */
 static void change_switch(struct replication *r, struct region_admin_task_run *t)
 {
     const struct remote_region *x = find_absent_confirmer(r, t, UINT32_MAX, region_active_table(r));
@@ -364,9 +363,9 @@ static bool refuse_change(struct replication *r, struct region_admin_task_run *t
     if (table && affects_other_regions(r, c) && region_auth_is_disabled_only_locally(r->sync, 1)) {
         region_admin_task_finish(t, ERR_REGION_AUTH_OFF);
     } else if (removes && span_equal(c->name, region_own_name(r)) && !replica_is_leader(r->n)) {
-        /* Only the leader may propose this region's own removal. The leader must not resume this
-         * region's writes (undo_drain) while a removal is in flight, and it would not know of one
-         * that a follower had forwarded. */
+        /* Only the leader may propose the removal of its own region. If a follower proposed it, the
+         * leader would not know that a removal is in flight, and could wrongly end the drain and
+         * resume writes. */
         region_admin_task_finish(t, ERR_LEADER_CHANGED);
     } else if (c->kind == REGION_CHANGE_UNSHARE && !table->upgraded) {
         region_explain_why_prefix_cannot_be_shared(r, t->task.change.prefix, ERR_LEVEL, t->detail);

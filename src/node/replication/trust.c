@@ -96,10 +96,9 @@ static void follow_replication(struct replication *r, struct region_key_placemen
     int64_t at_ms = complete_ms(r, place.home, place.group);
     if (home_region_needs_lease_to_accept_writes(r) && majority_ms < at_ms)
         at_ms = majority_ms;
-    /* Our copy of the users and roles is complete up to the time at_ms. Recompute the copy's age
-     * only when at_ms changes. The age is measured with region_now_ms, which stands still while the
-     * machine is suspended, so recomputing it after a suspend would make the copy look too
-     * fresh. */
+    /* Recompute the age of our copy of the users and roles only if replication has advanced
+     * `at_ms`. The clock region_now_ms stops while the machine is suspended, so an age computed
+     * from an old `at_ms` could be too low. */
     if (at_ms == NEVER_MS || at_ms == t->complete_ms)
         return;
     t->complete_ms = at_ms;
@@ -114,8 +113,8 @@ static bool may_lack_own_writes(const struct replication *r)
     return standby_mode_is_on(r) || (why && why != REGION_END_RESTAMPED);
 }
 
-/* True if this region's users and roles cannot be stale. That is the case if it is their home
- * region, has all its data, and cannot be replaced by an automatic failover. */
+/* True if our users and roles cannot be stale. This region must be their home region, must not be
+ * missing any data, and must not be subject to automatic failover. */
 static bool is_authoritative(const struct replication *r)
 {
     struct region_key_placement place =
@@ -132,10 +131,9 @@ static void trust_update(struct replication *r)
         return;
     struct region_key_placement place = region_get_key_placement(m->regions, REGION_OWN_RULE);
     follow_stored(r);
-    /* Use the replication progress to update the time at which our copy of the users and roles was
-     * last known to be current. Skip this if this member lags behind its cluster, or if this region
-     * may have lost some of its own writes, because the progress then does not show that the copy
-     * is current. */
+    /* Use the replication progress to update the age of our copy of the users and roles. The
+     * progress proves nothing if this member lags behind its cluster, or if this region is still
+     * joining or may have lost its own writes. */
     if (place.home.len && region_get_local_member_staleness_ms(r->n) <= REGION_AWAY_MS &&
         !may_lack_own_writes(r) && !regions_local_region_is_joining_group(m->regions, place.group))
         follow_replication(r, place);

@@ -23,10 +23,10 @@ enum err region_propose_home_region_change(struct replication *r, const struct r
     if (clock_skew_blocks_writes(r))
         return ERR_REGION_CLOCK_SKEW;
     struct region_key_placement place = region_get_key_placement(r->n->machine.regions, m->prefix);
-    /* Refuse a forced failover to this region if authentication is off here but on in another
-     * region that shares the prefix. If the prefix's old home region has been removed, it may have
-     * been the only sharing region with authentication on. In that case check all regions
-     * (replication group 1), not only those that share the prefix. */
+    /* Refuse a forced failover to this region if authentication is off here, but on in another
+     * region that shares the prefix. If the old home region was removed, compare with all regions
+     * (group 1), because the old home may have been the prefix's only region with authentication
+     * on. */
     bool removed =
         place.home.len && region_find_index_by_name(region_active_table(r), place.home) < 0;
     uint32_t group = removed ? 1 : place.group;
@@ -149,10 +149,9 @@ static bool may_write_resolved(struct node *n)
            place.may == REGION_WRITABLE;
 }
 
-/* `marker` is the store key that records that a conflict on `key` was resolved. Returns true if a
- * region that has received `marker` is certain to have also received the write that resolved the
- * conflict. That is so if both keys have been in the same replication group since `marker` was
- * written. */
+/* True if receiving `marker` implies having received the write that resolved a conflict on `key`.
+ * `marker` is the store key that marks the conflict as resolved. Both keys must have been in the
+ * same replication group ever since the marker was written. */
 static bool replicates_with_marker(struct node *n, struct span key, struct span marker)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
@@ -166,13 +165,13 @@ static bool replicates_with_marker(struct node *n, struct span key, struct span 
     return true;
 }
 
-/* True if this region has the value with which conflict `c` was resolved, so that the conflict
- * record can be deleted.
+/* True if this region has the value that resolved conflict `c`, so that the conflict record can be
+ * deleted. `marker` is the key that marks the conflict as resolved. `result` is the timestamp of
+ * the resolving write, if known.
  *
- * `marker` is the store key that marks the conflict as resolved, but it does not prove this by
- * itself. It is replicated to all regions, while the value may have been only in regions that are
- * now lost. A conflict record restored from a backup is then the value's only copy. `result` holds
- * the timestamp of the resolving write, if the marker recorded one. */
+ * The marker alone is not enough. It reaches all regions, but the value may have reached only
+ * regions that are now lost. A conflict record restored from a backup is then the value's only
+ * copy. */
 static bool has_resolution(struct node *n, const struct region_conflict *c, struct span marker,
                            struct span result)
 {
@@ -189,10 +188,9 @@ static bool has_resolution(struct node *n, const struct region_conflict *c, stru
 
 /* Writes a replicated marker that says that a conflict is resolved.
  *
- * A conflict's ID identifies only the losing write, so the marker also holds the timestamp of the
- * winning write. That way, the marker does not hide a new conflict if the same write later loses to
- * a different winner. If `has_resulting_value` is set, the marker holds the timestamp of the key's
- * current write as well. */
+ * The marker holds the winning write's timestamp. The conflict's ID alone would be ambiguous: it
+ * identifies only the losing write, which may later lose again to another write. If
+ * `has_resulting_value` is set, the marker also holds the timestamp of the key's current value. */
 void region_replicate_conflict_resolution(struct node *n, struct span conflict_key,
                                           const struct region_conflict *c, bool has_resulting_value)
 {
@@ -271,8 +269,8 @@ static bool resolve_denylist_conflict(struct node *n, const struct kv_version *v
         return false;
     const struct kv_version *now = kv_get(n->machine.kv, c.key, 0);
     txn_require_unchanged(&t, n->machine.kv, c.key);
-    /* Pass 0 as the current time, so that the revocation is restored even if it seems to have
-     * expired. Our clock may be ahead. */
+    /* Restore the revocation even if it seems to have expired, because our clock may be ahead.
+     * Passing 0 as the current time disables the expiry check. */
     if (denylist_value_revokes_more_than_current(c.value, now ? kv_value(now) : SPAN_NONE, 0))
         t.ops[t.n_ops++] =
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = c.key, .value = c.value } };
