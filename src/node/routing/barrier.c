@@ -23,9 +23,8 @@ void routing_reset_caught_up_flag_and_session_token(struct node *n)
     n->state.federation->push_token_revision = 0;
 }
 
-/* True if a read must wait for a read index because this member exceeds the read's maximum
- * staleness. Returns false if there is no leader, because call_apply_read_consistency_level then
- * rejects the read at once. */
+/* True if this member is staler than the read allows, so that the read must wait for a read index.
+ * False if there is no leader, because the read is then rejected at once. */
 static bool bounded_needs_leader(struct call *call)
 {
     return call->bounded && !call_is_within_max_staleness(call) && replica_leader_id(call->node);
@@ -57,14 +56,12 @@ static bool barrier_needed(const struct routing_call_state *probe)
         return true;
     routing_update_caught_up_with_leader(n);
     bool starting = !n->state.federation->caught_up;
-    /* Our region table already shows the key as replicated between regions, so it rarely matters if
-     * the table is outdated. Only two requests wait for a read index, which brings the table up to
-     * date.
-     *
-     * The first is a GLOBAL_QUORUM request while this member is starting. After startup such a
-     * request need not wait, because the table is checked again when the other regions' votes
-     * arrive. The second is a request whose session token shows a newer table while the prefix's
-     * replication settings are changing. */
+    /* The key is already known to be shared between regions, so an outdated region table rarely
+     * matters. Wait for a read index in only two cases:
+     * - The request needs a global quorum, and this member is still starting. After startup, it is
+     *   enough that the table is checked again when the votes arrive.
+     * - The key's prefix rule is changing, and the session token shows that a newer table
+     *   exists. */
     if (probe->key.len)
         return (starting && level == CONSISTENCY_GLOBAL) ||
                (probe->arriving && session_token_has_newer_region_table(call));

@@ -33,9 +33,9 @@ static void on_replicated(struct routing_call_state *x)
         reject(x->call, ERR_REGION_UNREACHABLE);
 }
 
-/* Handles the home region's response to read_from_home. Only its session token is needed, so a 404
- * counts as success. The client's write has not begun, so after any failure, even a timeout, the
- * error can say that nothing was written. */
+/* Handles the response to the read that fetches the home region's session token. A 404 counts as
+ * success, because only the token matters. The client's write has not begun, so even a timeout is
+ * reported as a definite failure. */
 static void on_home_response(struct routing_call_state *x)
 {
     x->answerer = SPAN_NONE;
@@ -67,8 +67,8 @@ static void read_from_home(struct routing_call_state *x, int64_t timeout_ms,
         return;
     }
     session_track_replication_groups_of_key_range(x, HOME_KEY, SPAN_NONE);
-    /* session_track_replication_groups_of_key_range has set x->key as a side effect. Clear it, or
-     * the client's own request could be forwarded to that key's home region. */
+    /* The call above has set x->key. Clear it, or the client's own request could be forwarded to
+     * the home region of HOME_KEY. */
     x->key = SPAN_NONE;
     x->target = arena_copy(&x->call->arena, home_placement(n).home);
     x->answered = answered;

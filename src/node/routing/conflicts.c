@@ -58,10 +58,9 @@ static void respond(struct call *call, struct json_response *a)
     conflicts_send_api_request_to_other_regions(call, arena_take(&call->arena, &a->body));
 }
 
-/* True if the key still holds the write that won conflict `c`, in the form of a copy. When a
- * prefix's sharing rule changes, one region sends copies of all its keys to the others. This region
- * may have only the copy in its history, so it is matched to the winning write by time and
- * author. */
+/* True if the key's current value is a resent entry of the write that won conflict `c`. Entries are
+ * resent when a prefix rule changes. This region may never have had the original write, so the two
+ * are matched by time and author. */
 static bool holds_copy_of_winner(const struct machine *m, const struct region_conflict *c)
 {
     const struct region_table *t = regions_current_table(m->regions);
@@ -257,10 +256,9 @@ static void on_discarded(struct call_request *request, const struct reply *reply
     struct json_response a;
     call_detach_request_without_response(request);
     struct call *call = request->call;
-    /* `has_result` is true if our copy of the key is known to hold the value that the operator
-     * chose to resolve the conflict. That is not known if another region forwarded the discard
-     * request. That region may have restored the losing write, and be asking us only to delete our
-     * record of the conflict. */
+    /* `has_result` is true if this region is known to have the value that resolved the conflict. It
+     * is false for a forwarded discard request: the sender may have restored the losing write, and
+     * that value may not have arrived here yet. */
     bool has_result = call->rest->regions->verb == REGIONS_DISCARD
                           ? !call->from->relayed
                           : !remote_writer(call->node, c->of.key).len;
@@ -477,9 +475,9 @@ static void add_mount_bookkeeping(struct call *call, const struct region_conflic
                                      .value = span_text(m->store) } };
 }
 
-/* True if the losing write of conflict `c` need not be restored separately, because restoring its
- * Vault mount writes the same key. This applies to the mount table's internal keys, and to a mount
- * accessor's index key if that currently exists. */
+/* True if restoring a Vault mount also rewrites the key of conflict `c`, so that `c` needs no
+ * restore of its own. Such keys are the mount table's internal keys, and existing entries of the
+ * mount accessor index. */
 static bool is_restored_with_mount(const struct kv *kv, const struct region_conflict *c)
 {
     return mount_key_is_internal(c->key) ||

@@ -84,9 +84,9 @@ static void cursor_seek(struct cursor *c, size_t at, struct arena *arena)
     c->id = arena_take(arena, &text);
 }
 
-/* Each cursor reads one region's page of conflicts. Returns the cursor with the lowest conflict id,
- * or NULL. On a tie, prefers a cursor at the end of its page, because that region may have more
- * items and the merged page must therefore end there. */
+/* Returns the cursor with the lowest conflict ID, or NULL. Each cursor reads one region's page of
+ * conflicts. On a tie, a cursor at the end of its page wins. The merged page must stop there,
+ * because that region's next conflicts have not been fetched. */
 static const struct cursor *lowest(const struct cursor *cursors, size_t n)
 {
     const struct cursor *best = NULL;

@@ -53,9 +53,8 @@ static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
     return c;
 }
 
-/* True if a write of the key must run in the home region. If this region is drained, that is also
- * true of keys that any region may normally write, such as the archived encryption keys of a
- * disabled mount. */
+/* True if a write of the key must be sent to the home region. A drained region also sends writes of
+ * shared keys that have no home, such as a disabled mount's archived encryption keys. */
 static bool is_written_at_home(const struct machine *m, struct span key)
 {
     struct region_key_placement place = region_get_key_placement(m->regions, key);
@@ -63,8 +62,8 @@ static bool is_written_at_home(const struct machine *m, struct span key)
            (place.may == REGION_DRAINED && place.kind == REGION_REPLICATED);
 }
 
-/* Returns one part of a transaction that spans regions. If `remote` is set, that is the comparisons
- * and writes for the other region; otherwise it is the local ones. */
+/* Splits a transaction that spans regions. Returns the home region's compares and writes if
+ * `remote` is set, and this region's otherwise. */
 static struct request split_txn(struct call *call, struct request r, bool remote)
 {
     const struct machine *m = &call->node->machine;
@@ -226,9 +225,8 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
     x->target = arena_copy(&call->arena, place.home);
     x->answered = on_home_response;
     session_track_replication_groups_of_key_range(x, HOME_KEY, SPAN_NONE);
-    /* Clear the key that session_track_replication_groups_of_key_range has just set. This write may
-     * be part of a login, and the client's actual request that follows must be routed by its own
-     * key. */
+    /* The call above has set x->key, by which requests are routed. Clear it, because this write may
+     * be part of a login, and the request that follows the login has its own key. */
     x->key = SPAN_NONE;
     forward_http_request_to_target_region(x, &request, r->author, FORWARD_MS);
     return true;
@@ -272,10 +270,9 @@ static const struct work_ops command_ops = { .replied = on_applied,
                                              .problem = write_error_code,
                                              .delegated = true };
 
-/* The region that forwarded this transaction turned its revision compares on the seal's keys into
- * value compares (by_value). This turns them back, using this region's revisions. A value compare
- * needs read permission on these keys, which a user who writes a secret may lack; a revision
- * compare does not. */
+/* In a forwarded transaction, turns value compares on the seal's keys back into revision compares.
+ * The sender used values because revisions differ between regions. But a value compare needs read
+ * permission on the seal's keys, which a user who writes a secret may lack. */
 static void seal_by_revision(struct call *call, struct kv_txn *t)
 {
     struct kv_compare *compares = ARENA_ARRAY(&call->arena, struct kv_compare, t->n_compares);

@@ -57,9 +57,11 @@ static const struct kv_version *served_override(struct node *n, struct span key)
     return NULL;
 }
 
-/* True if the flag stays off when `definition` replaces the region-local `override`. A flag whose
- * kill switch is set counts as switched off, but serves its default variant, which can be true. So
- * if the override is disabled or serves false, `definition` must be disabled or serve false too. */
+/* True if the flag stays off when `definition` replaces the flag override.
+ *
+ * If the override is disabled or serves false, `definition` must also be disabled or serve false. A
+ * kill switch alone is then not enough, because it serves the default variant, which can be
+ * true. */
 static bool stays_off(struct span definition, const struct kv_version *override,
                       struct arena *arena)
 {
@@ -139,9 +141,9 @@ static void append_compare(struct kv_txn *txn, struct kv_compare compare, struct
     txn->compares = all;
 }
 
-/* Adds a compare that fails `txn` if any region-local flag override changes before it is applied,
- * so that the request is validated again. If all flags in `txn` will serve false, their validation
- * does not depend on other overrides, and no compare is added. */
+/* Adds a compare that fails `txn` if any flag override changes concurrently, so that the request is
+ * validated again. The compare is omitted if all flags in `txn` will serve false, because other
+ * overrides then cannot affect the validation. */
 static enum err require_unchanged_overrides(struct call *call, struct kv_txn *txn)
 {
     bool serves = false;
@@ -246,9 +248,8 @@ static void end_override(struct node *n, const struct kv_version *override, stru
     txn_require_mod_revision(&t, pending, override->mod_revision);
     txn_delete(&t, pending, SPAN_NONE);
     txn_delete(&t, reason_key(key, &n->turn), SPAN_NONE);
-    /* Write an empty value to "confman/pending/", the bare prefix of all flag overrides. After a
-     * restart, rollout_index_reset reads that key's revision to learn when the last override
-     * ended. */
+    /* Put an empty value at the key "confman/pending/". After a restart, this key's revision tells
+     * the rollout index when the last flag override ended. */
     txn_put(&t, keys_prefix(KEYS_PENDING), &empty);
     const struct kv_version *now = stored_flag(n, key);
     if (!now || !is_off_for_everybody(n, now, override))
@@ -357,10 +358,9 @@ static bool home_is_back(struct node *n, struct region_key_placement place)
            region_staleness_ms(n, place.home, place.group) < REGION_AWAY_MS;
 }
 
-/* True if our replicated copy of a flag includes all changes that the home region made before
- * `override` was written. `override` is the record that keeps the flag switched off in this region
- * only. An older copy may show the flag as off although the home region had already switched it
- * on. */
+/* True if this region has received all writes that the home region made before the flag override
+ * was created. Until then, our copy may show the flag as off although the home region had switched
+ * it on. */
 static bool copy_is_newer(struct node *n, struct region_key_placement place,
                           const struct kv_version *override)
 {

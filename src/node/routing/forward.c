@@ -299,8 +299,8 @@ void forward_end_blocking_queries_at_shutdown(struct node *n)
     for (size_t i = f->blocking.n; i-- > 0;) {
         if (i >= f->blocking.n || f->blocking.items[i]->call->ended)
             continue;
-        /* Send the cancellation here. Ending the call runs cancel(), but that sends nothing during
-         * shutdown, because the links to other regions may be closed by then. */
+        /* Cancel the query in the other region now. Ending the call normally does that, but not
+         * during shutdown, when the links to other regions may already be closed. */
         send_cancellation(f->blocking.items[i]);
         call_end(f->blocking.items[i]->call, ERR_STOPPED);
     }

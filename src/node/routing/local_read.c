@@ -47,9 +47,8 @@ static bool is_removed(const struct call *call)
  * setting it could get the call forwarded to another region. */
 static void classify(struct routing_call_state *x, struct span key, struct span range_end)
 {
-    /* Set `x->key` to a placeholder. If it were empty,
-     * session_track_replication_groups_of_key_range would copy each watched key into the call's
-     * arena, and a long-lived stream's memory would keep growing. */
+    /* Set `x->key` to a placeholder, so that the call below does not fill it with a copy of the
+     * watched key. Those copies would pile up in the arena of a long-lived stream. */
     x->key = HOME_KEY;
     x->groups = x->absent = 0;
     x->arriving = x->incomplete = x->unopened = x->homed_elsewhere = false;
@@ -206,9 +205,9 @@ static bool needs_copy(const struct call *call)
     return c->route == ROUTE_MESH || c->route == ROUTE_MESH_EXPLAIN || subscribes_by_query(call);
 }
 
-/* True if a mesh request would fail with the advice to create a CA, only because this region has
- * left the federation and deleted its copy of the CA. A region that was removed by force still has
- * its copy. */
+/* True if the request needs the mesh CA, but this region deleted its copy when it left the
+ * federation. The usual error would wrongly advise creating a CA. A region that was removed by
+ * force still has its copy. */
 static bool needs_deleted_mesh_ca(struct call *call)
 {
     const struct mesh_rest_request *m = call->rest->mesh;
@@ -228,9 +227,8 @@ bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct c
     int route = call->rest->route;
     bool streams = rest_is_event_stream(call->rest) || route == ROUTE_SNAPSHOT;
     enum consistency level = routing_requested_consistency_level(call);
-    /* Waiting for replication cannot satisfy a read with a global quorum, or a stream that asks for
-     * home consistency or was forwarded. Leave those requests to the normal routing code, which
-     * rejects them. */
+    /* Do not delay requests that routing will reject anyway: reads with a global quorum, streams
+     * with home consistency, and forwarded streams. */
     if (level == CONSISTENCY_GLOBAL ||
         (streams && (level == CONSISTENCY_HOME || call->from->relayed)))
         return false;

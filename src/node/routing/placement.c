@@ -13,7 +13,8 @@
 struct footprint {
     struct node *node;
     struct span homed, home; /* a key with the policy "home", and its home region */
-    /* A key whose home region is not `home`, or a replicated key that the request writes. */
+    /* Either a key with a different home region than `home`, or a written key that is shared but
+     * has no home region. */
     struct span other;
     struct span local;       /* a key that is not replicated between regions */
     bool local_in_range;     /* `local` came from a key range rather than from a single key */
@@ -131,8 +132,8 @@ bool routing_reject_if_keys_span_regions(const struct routing_call_state *routin
 {
     struct call *call = routing->call;
     bool wants_home = routing_requested_consistency_level(call) == CONSISTENCY_HOME;
-    /* A read that has no key to route by is served in this region, and session.c checks its
-     * consistency level. */
+    /* Skip requests that will not be forwarded. These include a read with an empty `routing->key`:
+     * it runs in this region, and session.c checks its consistency level. */
     if ((!wants_home && !routing->forwardable) || !routing->groups ||
         (routing->reads && !routing->key.len))
         return false;

@@ -1,15 +1,14 @@
 /* Implements consistency=GLOBAL_QUORUM, which holds back the response until a majority of regions
- * has confirmed it. Once node/replication allows the request to run, this member forwards the
- * request to itself. It does so because the forwarding code can capture the response of any API
- * before it is sent to the client. */
+ * has confirmed it. The forwarding code can already capture the response of any API. To reuse that
+ * code, this member runs the request by forwarding it to itself. */
 #include "node/routing/routing_int.h"
 
 struct quorum_call {
     struct work work;
     struct global_quorum_request *rounds;
     uint32_t group;
-    /* The time of the last change to any prefix rule (the region table's `cut`), as of the start of
-     * the vote. Used to detect that a rule changed during the vote. */
+    /* When any prefix rule last changed. Copied from the region table at the start of the vote, to
+     * detect a rule change during the vote. */
     uint64_t cut;
 };
 
@@ -82,9 +81,9 @@ static void finish(struct routing_call_state *x)
     call_pop_work_item(x->call, &x->quorum->work);
 }
 
-/* True if a retried write was answered with "already done", but its first attempt may have lost a
- * conflict with another region's write. The client would treat that answer as success, although a
- * majority of regions may have kept the write only as a conflict record. */
+/* True if a retried write got the response "already done", but its first attempt may have been
+ * discarded in a conflict between regions. The client would wrongly take that response as
+ * success. */
 static bool repeats_lost_write(const struct routing_call_state *x)
 {
     struct call *call = x->call;
@@ -95,9 +94,9 @@ static bool repeats_lost_write(const struct routing_call_state *x)
                                                 &call->node->turn);
 }
 
-/* True if the call's key has moved out of the replication group `group`, so that a majority of that
- * group is no longer a quorum for the key. Also true if a change to the sharing rule of the key's
- * prefix is pending, because other regions may already have applied that change. */
+/* True if the call's key may have left the replication group `group`, whose votes then no longer
+ * count. A pending change of the key's prefix rule is enough, because other regions may already
+ * have applied it. */
 static bool prefix_left_group(const struct routing_call_state *x, uint32_t group)
 {
     const struct regions *r = x->call->node->machine.regions;

@@ -214,9 +214,9 @@ static void route(struct routing_call_state *x)
 {
     struct call *call = x->call;
     struct region_key_placement place = place_of(x);
-    /* Do not forward a retry whose first attempt has already been applied here, because the write
-     * could run twice. The home region may not recognize the retry: it may have discarded the first
-     * attempt, if this region was removed from the federation meanwhile. */
+    /* Do not forward a retried write whose first attempt was applied here. If this region was
+     * removed from the federation meanwhile, the home region may have no record of that attempt,
+     * and would run the write again. */
     bool forwards = x->forwardable && place.may == REGION_ELSEWHERE && !earlier_attempt(x);
     if (place.may == REGION_ABSENT)
         refuse_absent(call, x->key);
@@ -237,9 +237,8 @@ bool routing_caller_is_authenticated(struct call *call)
 
 /* ---- CRDT type checks ---- */
 
-/* These checks detect that a key has lost its CRDT type, which happens when its prefix stops being
- * shared between regions. Without them, a CRDT operation would be stored as the key's value instead
- * of being applied to the value. */
+/* The functions below detect that a key is no longer a CRDT, because its prefix is no longer shared
+ * between regions. Otherwise an operation such as {"add": 1} would be stored as the key's value. */
 
 static struct span crdt_type_of(const struct call *call)
 {
@@ -349,9 +348,9 @@ static bool wants_home(const struct call *call)
            (call->rest && call->rest->consistency == CONSISTENCY_HOME);
 }
 
-/* Rejects a request that needs cross-region consistency while its prefix is about to be shared or
- * to move to another replication group. Other regions may already be writing under the new rule,
- * and the request would miss those writes. Returns true if it rejected the request. */
+/* Rejects a request that needs cross-region consistency while its prefix rule is about to change,
+ * and returns true if it did. Other regions may already be writing under the new rule, and the
+ * request would miss those writes. */
 static bool refuse_arriving(const struct routing_call_state *probe)
 {
     struct call *call = probe->call;
@@ -557,9 +556,8 @@ static bool on_home_moved(struct call *call, enum err e)
         return routing_can_delegate_vault_write_to_home_region(call) &&
                routing_retry_write_after_home_move(call);
     struct routing_call_state *x = routing_get_call_state(call);
-    /* A REST call skips cross-region routing if an outdated region table shows its key as local to
-     * this region. Forwarding the call requires the keys that it accesses, so determine them
-     * here. */
+    /* Find the keys that the REST call accesses, so that it can be forwarded. This was skipped
+     * earlier if an outdated region table showed its key as region-local. */
     if (call->rest && !x->go_on) {
         classify_rest(x);
         assign_request_id(x, &call->http);

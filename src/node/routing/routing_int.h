@@ -21,8 +21,9 @@ enum {
     /* Forwarded Consul requests have a smaller limit, so that blocking queries cannot crowd out
      * writes. */
     CONSUL_CALLS_MAX = CALLS_MAX / 2,
-    /* A login with an unknown credential catches up with the home region only while fewer than this
-     * many calls are forwarded or waiting, so that such logins cannot crowd out writes. */
+    /* A login with an unknown credential normally catches up with the home region first. It skips
+     * that step once this many calls are forwarded or waiting, so that logins cannot crowd out
+     * writes. */
     LOGIN_CALLS_MAX = CALLS_MAX / 10,
 };
 
@@ -148,9 +149,8 @@ struct routing_call_state {
     /* Upper bound on the number of shared keys that are deleted by the write last forwarded to the
      * home region. */
     size_t delegated_deletions;
-    /* The home region can briefly delay competing writes, so that a write delegated to it can
-     * commit (node/replica/write_turn.h). True if an attempt of this call's delegated write was
-     * fast enough to finish within that delay. */
+    /* True if an attempt to forward this write to the home region was fast enough to fit in a write
+     * turn. Only then is the home region asked for a turn. */
     bool fits_in_turn;
 };
 
@@ -241,9 +241,9 @@ void session_track_replication_groups_of_key_range(struct routing_call_state *ro
                                                    struct span key, struct span range_end);
 void session_record_accessed_replication_groups(struct routing_call_state *routing,
                                                 const struct request *r);
-/* True if the call need not wait for its session token. Either this region has applied all that the
- * session has seen in the accessed replication groups, or it has left one of those groups and will
- * never catch up. */
+/* True if the call need not wait for the writes in its session token. Either this region has
+ * applied them, or it has left their replication group and never will. Only the groups that the
+ * call accesses are checked. */
 bool session_can_skip_wait_for_replication(struct routing_call_state *routing);
 /* Returns false, and rejects the call, if this region cannot satisfy its session or
  * max_staleness_ms. */
@@ -311,8 +311,8 @@ struct span routing_encode_write_delegated_to_home_region(struct call *call,
  * region and returns true. */
 bool flag_override_try_turn_flags_off_locally(struct routing_call_state *routing);
 enum err flag_override_validate_write(struct call *call, const struct request *r) MUST_CHECK;
-/* Authorizes and validates the write of a call that flag_override_try_turn_flags_off_locally has
- * accepted, and changes it to write region-local flag overrides. */
+/* Authorizes and validates a write that switches flags off while their home region is unavailable.
+ * Then rewrites `r` to store flag overrides instead of the flags. */
 enum err flag_rewrite_write_as_region_local_override(struct call *call,
                                                      struct request *r) MUST_CHECK;
 void flag_overrides_reconcile_with_home_region(struct node *n);
@@ -344,9 +344,9 @@ struct txn;
 /* Returns the store key that the conflict is about. If that is an archived copy of a transit key,
  * returns the store key of the transit key itself. */
 struct span conflict_get_keyring_store_key(const struct region_conflict *c, struct arena *arena);
-/* Returns `restored_value`, adjusted if it is a transit key: its min_available_version is lowered
- * to that of the currently stored key if it is higher. Key versions below that minimum can never
- * decrypt again, so restoring a conflict must not raise it. */
+/* Returns `restored_value`. For a transit key, min_available_version is first capped at its
+ * currently stored value. A restore must not raise that setting, because versions below it can
+ * never decrypt again. */
 struct span conflict_keep_current_min_transit_key_version(struct call *call,
                                                           const struct region_conflict *c,
                                                           struct span restored_value);
@@ -357,8 +357,8 @@ bool conflict_restore_would_overwrite_keyring(struct call *call, const struct re
  * losing write. */
 void conflict_back_up_keyring_before_restore(struct call *call, const struct region_conflict *c,
                                              struct txn *t);
-/* True if the conflict's losing write differs only by encryption keys, so that archiving those keys
- * restores all that was lost. Otherwise refuses the call and returns false. */
+/* True if the conflict lost nothing but encryption keys, so that adding them to the key archive
+ * fully restores it. Otherwise refuses the call and returns false. */
 bool conflict_refuse_unless_only_crypto_keys_differ(struct call *call,
                                                     const struct region_conflict *c);
 /* Adds to `t` a write that saves the conflict's encryption keys, if any, in the key archive. On

@@ -78,10 +78,9 @@ static bool awaits_existing_keys(const struct routing_call_state *x,
     return place.may == REGION_JOINING;
 }
 
-/* True if the key's prefix may have moved to another replication group without this member knowing
- * yet. That is suspected if the client's session token has an entry for another group, written
- * under a region table that is newer than ours. The client's writes may then be in that other
- * group, so waiting for the old group's records would not make them visible. */
+/* True if the key's prefix may have moved to another replication group without this member knowing.
+ * The evidence is a session token entry that names another group and a newer region table. The
+ * client's writes may be in that group, so waiting for the old group is not enough. */
 static bool may_have_changed_group(const struct routing_call_state *x,
                                    struct region_key_placement place)
 {
@@ -311,9 +310,9 @@ static bool reject_without_authority(struct routing_call_state *x, bool bounded)
     return true;
 }
 
-/* True for a linearizable read with max_staleness_ms=0 of keys that only this region writes.
- * Staleness is normally the age of the other regions' last heartbeats, which is always more than 0
- * ms old. This read is allowed anyway, because it cannot miss a write. */
+/* True for a linearizable read with max_staleness_ms=0 of keys that only this region writes. Such a
+ * read cannot miss a write. The normal staleness check would still reject it, because the other
+ * regions' last heartbeats are always more than 0 ms old. */
 static bool meets_zero_staleness_at_home(const struct routing_call_state *x)
 {
     return !x->call->staleness_ms && !x->call->bounded &&
