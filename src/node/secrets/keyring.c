@@ -10,9 +10,8 @@
 #include "wire/json/json.h"
 
 enum { PUBLISH_MS = 100, PUBLISH_MAX = 8 };
-/* Each home region that deletes a transit key leaves a marker key, and restoring the transit key
- * deletes those markers. This limit keeps one operation of that transaction free for writing the
- * transit key itself. */
+/* The transaction that restores a transit key also removes its deletion markers, one for each home
+ * region that deleted it. This limit leaves one operation free for writing the key itself. */
 enum { UNDO_OPS_MAX = TXN_MAX - 1 };
 
 bool secrets_cluster_is_federated(const struct node *n)
@@ -81,10 +80,9 @@ static struct kv_range_result deletion_markers(struct node *n, struct span ring_
     return entries_below(n, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &n->turn), 0);
 }
 
-/* Returns the deletion markers that apply to `ring_key`, the store path of a Vault transit key.
- * Each marker lists the versions of a transit key that was deleted at that path. If a deleted key
- * has since been restored there, its markers are left out. Such a marker can exist because an
- * expelled region may still send it after the restore. */
+/* Returns the deletion markers of the transit keys that were deleted at the store key `ring_key`.
+ * Markers of the transit key that is stored there now are left out. That key was restored, but an
+ * expelled region may have sent its marker afterwards. */
 static struct kv_range_result markers_in_force(struct node *n, struct span ring_key)
 {
     struct kv_range_result markers = deletion_markers(n, ring_key);
@@ -208,10 +206,10 @@ enum err key_archive_find_root_key(struct node *n, const uint8_t *id, uint8_t ro
 
 /* ---- preserving a seal key that lost a write conflict between regions ---- */
 
-/* While regions are partitioned, one side can change its seal key and then create a root key, which
- * is encrypted with that seal key. When the regions reconnect, the other side's seal key may win
- * the conflict. The new root key then cannot be decrypted until the losing seal key has been stored
- * in the key archive, encrypted with the winning seal key. */
+/* The functions below recover a root key whose seal key lost a conflict. During a partition, one
+ * region may switch to seal key A and encrypt a new root key with it. Later, another region's seal
+ * key B wins the conflict. The root key is unreadable until A is stored in the key archive,
+ * encrypted with B. */
 
 static bool has_seal(const struct seal_keys *all, const uint8_t *id)
 {
@@ -379,10 +377,9 @@ void key_archive_remove_transit_key_tombstones(struct node *n, struct txn *t, st
         return;
     if (seal_read_ring(n, ring_key, &current) != ERR_OK)
         current.n = 0;
-    /* Deleting a transit key leaves a marker that makes its archived versions unusable. Remove the
-     * markers of the key that is being restored. Also remove those of the current key, which the
-     * restore overwrites. Its markers are ignored only while it is stored, so they would otherwise
-     * take effect after the restore. */
+    /* Remove the restored key's deletion markers, so that its archived versions become usable
+     * again. Also remove the markers of `current`, the key that the restore overwrites. They are
+     * ignored while `current` is stored, but would take effect once it is gone. */
     for (size_t i = 0; i < markers.n && t->n_ops < UNDO_OPS_MAX; i++)
         if (marker_is_of(markers.items[i], &key) || marker_is_of(markers.items[i], &current))
             txn_delete(t, arena_copy(t->arena, kv_key(markers.items[i])), SPAN_NONE);

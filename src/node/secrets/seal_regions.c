@@ -43,10 +43,9 @@ const struct kv_version *seal_find_config(struct node *n)
      * writes. */
     if (!id || describes(own, id) || (!n->machine.regions && !key_archive_count(n)))
         return own;
-    /* This region's seal configuration `own` is not for the current seal key: the seal was
-     * replaced, or another region's seal won a write conflict. Use the replicated configuration for
-     * the current key instead. If that is empty or missing, the seal key comes from a file and
-     * needs no configuration. */
+    /* `own` describes an outdated seal key: the seal was replaced, or another region's seal won a
+     * conflict. Use the replicated configuration of the current seal key. A seal key from a file
+     * has no configuration, so the result is then NULL. */
     const struct kv_version *shared = secrets_store_get(n, shared_config_key(n, id));
     return shared && kv_value(shared).len ? shared : NULL;
 }

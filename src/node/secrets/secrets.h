@@ -135,9 +135,9 @@ void key_archive_add_encryption_keys_to_txn(struct node *n, struct txn *t, struc
 /* Adds to t a deletion marker for the versions of this transit key, so that saved copies which
  * arrive later from another region are ignored. */
 void key_archive_add_transit_key_tombstone(struct node *n, struct txn *t, struct span ring_key);
-/* Restores a deleted Vault transit key by adding operations to `t` that remove its deletion
- * markers, which make the key's archived versions unusable. `restored` is the stored or archived
- * value that holds the key's versions. Other deleted keys of the same name stay deleted. */
+/* Adds to `t` the removal of a restored transit key's deletion markers, so that its archived
+ * versions become usable again. `restored` is the encoded key ring of that key. Other deleted keys
+ * of the same name stay deleted. */
 void key_archive_remove_transit_key_tombstones(struct node *n, struct txn *t, struct span ring_key,
                                                struct span restored);
 /* Returns the id that identifies a transit key in deletion markers. It is the fingerprint of the
@@ -145,8 +145,7 @@ void key_archive_remove_transit_key_tombstones(struct node *n, struct txn *t, st
  * KEY_ARCHIVE_ID_SETTING, which is then used instead. `key` must have at least one version. */
 uint64_t key_archive_compute_transit_key_id(const struct secret_keys *key);
 #define KEY_ARCHIVE_ID_SETTING "first_fingerprint"
-/* Adds to t the deletion of any encryption keys that key_archive_add_encryption_keys_to_txn has
- * saved in the range. */
+/* Adds to `t` the deletion of the key archive's entries in [from, end), if there are any. */
 void key_archive_add_range_delete_to_txn(struct node *n, struct txn *t, struct span from,
                                          struct span end);
 

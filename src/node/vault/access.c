@@ -118,9 +118,9 @@ static struct span token_user_name(struct vault_work *w, const struct bearer_tok
                                 basename(arena_text(w->arena, t->role.len ? t->role : t->user))));
 }
 
-/* For a token with its own policy list, records its owner in the call. The owner is the token's
- * user, or else the login that the token descends from. The token's name is not enough, because its
- * creator chooses it, and could escape rate limits and audit searches by creating new tokens. */
+/* Sets call->token_owner for a token with its own policy list. The owner is the token's user, or
+ * else the login that the token descends from. If rate limits and audit searches used only token
+ * names, a client could evade them by creating new tokens. */
 static void set_token_owner(struct vault_work *w, const struct bearer_token *t)
 {
     if (!t->chosen || w->call->token_owner)
@@ -312,12 +312,12 @@ static struct vault_match *match_live_and_lost(struct vault_work *w, const struc
     return first;
 }
 
-/* Returns the list of policy matches that decide the token's access to `path`. A request is allowed
- * only if every one of them allows it.
+/* Returns the policy rules that decide the token's access to `path`. All of them must allow the
+ * request.
  *
- * A rule with a templated path is skipped if the token has no usable value for the template. A
- * broader rule could then match and grant more. To prevent that, the path is matched a second time
- * with the skipped rules included, and both results are listed. */
+ * A rule with a templated path is skipped if the token has no usable value for the template. This
+ * must not let a broader rule grant more access. So the path is matched both without and with the
+ * skipped rules, and the list has both results. */
 static const struct vault_match *match_policies(struct vault_work *w, const struct bearer_token *t,
                                                 const char *path, bool folder)
 {
@@ -332,7 +332,8 @@ static const struct vault_match *match_policies(struct vault_work *w, const stru
     return first;
 }
 
-/* Returns the capabilities that all matches grant, or POLICY_DENY if one of them denies. */
+/* Returns the capabilities that every policy rule in the list `m` grants, or POLICY_DENY if any
+ * rule denies access. */
 static unsigned common_capabilities(const struct vault_match *m)
 {
     unsigned common = m->rule.capabilities;
@@ -493,8 +494,9 @@ bool vault_authorize(struct vault_work *w, json_t *given)
             w->by_policy = w->sudo = true;
         else if (!vault_is_allowed(w, given))
             return vault_count_token_use(w) && deny(w, ERR_PERMISSION_DENIED);
-        /* Copy the caller's identity to the pipeline request again. vault_is_allowed may have
-         * changed it, because a Vault policy can allow a request that the user's roles do not. */
+        /* The check above may have set `caller.granted`, because a Vault policy can allow what the
+         * user's roles do not. Authenticate the pipeline's request again, so that it sees this
+         * change. */
         call_set_request_user_from_login(&w->pipeline);
     }
     w->resource.key = w->key ? span_text(w->key) : SPAN_NONE;

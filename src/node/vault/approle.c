@@ -187,9 +187,9 @@ static struct role find_by_id(struct vault_work *w, const char *id)
     struct span text = vault_encode_json(w, vault_autorelease(w, vault_json_string(span_text(id))));
     s.member = ARENA_JOIN(w->arena, SPAN("\"role_id\":"), text);
     s.prefix = span_text(vault_mount_prefix(w, &w->mount));
-    /* Scan all roles for the role ID. A login first checks a cached set of ID hashes (filter_has),
-     * and skips the scan if the ID is not in it. A role update always scans, because its own write
-     * would invalidate that cache right after building it. */
+    /* Scan all roles for the role ID. A login skips the scan if the ID is not in a cached set of ID
+     * hashes. A role update does not build that cache, because its own write would invalidate it at
+     * once. */
     if (w->route->op != VAULT_APPROLE_LOGIN ||
         filter_has(vault_state(w->node), w->node->machine.kv, s.prefix, text))
         kv_scan(w->node->machine.kv, s.prefix, 0, visit_role, &s);
@@ -306,9 +306,9 @@ bool vault_delete_secret_ids_in_batches_if_too_many(struct vault_work *w, const 
     if (!w->node->machine.regions)
         return true;
     struct region_verdict others = count_other_writes(w, span_text(prefix));
-    /* Secret IDs are deleted in advance only to make the transaction fit into one replication
-     * record, so do nothing if it already fits. Also do nothing if its other writes alone exceed
-     * the limit. The transaction is then refused, and the secret IDs must stay intact. */
+    /* Delete secret IDs in advance only if that is needed to fit the transaction into one
+     * replication record. If the transaction is too large even without them, it will be refused, so
+     * they must stay intact. */
     if (others.ops >= REGION_OPS_MAX ||
         others.ops + (size_t)vault_count_keys(w, prefix) <= REGION_OPS_MAX)
         return true;

@@ -308,13 +308,12 @@ static bool restore_versions(struct vault_work *w, struct vault_key *k, json_t *
     return true;
 }
 
-/* Sets min_available_version and min_decryption_version of a restored key back to their original
- * values, given in `minimums`.
+/* Resets min_available_version and min_decryption_version of a restored key to their original
+ * values in `minimums`.
  *
- * After a forced failover (core/region/era.h), a key's version numbers can start far above 1.
- * Vault's backup format cannot express that, except by raising both settings in the backup. If they
- * stayed raised after the restore, lower versions that another region created could never be
- * used. */
+ * After a forced failover, version numbers can start far above 1 (core/region/era.h). The backup
+ * then has both settings raised, as Vault's format requires. Leaving them raised would make another
+ * region's lower versions unusable. */
 static void restore_minimums(struct vault_key *k, json_t *minimums)
 {
     int64_t first = jsonr_get_integer(minimums, "min_available_version");

@@ -30,9 +30,9 @@ static bool is_same_identity(const struct bearer_token *a, const struct bearer_t
            span_equal(a->alias_meta, b->alias_meta);
 }
 
-/* Adds `creator`, which stands for an ancestor token or the user of token `t`, to the list of
- * identities whose "deny" rules `t` inherits. `creator` is skipped if it would add no rule: it is
- * root, or has the same policies and alias as `t` or as a token already listed. */
+/* Adds `creator` to `list`, the identities whose "deny" rules also apply to token `t`. A creator is
+ * an ancestor token or the token's user. Root is skipped. So is a duplicate: a creator with the
+ * same policies and alias as `t` or as a list entry. */
 static void add_creator(struct vault_work *w, const struct bearer_token *t,
                         const struct bearer_token *creator, struct vault_creator **list)
 {
@@ -192,9 +192,9 @@ bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t)
     buf_open(&one, w->arena->alloc);
     buf_span(&all, vault_encode_originating_login_of_token(w, t));
     for (const struct vault_creator *c = creators; c && can_store; c = c->next) {
-        /* An orphan token stores its former ancestors, so that their "deny" rules still apply. Skip
-         * an ancestor that has no policies of its own. Such an ancestor gets its rules from its
-         * user's roles, and those apply to the orphan anyway, because it has the same user. */
+        /* Store the orphan's former ancestors, so that their "deny" rules still apply. Skip an
+         * ancestor that only has its user's roles. The orphan has the same user, so those rules
+         * apply to it anyway. */
         if (!c->token.chosen)
             continue;
         buf_reset(&one);

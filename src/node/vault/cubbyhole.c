@@ -89,10 +89,9 @@ bool vault_handle_cubbyhole_request(struct vault_work *w)
 
 /* ---- response wrapping ---- */
 
-/* Ties the response-wrapping token `t` to the login of `creator`, the token that requested the
- * wrapping. `t` becomes invalid if the creator's user, or the credential that this user logged in
- * with, is revoked. Revoking only the token `creator` does not affect `t`. If the creator is an
- * administrator, `t` is tied only to the user. */
+/* Makes the response-wrapping token `t` valid only as long as its creator's user and login
+ * credential are. `creator` is the token that requested the wrapping; revoking that token alone
+ * does not affect `t`. If the creator is an administrator, `t` depends only on the user. */
 static void bind_to_creator(struct vault_work *w, const struct bearer_token *creator,
                             struct bearer_token *t)
 {

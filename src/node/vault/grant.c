@@ -6,13 +6,12 @@
  * check whether the credential that created it was revoked. */
 enum { UNRECORDED_ORIGIN_TTL_MS = 3600 * 1000 };
 
-/* Clears t->origin, the credential with which the Vault token was obtained, and limits the token's
- * lifetime instead. This is used during an upgrade, while older members cannot read that field. The
- * lifetime must be limited because, without the field, revoking the credential cannot revoke the
- * token.
+/* Clears t->origin, the token's login credential, during an upgrade in which older members cannot
+ * read that field. Revoking the credential then cannot revoke the token, so the token's lifetime is
+ * limited to UNRECORDED_ORIGIN_TTL_MS.
  *
- * The limit UNRECORDED_ORIGIN_TTL_MS does not apply to a token that depends only on a password or a
- * parent token, because a periodic scan fills in its origin after the upgrade. */
+ * A token that depends only on a password or a parent token is exempt from this limit. A periodic
+ * scan fills in its origin after the upgrade. */
 static void replace_origin_by_deadline(struct vault_work *w, struct bearer_token *t)
 {
     enum bearer_origin_kind kind = t->origin.kind;
@@ -145,10 +144,9 @@ static void assign_policies(struct vault_work *w, const struct vault_login *l,
 
 /* Ties a token to its auth method, so that disabling the method revokes the token.
  *
- * A built-in method has no mount record to tie the token to. The transaction instead gets a
- * compare, which makes the login retry if the method is disabled concurrently. With regions that
- * compare is omitted: tokens are region-local, and a transaction that writes them cannot compare a
- * replicated key. */
+ * A built-in method has no mount record for the token to refer to. Instead, a compare makes the
+ * login retry if the method is disabled concurrently. A federated cluster omits the compare,
+ * because a write of a region-local token cannot compare a shared key. */
 static void bind_to_mount(struct vault_work *w, struct bearer_token *t)
 {
     if (w->mount.record)
@@ -269,10 +267,10 @@ static void warn_if_unknown(struct vault_work *w, const char *name)
         vault_warn(w, VAULT_TEXT(w, "Policy \"%s\" does not exist", name));
 }
 
-/* Returns the requested policy name in the letter case that the new token must store. Case matters
- * because a policy name also grants the role of that name, and role names are case-sensitive. If
- * the caller may only pass on its own policies (`held`), the spelling is taken from that list. A
- * caller that holds "Ops" thus cannot grant the role "ops". */
+/* Returns the policy name in the letter case that the new token must store. Case matters because
+ * the name also grants the role of that name, and roles are case-sensitive. A caller that may grant
+ * only its own policies gets the spelling from `held`, its policy list. So holding "Ops" does not
+ * allow granting the role "ops". */
 static const char *spell_name(struct vault_work *w, json_t *role, json_t *held, const char *name)
 {
     if (vault_list_contains(held, name) || strcmp(name, "root") == 0 ||
@@ -351,9 +349,10 @@ static bool wants_orphan(struct vault_work *w, json_t *role)
            (role ? jsonr_get_bool(role, "orphan") : jsonr_get_bool(w->in, "no_parent"));
 }
 
-/* Ties the new token `t` to the credential that its creator logged in with, so that revoking the
- * credential revokes the token. The exception is an orphan token that has its own list of policies
- * or belongs to root. As with -orphan in Vault, its creator must have the "sudo" capability. */
+/* Ties the new token `t` to its creator's login credential, so that revoking the credential revokes
+ * the token. An orphan token stays independent if both of these hold:
+ * - Its creator has the "sudo" capability, as Vault requires for -orphan.
+ * - It has its own policy list, or belongs to root. */
 static void set_origin(struct vault_work *w, json_t *role, struct bearer_token *t)
 {
     const struct bearer_token *creator = &w->caller.token;

@@ -91,14 +91,12 @@ static void insert_version(struct secret_keys *all, const struct secret_key *v)
     all->items[at] = *v;
 }
 
-/* Returns the name of a setting that must be enabled before `other` may be exported or backed up,
- * or NULL if none is missing. `other` is an archived transit key that another region created under
- * the same name as `k`.
+/* Returns the name of the disabled setting that prevents an export or backup of `other`, or NULL.
+ * `other` is an archived transit key that another region created with the same name as `k`.
  *
- * A setting such as "exportable" counts as enabled if `other` has it, or if `k` has
- * "kept_exportable", which only the config endpoint of `k` sets. It is not enough that `k` itself
- * is exportable, because anyone could then expose `other` by creating an exportable key with its
- * name. */
+ * For example, an export needs "exportable" on `other`, or "kept_exportable" on `k`. Only the key's
+ * config endpoint sets the latter. "exportable" on `k` is not enough, or anyone could expose
+ * `other` by creating an exportable key with its name. */
 static const char *missing_setting(struct vault_work *w, const struct vault_key *k,
                                    const struct vault_key *other, enum vault_disclosure what)
 {

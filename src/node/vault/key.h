@@ -50,10 +50,9 @@ bool vault_key_load(struct vault_work *w, const char *store_key, struct vault_ke
  * archived key has its own settings and versions. */
 struct vault_archived_versions vault_key_load_archived_versions(struct vault_work *w,
                                                                 const struct vault_key *k);
-/* Adds the archived versions (vault_key_load_archived_versions) to `k` in memory; `k` must not be
- * saved afterwards. A version is added only if it has the key type of `k` and a number that `k`
- * does not use. `disclosure` says how much of the key the response will reveal. Versions whose
- * settings forbid revealing that much are left out, with a warning. */
+/* Adds versions from the key archive to `k` in memory; `k` must not be saved afterwards. Skips
+ * versions of another key type, and version numbers that `k` already has. If `disclosure` is an
+ * export or backup, also skips versions whose settings forbid it, and adds a warning. */
 void vault_key_include_archived_versions_in_memory(struct vault_work *w, struct vault_key *k,
                                                    enum vault_disclosure disclosure);
 /* Returns the lowest key version that is allowed to encrypt and sign. It can be higher than
@@ -73,12 +72,12 @@ const char *vault_key_encode_public(struct vault_work *w, const struct vault_key
 bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t version,
                            int64_t created_ms, const struct vault_key_material *m);
 bool vault_key_save(struct vault_work *w, struct vault_key *k);
-/* Saves a transit key's id in the settings of `k`, so that the id does not change when the key's
- * first version is removed. The id is normally computed from that version. It must stay the same,
- * because other regions identify a deleted key by it.
+/* Stores the transit key's ID in the settings of `k`. Call this before a trim or restore removes
+ * the key's first version, from which the ID is normally computed. The ID must not change, because
+ * other regions identify a deleted key by it.
  *
- * Call this before a trim or a restore removes the first version. `old_versions` are the versions
- * before that change. Does nothing if the cluster has no region table. */
+ * `old_versions` are the versions before the removal. Does nothing if the cluster has no region
+ * table. */
 void vault_key_save_id_in_settings(struct vault_work *w, struct vault_key *k,
                                    const struct secret_keys *old_versions);
 /* Validates the settings of a new key and assigns them to k. */

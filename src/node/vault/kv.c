@@ -48,8 +48,8 @@ static bool respond_result(struct vault_work *w)
     buf_grow(&b, a->data.len + 200);
     vault_kv_encode_data(a, w->arena, &b);
     w->out.data_text = vault_move_buf_to_arena(w->arena, &b);
-    /* If a read or PATCH finds a deleted version, respond with 404 and the version's metadata. A
-     * read then returns no data, and a PATCH leaves `a->settings` unset. */
+    /* Respond with 404 and the version's metadata if the version is deleted. That shows as empty
+     * `a->data` after a read, and as unset `a->settings` after a PATCH. */
     if (reads ? !a->data.len : a->ask->verb == SECRET_PATCH && !a->settings)
         w->out.status = 404;
     else if (reads && a->ask->unversioned)

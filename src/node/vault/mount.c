@@ -16,8 +16,8 @@
 enum {
     MOUNT_PATH_MAX = 128,
     STORE_STEM_MAX = SECRET_NAMESPACE_MAX - 9,
-    /* Limit on additional mount accessors deleted in one transaction, to leave room for its other
-     * operations. */
+    /* An auth method has extra accessors if several regions enabled it concurrently. At most this
+     * many are deleted with it, so that the transaction has space for its other operations. */
     OTHER_ACCESSORS_MAX = TXN_MAX / 2,
     DUPLICATES_MAX = 4, /* Maximum number of duplicate mount records that one change removes. */
 };
@@ -220,10 +220,9 @@ static json_t *record_of(struct vault_work *w, const struct vault_mount *m)
     return record;
 }
 
-/* Fills in `m` from `d`, a mount that is inactive because a conflicting mount from another region
- * won (core/mount). If `d` has no stored record, `m` gets default settings. It also gets a made-up
- * UUID that starts with the known digits of the original, so that the mount's accessor stays the
- * same. */
+/* Fills in `m` from `d`, a mount that is inactive because it lost a conflict between regions
+ * (core/mount). If `d` has no stored record, `m` gets default settings and a UUID that starts with
+ * `d->uuid`. The mount's accessor is derived from those first digits, and so stays the same. */
 static void from_displaced(struct vault_work *w, const struct mount *d, struct vault_mount *m)
 {
     const char *name = mount_name(d, w->arena);
@@ -629,9 +628,8 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     if (!mount_is_auth_path(m->path) && !seal_is_unsealed(w->node))
         return vault_check_err(w, ERR_SEALED);
     vault_txn_require_unchanged(w, MOUNT_TABLE_VERSION);
-    /* Do not delete the prefix separately if remove_store deletes it too. A key in two overlapping
-     * deleted ranges would count twice against the limits for writes that are replicated between
-     * regions. */
+    /* Avoid deleting `prefix` twice: it may be part of the storage name's data, which is deleted
+     * below. Its keys would then count twice against the size limits of a replicated write. */
     bool removed_with_store =
         !shared && span_starts(span_text(prefix), SPAN(VAULT_RECORDS "data/"));
     if (!removed_with_store && !sharing_roles(w, m, false))
@@ -674,8 +672,8 @@ bool vault_handle_mount_request(struct vault_work *w)
         return VAULT_BAD(w, "auth methods are enabled and disabled at sys/auth");
     if (w->request.method == VAULT_POST)
         return enable(w, path);
-    /* A built-in auth method without roles counts as nonexistent (`there` is false). Disable it
-     * anyway, to revoke the tokens that it issued earlier. */
+    /* Disable a built-in auth method even if it has no roles and so is reported as missing (`there`
+     * is false). It may have issued tokens that must be revoked. */
     if (w->request.method == VAULT_DEL)
         return !(auth ? found : there) || disable(w, &m);
     w->out.repeated = true;

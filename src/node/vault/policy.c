@@ -73,10 +73,11 @@ size_t vault_policy_size(struct vault_work *w, const char *name)
     return text_of(w, name).len;
 }
 
-/* True if a name in the token's policy list gives the token the confman role of that name. The name
- * gives no role if a Vault policy has that name. The same applies if such a policy was deleted,
- * because deleting a policy must never add permissions. It also gives no role that was created
- * after the token. */
+/* True if `name`, from the token's policy list, grants the confman role of that name. It does not
+ * if:
+ * - a Vault policy has that name;
+ * - a deleted policy had that name, because deleting a policy must never add permissions;
+ * - the role was created after the token. */
 bool vault_policy_name_is_role(struct vault_work *w, const struct bearer_token *t, const char *name)
 {
     for (struct span rest = t->unknown_names; rest.len;)
