@@ -76,10 +76,11 @@ static const struct rollout *load(struct request_state *a)
         r = rollout_load(call->node->machine.kv, a->ask->id, 0, &call->arena);
     if (!r)
         reject(a, ERR_ROLLOUT_NOT_FOUND, NULL);
-    /* A direct write to one of the rollout's keys ends the rollout. In that case, return the final
-     * state that the leader is about to record. Return the stored state instead for an abort
-     * request, which records the final state itself. Also return the stored state outside the home
-     * region, where a repair in progress can make a key look overwritten when it is not. */
+    /* A direct write to one of the rollout's keys ends the rollout. Report such a rollout as ended
+     * even before the leader has stored that, with two exceptions:
+     * - An abort request needs the stored state, because it writes the final state itself.
+     * - Outside the home region, a running repair can make a key look overwritten when it is
+     *   not. */
     bool aborts = a->ask->what == ROLLOUTS_COMMAND && a->ask->verb == ROLLOUT_ABORT;
     if (aborts || !replica_is_in_config_home_region(call->node))
         return r;
@@ -169,8 +170,8 @@ static bool validate_start(struct request_state *a)
     return true;
 }
 
-/* Encodes a rollout plan with the version and CRC of each change set to 0. The remaining fields are
- * those on which the plan's waves and the trial runs of its health gates depend. */
+/* Encodes a rollout plan without the versions and CRCs of its keys. If two plans have the same
+ * encoding, the waves and gate tests of one are also valid for the other. */
 static struct span encode_without_versions(const struct rollout_plan *p, struct arena *arena)
 {
     struct rollout_plan copy = *p;
@@ -227,9 +228,9 @@ static void write_start(struct request_state *a)
     const char *why =
         rollout_build_start_txn(&a->ask->start, n->machine.kv, &call->arena, &request.txn);
     enum err e = why ? ERR_ROLLOUT_INVALID : request_check(&request, &n->turn);
-    /* Apply the rate limits of the keys that the rollout writes. The call was already counted
-     * against the rate limit for the empty prefix. `counted` is a dummy request with an empty key
-     * that stands for that earlier charge, so that the limit is not charged twice. */
+    /* Charge the write to the rate limits of the rollout's keys. The limit on the empty prefix has
+     * already been charged for this call. Passing `counted`, a dummy request with an empty key,
+     * prevents a second charge. */
     const struct request counted = { .type = REQUEST_RANGE };
     if (e == ERR_OK)
         e = call_charge_write_to_rate_limits(&a->request, &counted, &request);

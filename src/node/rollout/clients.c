@@ -15,8 +15,8 @@ struct client_scan {
     struct rollout_plan plan;
     const struct rollout *rollout; /* NULL if this member has not seen the rollout start */
     struct span state_key, region;
-    /* `states` caches the rollout's state at each revision. `scopes` caches whether the rollout
-     * affects a subscription, by its scope and user. */
+    /* Two caches. `states` maps a revision to the rollout's state. `scopes` maps a subscription's
+     * keys and user to whether the rollout affects the subscription. */
     struct map states, scopes;
     struct buf *out;
     int64_t now_ms;
@@ -108,10 +108,12 @@ static bool is_affected(struct client_scan *x, const struct delivery_row *row)
     return *known;
 }
 
-/* True if the rollout may use the health of service instances that `user` registered to evaluate
- * other users' clients. An administrator is always trusted. If the plan lists reporters, any other
- * user must be one of them. If it lists none, read permission on one of the plan's keys is enough,
- * because such a user could report errors to the rollout anyway. */
+/* True if the rollout trusts the service instances that `user` has registered to show the health of
+ * other users' clients. It trusts:
+ * - administrators;
+ * - the users in the plan's `reporters` list;
+ * - without such a list, anyone who may read one of the plan's keys, because they could report
+ *   errors to the rollout anyway. */
 static bool may_report_health(void *context, struct span user)
 {
     const struct client_scan *x = context;
@@ -183,9 +185,9 @@ static bool has_remote_gate(const struct rollout_plan *p)
     return false;
 }
 
-/* True if a disconnected client must still be included in this member's report, so that the rollout
- * can update its list of the processes that have the new values. That applies to a client that left
- * after the rollout began, and that either shut down cleanly or had received the new values. */
+/* True if the client disconnected during the rollout, and either shut down cleanly or had the new
+ * values. The census must include such a client, so that the rollout can update its tracked
+ * processes. */
 static bool is_recent_departure(const struct client_scan *x)
 {
     const struct rollout_client *c = &x->client;
@@ -272,9 +274,9 @@ static void begin_client(struct client_scan *x, const struct delivery_row *row)
     x->speaks = x->behind = false;
 }
 
-/* Records the client's environment if its subscription `s` reads from an environment that the
- * rollout's plan names. Returns false if the plan is limited to certain environments, and none of
- * the client's subscriptions visited so far reads from them. */
+/* Returns true if the client is in one of the rollout's environments, or the rollout applies to all
+ * environments. One matching subscription is enough: either `s`, or one visited earlier. The first
+ * match is recorded as the client's environment. */
 static bool note_environment(struct client_scan *x, const struct delivery_scope *s)
 {
     struct rollout_client *c = &x->client;
@@ -297,10 +299,9 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
                                                    &x->arena);
 }
 
-/* True if this member should list the clients of `user` among the rollout's clients. For a running
- * rollout, that is so only if the rollout accepts client reports from that user. From cluster
- * version MACHINE_LEVEL_WAVE_LIMITS on, a rollout that has not started yet lists all clients, so
- * that their labels can be validated. */
+/* True if the census includes the clients of `user`. Normally the rollout must accept reports from
+ * that user. Before the rollout starts, all clients are included so that their labels can be
+ * validated; this needs cluster version MACHINE_LEVEL_WAVE_LIMITS. */
 static bool is_listed(const struct client_scan *x, struct span user)
 {
     return rollout_accepts_client_reports_from_user(&x->plan, user) ||

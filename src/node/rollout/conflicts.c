@@ -31,8 +31,9 @@ static struct kv_range_result unchecked_conflicts(struct node *n)
     return found;
 }
 
-/* True if the newest version of one of the rollout's keys was written by the transaction `final`.
- * The check compares write times, because a tombstone has no replication stamp. */
+/* True if any of the rollout's keys was last written by `final`, the transaction that completed the
+ * rollout. The write is identified by its wall clock time, because a tombstone has no replication
+ * metadata. */
 static bool has_value_in_effect(const struct kv *kv, const struct rollout *r,
                                 const struct region_writer *final)
 {
@@ -63,10 +64,9 @@ static bool read_lost_end(struct node *n, const struct kv_version *v, struct los
     if (!r || r->state.log[0].at_ms != lost.log[0].at_ms || r->state.phase == ROLLOUT_DONE ||
         r->state.phase == lost.phase)
         return false;
-    /* The write that lost the conflict had marked the rollout as done. Restore that state only if
-     * the conflict was caused by a move of the home region. If the writing region was removed
-     * instead, its last transaction was discarded as a whole, including the rollout's new
-     * values. */
+    /* Restore a lost "done" state only if a move of the home region caused the conflict. If the
+     * cause was the removal of a region, the rollout's new values were discarded together with the
+     * state. */
     if (lost.phase == ROLLOUT_DONE && !span_is(c.why, "moved"))
         return false;
     if (r->state.phase == ROLLOUT_UNDONE && !has_value_in_effect(kv, r, &c.lost))
@@ -84,11 +84,10 @@ static bool read_lost_end(struct node *n, const struct kv_version *v, struct los
     return true;
 }
 
-/* After a forced failover, two regions may both have acted as the home. Returns true if the other
- * one has detached the rollout from its draft, by aborting the rollout, rejecting the draft or
- * starting a second rollout of it. The draft's state then no longer refers to this rollout. Also
- * returns true if that region has edited the open draft, although an edit leaves the draft's state
- * unchanged. */
+/* True if another region has edited the rollout's draft, or has unlinked the draft from the
+ * rollout. This can happen after a forced failover, when two regions act as the home. A region
+ * unlinks the draft by aborting the rollout, rejecting the draft or starting a second rollout of
+ * it. An edit needs a separate check, because it leaves the draft's state unchanged. */
 static bool has_lost_its_draft(struct node *n, const struct rollout *r, int64_t *checked_revision)
 {
     const struct kv *kv = n->machine.kv;

@@ -198,8 +198,8 @@ static void on_census_done(void *context)
         rollout_store_local_region_progress_report(n, r, &d->memory, &f);
     } else if (r &&
                rollout_was_ended_by_other_home_region(n, r, &d->draft_checked_revision, &next)) {
-        /* Only a rollback is proposed here. If the other home region completed the rollout
-         * (ROLLOUT_DONE), rollout_mark_done_if_former_home_region_finished records that. */
+        /* Another home region has ended the rollout. If it rolled back, roll back here too. If it
+         * completed the rollout, a periodic check in conflicts.c marks the rollout as done. */
         if (next.phase == ROLLOUT_UNDONE)
             propose(d, r, &next);
     } else if (r) {

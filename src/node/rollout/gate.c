@@ -191,10 +191,12 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
     return hosts;
 }
 
-/* Returns the result of a gate whose query cannot run, because $in (the hosts with the new values)
- * or $out (the other hosts) is empty. The gate is skipped if $in is empty before the first wave or
- * $out is empty in the last wave, which is normal. In any other case it blocks the rollout. It also
- * blocks if the first wave covers all clients, because the query would then never run. */
+/* Returns the result of a gate whose query has no hosts for $in (hosts with the new values) or for
+ * $out (all others).
+ *
+ * This is normal before the first wave and during the last, so the gate is then skipped. At other
+ * times the gate blocks the rollout. It also blocks a rollout with only one wave, whose query would
+ * otherwise never run. */
 static struct rollout_gate_result without_hosts(const struct rollout *r,
                                                 const struct rollout_census *clients)
 {

@@ -28,8 +28,8 @@ struct rollouts {
     /* The rollout requests in progress, not counting commands to a running rollout. */
     const struct call_request *calls[ROLLOUT_CALLS_MAX];
     size_t n_calls;
-    /* True if the conflict records have been checked, and none of them holds a rollout's final
-     * state that must be written again (conflicts.c). */
+    /* Caches that no stored conflict holds a rollout's lost final state, so that the conflicts need
+     * not be scanned again (conflicts.c). */
     bool conflicts_checked;
     bool ended;
 };

@@ -105,9 +105,8 @@ static bool read_ranges(struct node *n, struct watcher_catch_up *c)
         c->lost(n, news.compacted[i]);
     c->told(n);
     arena_reset(&n->apply);
-    /* Lagging range watchers share a limited number of scans of the store's history, and a watcher
-     * waits if no scan is available to it. This step may have made one available, so reset `idle`
-     * to make resume_waiting try all waiting watchers again. */
+    /* Retry all waiting watchers. Range watchers share a limited number of history scans, and this
+     * step may have freed one. */
     c->idle = 0;
     return true;
 }

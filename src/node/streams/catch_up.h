@@ -25,10 +25,9 @@ struct watcher_catch_up {
     void (*told)(struct node *n);
 };
 
-/* If this region has left and rejoined the federation, the history of shared keys before the rejoin
- * contains changes that no client made. That history is therefore treated as compacted. If the
- * watcher needs any of it, returns the revision of the rejoin (that of MACHINE_REJOIN_KEY).
- * Otherwise returns 0. */
+/* Returns the revision at which this region rejoined the federation, if the watcher needs earlier
+ * history of shared keys. Otherwise returns 0. That history is treated as compacted, because it
+ * contains changes that no client made. */
 int64_t watcher_compacted_revision_after_region_rejoin(const struct node *n,
                                                        const struct watcher *w);
 

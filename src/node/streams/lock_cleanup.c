@@ -62,10 +62,11 @@ void lock_cleanup_delete_key(struct node *n, const struct kv_compare *compares, 
     bool proposed = propose_deletion(n, c);
     c->next = all->cleanups;
     all->cleanups = c;
-    /* Do not retry the deletion of the lock key if too many deletions are pending. Do not retry
-     * below cluster version MACHINE_LEVEL_LOCK_RETRY either: an older member can grant the lock to
-     * a retried call without rewriting its key, so a late deletion could remove the key of the
-     * lock's holder. */
+    /* Give up on retrying the lock key's deletion in two cases:
+     * - Too many deletions are pending.
+     * - The cluster version is below MACHINE_LEVEL_LOCK_RETRY. An older member can give the lock to
+     *   a retried Lock call without rewriting the key, so a late deletion could release a held
+     *   lock. */
     if (++all->n_cleanups > (size_t)n->params.lock_waiters_max ||
         n->machine.level < MACHINE_LEVEL_LOCK_RETRY) {
         n->metrics.locks_left += !proposed;

@@ -381,10 +381,9 @@ static uint64_t hash_waves(const struct rollout_view *rollouts)
     return hash;
 }
 
-/* True if the client must be sent a new revision to acknowledge, even though its configs are
- * unchanged. That is the case if the set of rollouts that it takes part in has changed; `waves` is
- * a hash of the current set. It is also the case if /v1/deliveries expects the client to
- * acknowledge a newer revision than it was last sent. */
+/* True if the client needs a new revision to acknowledge, although its configs are unchanged.
+ * Either it has joined or left a rollout, or /v1/deliveries expects a revision that the client was
+ * never sent. `waves` is a hash of the client's current rollouts. */
 static bool needs_newer_revision(const struct resolved_subscriber *v, uint64_t waves)
 {
     const struct subscription *u = v->subscription;
@@ -431,8 +430,8 @@ static void adopt_snapshot(struct resolved_views *x, struct resolved_subscriber 
     send_owed_progress(v);
 }
 
-/* Sends an error, after which the subscription gets no more updates. The client stays in the
- * delivery table, so that a rollout waits for it instead of counting it as lost. */
+/* Sends an error, after which the subscription gets no more updates. The client stays listed in
+ * /v1/deliveries, so that a rollout waits for it instead of counting it as lost. */
 static void fail(struct resolved_views *x, struct resolved_subscriber *v, enum err e,
                  const char *detail)
 {
@@ -477,10 +476,10 @@ static bool is_confirmed(const struct node *n, const struct resolved_subscriber 
     return v->snapshot || !v->barrier || read_barrier_has_passed(n, v->barrier);
 }
 
-/* True if the subscriber's first message needs a read index confirmed by a quorum. It does if the
- * client already uses a newer revision than this member has. With authentication enabled, it also
- * does if the message contains secrets, because this member may not know that the caller's
- * permissions were revoked. */
+/* True if the subscriber's first message must wait for a read index. There are two reasons:
+ * - The client already uses a newer revision than this member has.
+ * - The message contains secrets and authentication is enabled, so this member must not miss a
+ *   revocation. */
 static bool needs_quorum(const struct node *n, const struct resolved_subscriber *v,
                          const struct resolved_view_reader *r)
 {

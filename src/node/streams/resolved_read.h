@@ -17,8 +17,8 @@ struct read_config {
     struct span json, value; /* only one of the two is set, depending on wants_values */
     uint8_t type;
     uint64_t hash, template_hash;
-    /* Marks the end of this config's secrets in resolved_view_reader.secrets: the index after the
-     * last one that it uses. */
+    /* The index in resolved_view_reader.secrets just past this config's last secret. Its first
+     * secret is at the previous config's `secrets_end`. */
     size_t secrets_end;
 };
 

@@ -314,10 +314,9 @@ void secret_rotation_send_missed_notifications(struct subscription *subscription
     int64_t due = running_revision && subscription->known
                       ? search_subscription(&r, subscription, running_revision)->revision
                       : 0;
-    /* `due` is the revision that the client must acknowledge to count as up to date. If no secret
-     * has a new version since the client read them at `read_revision`, a higher `due` comes from a
-     * change of metadata only. Clients are not notified of those changes, so require only
-     * `read_revision`. */
+    /* Cap `due`, the revision that the client must acknowledge, at `read_revision` if no secret has
+     * a newer version. Any later change then affected only metadata, and clients are not notified
+     * of those. */
     if (unseen && !unseen->revision && due > read_revision)
         due = read_revision;
     if (due)

@@ -75,7 +75,8 @@ void watch_stream_on_env_change(struct node *n, const struct kv_change *changes,
 void watch_stream_send_rollout_changes(struct node *n, const struct kv_change *own, size_t n_own);
 /* Called every second. Notifies flag streams of the schedules that have started or ended. */
 void watch_stream_send_schedule_changes(struct node *n);
-/* Continues the work of watch_stream_send_schedule_changes. Returns true if more streams remain. */
+/* Notifies more flag streams of schedules that have started or ended, within a time budget. Returns
+ * true if streams remain. */
 bool watch_stream_check_schedules_step(struct node *n);
 /* Sends history to lagging watchers. Returns true if more work is ready. */
 bool watch_stream_catch_up(struct node *n);

@@ -56,9 +56,8 @@ static void resend_rollout_values(struct subscription *u)
     u->relabeled = 0;
 }
 
-/* Marks a resuming client as out of date if a rollout has changed its values since revision `runs`.
- * That is the revision which the client is still using, although it has received the changes up to
- * revision u->seen. */
+/* Marks a resuming client as out of date if it has received a rollout's changes but does not use
+ * them yet. The client uses revision `runs`, and has received everything up to u->seen. */
 static void note_due(struct subscription *u, int64_t runs)
 {
     struct node *n = u->stream->call->node;
