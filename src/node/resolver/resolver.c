@@ -36,8 +36,8 @@ struct resolver {
     struct entry *running; /* the name being looked up; NULL if the thread is idle */
     struct map by_name;
     VEC(struct entry *) all; /* all cached names, oldest first */
-    /* Indexes into the array `all`: the first name that was never looked up, and the next name to
-     * refresh. */
+    /* Indexes into `all`. `next_new` is the first name that was never looked up, and `next_old` is
+     * the next name to refresh. */
     size_t next_new, next_old;
     int64_t swept_ms, period_end_ms;
     struct {

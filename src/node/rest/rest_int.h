@@ -17,7 +17,7 @@ bool service_accounts_continue_request_on_reply(struct call *call, const struct 
 /* Applies the per-prefix rate limits to the planned changes of a batch, as one request. */
 enum err transaction_rate_limit_batch(struct call_request *request) MUST_CHECK;
 
-/* What large.c remembers about an import, rollback or undo between attempts to plan it. */
+/* The state of an import, rollback or undo that is kept when its changes must be computed again. */
 struct large_plan {
     /* Copies of the request's original change set and import. Planning overwrites the originals, so
      * a retry restores them from here. */
@@ -29,10 +29,10 @@ struct large_plan {
 };
 /* Returns the request's struct large_plan, which is allocated on first use. */
 struct large_plan *transaction_large_plan(struct call_request *request);
-/* If the request was planned in steps and that plan is outdated, plans it again or refuses it, and
- * returns true. */
+/* Returns true if concurrent writes have invalidated the computed changes of a large import or
+ * rollback. The request has then been restarted or refused. */
 bool batch_replan_if_outdated(struct call_request *request);
 
 enum { LARGE_LISTED_MAX = 1000 /* changes listed in one response */ };
-/* Takes over a call whose changes may not fit in one transaction. */
+/* Handles an import or rollback whose changes may not fit in one transaction. */
 void batch_handle_rest_write_too_large_for_one_txn(struct call *call);

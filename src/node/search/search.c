@@ -286,9 +286,9 @@ static struct span address_of(struct search *s, const struct catalog_instance *i
 /* Scans the service's instances, starting at s->next_instance. Returns false if the search must
  * pause before all are scanned.
  *
- * The instance list may change during a pause, so resuming by index could skip or repeat instances.
- * To make that rare, a service may use a whole STEP_COST, however little of s->budget is left. Only
- * a very large service is then interrupted. */
+ * A pause can skip or repeat instances, because the list may change meanwhile. So each service may
+ * spend a full STEP_COST, even if that overdraws s->budget. Only a very large service is then
+ * interrupted. */
 static bool scan_instances(struct search *s, const struct catalog_service *service)
 {
     const struct catalog_tags *tags = NULL;
@@ -318,7 +318,7 @@ static void visit_service(struct search *s, struct span ns, const struct catalog
 {
     struct search_item *item = &s->service;
     struct span name = catalog_service_name(service, s->turn);
-    /* catalog_service_name has parsed the first instance's record, so charge its size to this
+    /* Getting the service's name has parsed its first instance's record. Charge those bytes to this
      * step's budget. */
     if (service->instances.items[0]->record)
         spend_bytes(s, service->instances.items[0]->record->value_size);

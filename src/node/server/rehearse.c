@@ -44,13 +44,11 @@ static void replace_later_files(struct params *p, const char *cert, const char *
                          p->sinks,
                          p->rollout_metrics_headers_file };
     for (size_t i = 0; i < sizeof(pairs) / sizeof(*pairs); i++) {
-        /* Files that do not exist yet are replaced with the placeholders `cert` and `key`. If only
-         * one file of a certificate and key pair is missing, replace both, because the existing
-         * file would not match a placeholder.
+        /* Replace files that do not exist yet with the placeholders `cert` and `key`. If only one
+         * file of a pair is missing, replace both, so that they match.
          *
-         * The exception is a missing file in --managed-tls-dir. Replace only that file, so that
-         * validation reports a mismatch. The mismatch is real: the server will generate the file,
-         * and the result cannot match the existing one. */
+         * If the missing file is in --managed-tls-dir, replace only that file. The server will
+         * generate it, and it will not match the existing file, so validation should fail. */
         if (appears_later(p, pairs[i][1]) && !strstr(pairs[i][1], p->managed_tls_dir))
             snprintf(pairs[i][0], PARAM_TEXT_MAX, "%s", cert);
         if (appears_later(p, pairs[i][0]) && !strstr(pairs[i][0], p->managed_tls_dir))
