@@ -311,8 +311,8 @@ bool agent_detect_cluster_restored_from_backup(const struct agent *a,
 void agent_reconcile_maintenance_with_catalog(struct agent *a, const struct jdoc *catalog_services);
 /* Reconciles the agent's copy of one service's maintenance mode with the cluster's. `checks` is a
  * member's response to /v1/agent/checks, requested with that service's own ACL token. */
-void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,
-                                        const struct jdoc *checks);
+void maintenance_mode_reconcile_service_with_catalog(struct agent *a, struct span service_id,
+                                                     const struct jdoc *checks);
 /* Records the outcome of a client's request to turn the maintenance `d` on or off. `accepted` means
  * that a member accepted the request. `outcome_unknown` means that a member did not answer, and may
  * still apply it. Both are true if one member timed out and the next accepted the retry. */

@@ -430,8 +430,8 @@ void agent_reconcile_maintenance_with_catalog(struct agent *a, const struct jdoc
     (void)agent_save_registrations(a);
 }
 
-void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,
-                                        const struct jdoc *checks)
+void maintenance_mode_reconcile_service_with_catalog(struct agent *a, struct span service_id,
+                                                     const struct jdoc *checks)
 {
     struct span id = ARENA_JOIN(&a->sync.arena, SPAN("_service_maintenance:"), service_id);
     struct agent_registration *mark =

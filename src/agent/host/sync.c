@@ -627,7 +627,7 @@ static void on_checks_listed(struct upstream_request *x, const struct http1_resp
     agent_schedule_catalog_sync(a);
     if (!e || !list)
         return; /* The checks are read again at the next comparison with the catalog. */
-    maintenance_mode_reconcile_service(a, e->is.id, list);
+    maintenance_mode_reconcile_service_with_catalog(a, e->is.id, list);
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_registration *check = a->entries.items[i];
         if (check->is.kind == CONSUL_IS_CHECK &&

@@ -173,7 +173,7 @@ static enum origin position_read(struct runner *r, const char *text)
     struct span position = span_of(text, strcspn(text, "+"));
     struct feed_cursor *cursor = &r->cursor;
     struct buf ours;
-    sink_format_cluster_and_scope_of_feed_cursor(&r->target, &ours);
+    sink_format_feed_position_prefix(&r->target, &ours);
     enum origin origin = position.len ? OTHER_CLUSTER : NO_POSITION;
     if (position.len >= ours.len && span_starts(position, span_text(r->target.cluster)))
         origin = span_starts(position, buf_all(&ours)) ? THIS_SINK : OTHER_SCOPE;
@@ -253,7 +253,7 @@ static int write_batch(struct runner *r, enum sink_phase phase, const struct fee
     struct sink_target *t = &r->target;
     struct buf position;
     bool at_cursor = phase == PHASE_CHANGES || phase == PHASE_SNAPSHOT_END;
-    sink_format_cluster_and_scope_of_feed_cursor(&r->target, &position);
+    sink_format_feed_position_prefix(&r->target, &position);
     if (at_cursor)
         feed_cursor_format(&r->cursor, &position);
     else

@@ -136,7 +136,7 @@ void sink_copy_feed_position(char out[POSITION_MAX], struct span text);
 /* Opens the buffer `out` and writes the start of a feed position, "CLUSTER:SCOPE:". SCOPE is a
  * checksum of the settings that select the data (prefix, environments, flags). Changing those
  * settings thus invalidates the stored position, and forces a full copy. */
-void sink_format_cluster_and_scope_of_feed_cursor(const struct sink_target *t, struct buf *out);
+void sink_format_feed_position_prefix(const struct sink_target *t, struct buf *out);
 /* Records the error that the feed position stored at the target is not the expected one. Returns
  * false. */
 bool sink_fail_with_feed_position_mismatch(struct sink_target *t);

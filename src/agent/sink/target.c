@@ -44,7 +44,7 @@ void sink_copy_feed_position(char out[POSITION_MAX], struct span text)
     snprintf(out, POSITION_MAX, "%.*s", SPAN_ARG(text));
 }
 
-void sink_format_cluster_and_scope_of_feed_cursor(const struct sink_target *t, struct buf *out)
+void sink_format_feed_position_prefix(const struct sink_target *t, struct buf *out)
 {
     const struct sink_settings *s = t->settings;
     uint32_t scope = crc32c(s->flags, s->prefix, strlen(s->prefix));

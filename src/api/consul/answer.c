@@ -60,7 +60,7 @@ static void answer_agent_services(struct consul_response_writer *t)
     for (uint32_t i = 0; a && i < a->instances.n && consul_response_is_within_limits(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
             continue;
-        consul_parse_stored_instance_json(t, a->instances.items[i], &s);
+        consul_parse_instance_record(t, a->instances.items[i], &s);
         struct list_item_start mark = consul_begin_list_item(t);
         jsonw_key(&t->w, s.id);
         consul_write_service_instance_json(t, &s, true);
@@ -80,7 +80,7 @@ static void answer_agent_checks(struct consul_response_writer *t)
     for (uint32_t i = 0; a && i < a->instances.n && consul_response_is_within_limits(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
             continue;
-        consul_parse_stored_instance_json(t, a->instances.items[i], &s);
+        consul_parse_instance_record(t, a->instances.items[i], &s);
         consul_write_instance_checks_json(t, &s);
     }
     jsonw_object_end(&t->w);
@@ -118,7 +118,7 @@ static void answer_agent_service(struct consul_response_writer *t)
     struct consul_parsed_instance s;
     const struct catalog_instance *i = find_caller_instance(t);
     if (i)
-        consul_parse_stored_instance_json(t, i, &s);
+        consul_parse_instance_record(t, i, &s);
     consul_respond_agent_service_by_id(t, i ? &s : NULL);
 }
 
@@ -126,7 +126,7 @@ static void write_instance_health(struct consul_response_writer *t,
                                   const struct catalog_instance *i)
 {
     struct consul_parsed_instance s;
-    consul_parse_stored_instance_json(t, i, &s);
+    consul_parse_instance_record(t, i, &s);
     jsonw_object(&t->w);
     jsonw_put_text(&t->w, "AggregatedStatus",
                    span_text(catalog_status_text(catalog_instance_status(i))));
@@ -251,7 +251,7 @@ static bool next_instance(struct consul_response_writer *t, struct instance_iter
         const struct catalog_instance *i = e->service->instances.items[e->next++];
         if (!matches_query(t, i))
             continue;
-        consul_parse_stored_instance_json(t, i, out);
+        consul_parse_instance_record(t, i, out);
         return true;
     }
     return false;
@@ -265,7 +265,7 @@ static void write_health_entry(struct consul_response_writer *t,
     consul_write_node_json(t, s->agent);
     jsonw_name(&t->w, "Service");
     consul_write_service_instance_json(t, s, false);
-    consul_write_node_and_instance_checks_json(t, s);
+    consul_write_checks_field_of_instance_json(t, s);
     jsonw_object_end(&t->w);
 }
 
@@ -298,7 +298,7 @@ static void write_query_instances(struct consul_response_writer *t,
         *pick = order[--left];
         if (!prepared_query_matches_instance(t->call->query, i, &t->parse))
             continue;
-        consul_parse_stored_instance_json(t, i, &s);
+        consul_parse_instance_record(t, i, &s);
         write_health_entry(t, &s);
         wanted--;
     }
@@ -454,7 +454,7 @@ static bool is_selected(struct consul_response_writer *t, const struct catalog_i
         return false;
     if (!t->call->filter)
         return true;
-    consul_parse_stored_instance_json(t, i, &one);
+    consul_parse_instance_record(t, i, &one);
     struct list_item_start mark = consul_begin_list_item(t);
     write_catalog_service(t, &one, fields);
     bool fit = consul_end_json_item_or_drop_if_filtered_out(t, mark, false);
@@ -609,7 +609,7 @@ static void answer_catalog_node(struct consul_response_writer *t)
     for (uint32_t i = 0; i < a->instances.n && consul_response_is_within_limits(t); i++) {
         if (!consul_node_response_includes_instance(t, a->instances.items[i]))
             continue;
-        consul_parse_stored_instance_json(t, a->instances.items[i], &s);
+        consul_parse_instance_record(t, a->instances.items[i], &s);
         struct list_item_start mark = consul_begin_list_item(t);
         if (named)
             jsonw_key(&t->w, s.id);
@@ -620,15 +620,15 @@ static void answer_catalog_node(struct consul_response_writer *t)
     jsonw_object_end(&t->w);
 }
 
-void consul_write_node_and_service_checks_json(struct consul_response_writer *t,
-                                               const struct catalog_agent *a)
+void consul_write_all_checks_on_node_json(struct consul_response_writer *t,
+                                          const struct catalog_agent *a)
 {
     struct consul_parsed_instance s;
     consul_write_node_checks_json(t, a, true);
     for (uint32_t i = 0; i < a->instances.n && consul_response_is_within_limits(t); i++) {
         if (!consul_node_response_includes_instance(t, a->instances.items[i]))
             continue;
-        consul_parse_stored_instance_json(t, a->instances.items[i], &s);
+        consul_parse_instance_record(t, a->instances.items[i], &s);
         consul_write_instance_checks_json(t, &s);
     }
 }
@@ -639,7 +639,7 @@ static void answer_health_node(struct consul_response_writer *t)
     t->filters = true;
     jsonw_array(&t->w);
     if (a)
-        consul_write_node_and_service_checks_json(t, a);
+        consul_write_all_checks_on_node_json(t, a);
     jsonw_array_end(&t->w);
 }
 
@@ -652,7 +652,7 @@ static void answer_health_state(struct consul_response_writer *t)
     jsonw_array(&t->w);
     catalog_iterate_agents(t->view->catalog, t->call->name_space, &walk);
     while ((a = next_node(t, &walk)) != NULL)
-        consul_write_node_and_service_checks_json(t, a);
+        consul_write_all_checks_on_node_json(t, a);
     jsonw_array_end(&t->w);
 }
 

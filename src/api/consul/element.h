@@ -79,9 +79,9 @@ bool consul_end_json_item_or_drop_if_filtered_out(struct consul_response_writer 
                                                   struct list_item_start start,
                                                   bool is_object_field);
 /* Parses an instance's record into *out. The record is valid until the next call. */
-void consul_parse_stored_instance_json(struct consul_response_writer *t,
-                                       const struct catalog_instance *i,
-                                       struct consul_parsed_instance *out);
+void consul_parse_instance_record(struct consul_response_writer *t,
+                                  const struct catalog_instance *i,
+                                  struct consul_parsed_instance *out);
 void consul_write_service_or_node_meta_json(struct consul_response_writer *t,
                                             const char *field_name, const struct catalog_record *r);
 void consul_write_tagged_addresses_json(struct consul_response_writer *t, const char *field_name,
@@ -119,7 +119,7 @@ void consul_write_instance_checks_json(struct consul_response_writer *t,
 void consul_write_node_checks_json(struct consul_response_writer *t, const struct catalog_agent *a,
                                    bool with_serf_health);
 /* Writes the field "Checks" with the host's and the instance's checks. */
-void consul_write_node_and_instance_checks_json(struct consul_response_writer *t,
+void consul_write_checks_field_of_instance_json(struct consul_response_writer *t,
                                                 const struct consul_parsed_instance *s);
 /* Returns the check that an agent's heartbeats keep passing, or NULL if the node has none. */
 const struct catalog_check *consul_find_agent_liveness_check(const struct catalog_record *node);
@@ -153,8 +153,8 @@ bool consul_may_read_node_record(const struct consul_response_writer *t,
 bool consul_node_is_visible_to_caller(const struct consul_response_writer *t,
                                       const struct catalog_agent *a);
 /* Writes the checks of the node, and of those of its instances that the caller may read. */
-void consul_write_node_and_service_checks_json(struct consul_response_writer *t,
-                                               const struct catalog_agent *a);
+void consul_write_all_checks_on_node_json(struct consul_response_writer *t,
+                                          const struct catalog_agent *a);
 /* Returns a bit mask (the FIELDS_ constants in answer.c) of the instance fields that the ?filter=
  * expression reads. */
 unsigned consul_instance_fields_used_by_filter(const struct filter *filter);

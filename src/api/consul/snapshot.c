@@ -296,7 +296,7 @@ static void write_checks(struct consul_response_writer *t)
     jsonw_array(&t->w);
     for (; consul_response_is_within_limits(t) && e; e = e->next)
         if (consul_node_meta_matches(t, e->node))
-            consul_write_node_and_service_checks_json(t, e->node);
+            consul_write_all_checks_on_node_json(t, e->node);
     jsonw_array_end(&t->w);
 }
 

@@ -619,7 +619,7 @@ static void clear(struct catalog *c)
     map_close(&c->last_tombstones);
     map_open(&c->last_tombstones, c->alloc);
     catalog_tags_close(c);
-    catalog_free_name_and_address_indexes(c);
+    catalog_free_check_and_address_indexes(c);
     map_open(&c->named, c->alloc);
     map_open(&c->addressed, c->alloc);
     c->touched.n = 0;

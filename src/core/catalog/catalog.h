@@ -284,7 +284,7 @@ bool catalog_set_members(struct catalog *c, const struct catalog_member *members
 /* Returns how often the list of cluster members has changed. Members appear as catalog nodes, but
  * changing them raises no revision. A cache must therefore check this count as well as
  * revisions. */
-uint64_t catalog_count_member_changes(const struct catalog *c);
+uint64_t catalog_member_list_change_count(const struct catalog *c);
 
 /* Identifies query responses that the last catalog_apply_kv_changes may have changed, so that
  * blocking queries on them can be woken. */
@@ -852,7 +852,7 @@ void catalog_add_changed_service_list_hashes_to_txn(struct catalog *c, struct tx
 void catalog_build_txn_to_sync_blocking_query_indexes(struct catalog *c, struct txn *out);
 /* Adds a write that raises the X-Consul-Index of all queries on the namespace, except the list of
  * services. `ns` is escaped. The write wakes no blocking query. */
-void catalog_add_index_floor_to_txn(struct span ns, struct txn *out);
+void catalog_add_blocking_index_bump_to_txn(struct span ns, struct txn *out);
 /* Returns the revision of the namespace's "/floor" key, or 0. Queries on the namespace's services
  * and nodes never report a lower revision. */
-int64_t catalog_index_floor_revision(const struct catalog *c, struct span ns);
+int64_t catalog_min_blocking_query_revision(const struct catalog *c, struct span ns);

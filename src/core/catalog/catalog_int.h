@@ -249,7 +249,7 @@ void catalog_unindex_checks(struct catalog *c, struct catalog_instance *i);
 /* True if another instance with the same address and port was created after the revision. */
 bool catalog_newer_instance_has_same_address(const struct catalog *c,
                                              const struct catalog_instance *i, int64_t revision);
-void catalog_free_name_and_address_indexes(struct catalog *c);
+void catalog_free_check_and_address_indexes(struct catalog *c);
 void catalog_set_instance_address(struct catalog *c, struct catalog_instance *i,
                                   const struct catalog_address *address);
 

@@ -82,7 +82,7 @@ static void touch_members(struct catalog *c)
             catalog_mark_agent_blocking_queries_for_wakeup(c, c->members[i].agent);
 }
 
-uint64_t catalog_count_member_changes(const struct catalog *c)
+uint64_t catalog_member_list_change_count(const struct catalog *c)
 {
     return c->member_changes;
 }

@@ -327,7 +327,7 @@ static int64_t lowest_revision(const struct catalog_ns *in, struct span service)
     return service.len ? catalog_service_revision_by_escaped_name(in, service) : in->floor;
 }
 
-void catalog_add_index_floor_to_txn(struct span ns, struct txn *out)
+void catalog_add_blocking_index_bump_to_txn(struct span ns, struct txn *out)
 {
     struct buf empty;
     buf_open(&empty, out->arena->alloc);
@@ -335,7 +335,7 @@ void catalog_add_index_floor_to_txn(struct span ns, struct txn *out)
             &empty);
 }
 
-int64_t catalog_index_floor_revision(const struct catalog *c, struct span ns)
+int64_t catalog_min_blocking_query_revision(const struct catalog *c, struct span ns)
 {
     const struct catalog_ns *in = catalog_find_namespace(c, ns);
     return in ? in->floor : 0;
@@ -367,7 +367,7 @@ void catalog_build_txn_to_sync_blocking_query_indexes(struct catalog *c, struct 
      * raises the namespace's blocking-query indexes on all members. Each call handles one
      * namespace; later calls handle the others. */
     if (lagging)
-        catalog_add_index_floor_to_txn(lagging->name, out);
+        catalog_add_blocking_index_bump_to_txn(lagging->name, out);
     if (!out->n_ops && !c->overlay.marks.n) {
         close_floors(c);
         map_open(&c->overlay.floors, c->alloc);

@@ -143,11 +143,11 @@ void provisional_writes_select_pending_for_commit(struct provisional *p);
 /* Starts committing the next batch of provisional writes. A conflict with a committed write is won
  * by the later write, so we need the committed writes' ages. This appends a request for those ages
  * to `peer_request`, to be sent to the other members. */
-void provisional_writes_begin_commit(struct provisional *p, struct buf *peer_request);
+void provisional_writes_begin_merge_batch(struct provisional *p, struct buf *peer_request);
 void provisional_writes_encode_accept_time_reply(const struct provisional *p, struct span request,
                                                  struct buf *out);
 /* Processes another member's response to the request from
- * provisional_writes_begin_commit, which says how long ago each conflicting write was
+ * provisional_writes_begin_merge_batch, which says how long ago each conflicting write was
  * accepted. `response_age_ms` is the time that has passed since that member computed the
  * response. */
 void provisional_writes_on_accept_time_reply(struct provisional *p, struct span response,

@@ -229,7 +229,7 @@ static void request_age(struct provisional *p, enum catalog_op op,
     buf_u64(out, version_id(key, provisional_writes_get_committed_key_revision(p, key)));
 }
 
-void provisional_writes_begin_commit(struct provisional *p, struct buf *peer_request)
+void provisional_writes_begin_merge_batch(struct provisional *p, struct buf *peer_request)
 {
     struct tree_path path;
     buf_reset(&p->round);

@@ -46,8 +46,8 @@ static bool lists_check(const struct provisional_edit *x, struct span check_id)
     return false;
 }
 
-bool provisional_writes_history_has_health_check_edit(const struct provisional_history *h,
-                                                      struct span check_id)
+bool provisional_history_has_health_check_edit(const struct provisional_history *h,
+                                               struct span check_id)
 {
     return lists_check(h->edits, check_id);
 }
@@ -86,7 +86,7 @@ static void note_edits(struct provisional *p, const struct catalog_record *a,
 {
     for (size_t k = 0; k < a->n_checks; k++) {
         const struct catalog_check *c = &a->checks[k], *other = catalog_record_find_check(b, c->id);
-        if (provisional_writes_history_has_health_check_edit(h, c->id) ||
+        if (provisional_history_has_health_check_edit(h, c->id) ||
             (other && is_same_definition(p, *c, *other)))
             continue;
         struct provisional_edit *edit = ARENA_NEW(&p->scratch, struct provisional_edit);

@@ -203,8 +203,8 @@ provisional_writes_read_committed_history(struct provisional *p, const struct pr
 struct catalog_key_parts
 provisional_writes_resolve_committed_service(struct provisional *p,
                                              struct catalog_key_parts key_parts);
-bool provisional_writes_history_has_health_check_edit(const struct provisional_history *h,
-                                                      struct span check_id);
+bool provisional_history_has_health_check_edit(const struct provisional_history *h,
+                                               struct span check_id);
 bool provisional_history_has_health_check_removal(const struct provisional_history *h,
                                                   struct span check_id);
 /* Searches the history of an instance's record backward from version `v`, skipping the versions

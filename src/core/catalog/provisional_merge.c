@@ -130,13 +130,13 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
         return h.deregistered && was_written_later(p, record, e);
     struct span id = e->op == CATALOG_CHECK_ADD ? b->write.check->id : b->write.check_id;
     if (is_check_edit(e))
-        return h.deregistered || provisional_writes_history_has_health_check_edit(&h, id);
+        return h.deregistered || provisional_history_has_health_check_edit(&h, id);
     /* Drop a provisional status update if its health check has since been removed or redefined.
      * Look for that in the history of the instance's registration. The stored check results would
      * not show it, because redefining a check resets its status without rewriting them. */
     bool removed = h.deregistered || provisional_history_has_health_check_removal(&h, id);
     if ((removed && !registered) ||
-        (provisional_writes_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
+        (provisional_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
         return true;
     const struct catalog_check *c = catalog_record_find_check(&h.record, id);
     return h.health_changed && c && c->since_ms > provisional_write_accepted_at_unix_ms(p, e);

@@ -149,7 +149,7 @@ static void begin_round(struct member *m, struct member *peer)
     buf_open(&request, &m->heap);
     buf_open(&ages, &m->heap);
     provisional_writes_select_pending_for_commit(journal(m));
-    provisional_writes_begin_commit(m->p, &request);
+    provisional_writes_begin_merge_batch(m->p, &request);
     provisional_writes_encode_accept_time_reply(journal(peer), buf_all(&request), &ages);
     provisional_writes_on_accept_time_reply(m->p, buf_all(&ages), 0);
     buf_close(&request);

@@ -81,7 +81,7 @@ TEST(provisional_merge_omits_writes_after_its_read_index)
     provisional_writes_select_pending_for_commit(p);
     EXPECT(provisional_writes_add_write(p, &w, &(struct provisional_origin){ .accepted_ms = 1 }) ==
            ERR_OK);
-    provisional_writes_begin_commit(p, &question);
+    provisional_writes_begin_merge_batch(p, &question);
     EXPECT(provisional_writes_build_next_commit_txn(p, &authorizer, &arena, &m));
     provisional_writes_remove_committed(p, m.group, m.newest);
     EXPECT(authorized[0] && !authorized[1] && provisional_writes_get_stats(p)->entries == 1);

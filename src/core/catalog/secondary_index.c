@@ -186,7 +186,7 @@ void catalog_unindex_checks(struct catalog *c, struct catalog_instance *i)
             index_remove(c, hash_of(i->agent, r.checks[k].id), i);
 }
 
-void catalog_free_name_and_address_indexes(struct catalog *c)
+void catalog_free_check_and_address_indexes(struct catalog *c)
 {
     for (size_t i = 0; i < c->named.cap; i++)
         for (struct catalog_named *n = c->named.slots[i].value, *next; n; n = next) {

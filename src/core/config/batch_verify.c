@@ -255,9 +255,10 @@ static void begin(struct verifier *v, struct batch_verification *at)
     buf_reset(&at->key);
 }
 
-bool batch_verification_continue(struct batch_verification *at,
-                                 const struct config_callbacks *author, const struct batch *b,
-                                 const struct kv *kv, struct arena *arena, const char **why)
+bool batch_verification_check_next_configs(struct batch_verification *at,
+                                           const struct config_callbacks *author,
+                                           const struct batch *b, const struct kv *kv,
+                                           struct arena *arena, const char **why)
 {
     struct verifier v = { .batch = b,
                           .kv = kv,

@@ -18,6 +18,7 @@ void batch_verification_close(struct batch_verification *at);
 /* Verifies the next few configs of a batch whose steps have all been applied. Returns true if it
  * must be called again. When it returns false, *why is NULL on success or an error message. After
  * an error, another call restarts the verification. */
-bool batch_verification_continue(struct batch_verification *at,
-                                 const struct config_callbacks *author, const struct batch *b,
-                                 const struct kv *kv, struct arena *arena, const char **why);
+bool batch_verification_check_next_configs(struct batch_verification *at,
+                                           const struct config_callbacks *author,
+                                           const struct batch *b, const struct kv *kv,
+                                           struct arena *arena, const char **why);

@@ -50,7 +50,7 @@ static inline bool rule_is_literal(const struct rule *r)
 }
 /* These return why the operation fails whatever the context is, or NULL. */
 const char *fractional_validation_error(const struct rule *rule, enum flag_bucketing bucketing);
-const char *semver_validation_error(const struct rule *rule);
+const char *flag_semver_rule_validation_error(const struct rule *rule);
 
 struct operator
 {

@@ -207,7 +207,7 @@ static const char *validation_error(const struct rule *r, enum flag_bucketing bu
     if (r->op->lazy == op_fractional)
         return fractional_validation_error(r, bucketing);
     if (r->op->eager == op_sem_ver)
-        return semver_validation_error(r);
+        return flag_semver_rule_validation_error(r);
     if (r->op->eager != op_starts_with && r->op->eager != op_ends_with)
         return NULL;
     bool strings = r->n == 2;

@@ -145,7 +145,7 @@ EAGER(sem_ver)
     return true;
 }
 
-const char *semver_validation_error(const struct rule *rule)
+const char *flag_semver_rule_validation_error(const struct rule *rule)
 {
     struct version version;
     struct fval unused;

@@ -127,8 +127,8 @@ bool sync_caught_up_with_peer(const struct region_sync *sync, const struct sync_
 
 /* ---- chain hashes ---- */
 
-bool sync_lookup_replication_log_checksum(const struct region_sync *sync, uint32_t group,
-                                          uint64_t writer_id, uint64_t record_number, uint64_t *out)
+bool sync_lookup_chain_hash(const struct region_sync *sync, uint32_t group, uint64_t writer_id,
+                            uint64_t record_number, uint64_t *out)
 {
     const struct writer_state *row =
         region_find_writer_replication_state(*sync->state, group, writer_id);
@@ -141,19 +141,18 @@ bool sync_lookup_replication_log_checksum(const struct region_sync *sync, uint32
         *out = row->chain;
     else if (record_number > applied)
         *out = record_number == row->ahead.number ? row->ahead.chain : 0;
-    else if (region_find_log_checksum_at_record(row, record_number))
-        *out = region_find_log_checksum_at_record(row, record_number);
+    else if (region_find_chain_hash_at_record(row, record_number))
+        *out = region_find_chain_hash_at_record(row, record_number);
     else if (!sync->io.chain(sync->io.context, group, writer_id, record_number, out))
         *out = 0;
     return *out != 0;
 }
 
-bool sync_peer_log_checksum_differs_from_local(const struct region_sync *sync, uint32_t group,
-                                               uint64_t writer_id, struct history_position tail)
+bool sync_peer_chain_hash_differs_from_local(const struct region_sync *sync, uint32_t group,
+                                             uint64_t writer_id, struct history_position tail)
 {
     uint64_t chain;
-    return tail.chain &&
-           sync_lookup_replication_log_checksum(sync, group, writer_id, tail.number, &chain) &&
+    return tail.chain && sync_lookup_chain_hash(sync, group, writer_id, tail.number, &chain) &&
            chain != tail.chain;
 }
 
@@ -166,7 +165,7 @@ static bool record_is_unverified(const struct region_sync *y, uint32_t group, ui
     const struct region_state *s = *y->state;
     uint64_t chain;
     return number > version_vector_get(&s->groups[group].stable, origin) &&
-           !sync_lookup_replication_log_checksum(y, group, origin, number, &chain);
+           !sync_lookup_chain_hash(y, group, origin, number, &chain);
 }
 
 /* True if a peer region and we may have different records under the same sequence numbers of the
@@ -179,7 +178,7 @@ static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_
                             struct history_position tail)
 {
     const struct region_state *s = *y->state;
-    return sync_peer_log_checksum_differs_from_local(y, group, origin, tail) ||
+    return sync_peer_chain_hash_differs_from_local(y, group, origin, tail) ||
            (s->features.disk_rollback && origin == s->table->origin && !s->table->renewing &&
             tail.number < version_vector_get(&s->groups[group].applied, origin) &&
             record_is_unverified(y, group, origin, tail.number));

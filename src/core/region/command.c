@@ -48,7 +48,7 @@ static uint64_t last_applied_number(void *state, uint32_t group, uint64_t origin
 
 static uint64_t last_chain_hash(void *state, uint32_t group, uint64_t origin)
 {
-    return region_get_checksum_of_applied_log(state, group, origin);
+    return region_get_chain_hash_of_applied_records(state, group, origin);
 }
 
 /* Stores the cluster id and the seal key's fingerprint that the command carries. A changed cluster

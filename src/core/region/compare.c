@@ -480,7 +480,7 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
     /* The source region lacks our entry. If the entry predates the last change of its prefix rule,
      * the source once had it, and so must have deleted it. Store a tombstone, so that no conflict
      * is recorded. reshare.c removes the tombstone later. */
-    if (region_entry_predates_replication_rule_change(*y->state, &here) && c->theirs.n &&
+    if (region_entry_predates_prefix_rule_change(*y->state, &here) && c->theirs.n &&
         !region_prefix_data_may_be_from_backup(*y->state,
                                                region_entry_find_prefix_rule(*y->state, &here))) {
         next.there = THERE_DELETED;
@@ -562,11 +562,11 @@ static void abandon_branch(struct region_sync *y, uint32_t group)
         region_find_retired_writer_id(state_table(s), group, origin);
     if (e && theirs == e->chain)
         region_sync_propose_raft_command(
-            y, (struct region_command){ .kind = REGION_DO_FORKED,
-                                        .group = group,
-                                        .origin = origin,
-                                        .chain =
-                                            region_get_checksum_of_applied_log(s, group, origin) });
+            y, (struct region_command){
+                   .kind = REGION_DO_FORKED,
+                   .group = group,
+                   .origin = origin,
+                   .chain = region_get_chain_hash_of_applied_records(s, group, origin) });
 }
 
 static bool still_valid(const struct region_sync *y, const struct comparison *c)

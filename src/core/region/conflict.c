@@ -31,7 +31,7 @@ static void write_writer(const struct region_state *s, struct jsonw *w, const ch
     jsonw_object_end(w);
 }
 
-void region_store_write_conflict_from_remote(struct region_state *s, const struct region_entry *e)
+void region_store_conflict_entry(struct region_state *s, const struct region_entry *e)
 {
     struct kv_put_result result;
     if (kv_get(s->kv, e->key, 0))
@@ -249,7 +249,7 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
     if (!revoked)
         revocation_erase_destroyed_secret_versions(s, &write, &arena);
     struct region_entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);
-    region_store_write_conflict_from_remote(s, &conflict);
+    region_store_conflict_entry(s, &conflict);
     arena_close(&arena);
 }
 

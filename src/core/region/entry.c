@@ -131,7 +131,7 @@ uint32_t region_entry_replication_group_id(const struct region_state *s,
 {
     if (e->space == REGION_PART) {
         const struct region_prefix_rule *rule =
-            region_find_prefix_rule_for_key(s->table, crdt_get_owning_key_of_component(e->key));
+            region_find_prefix_rule_for_key(s->table, crdt_get_owning_key_of_part(e->key));
         return rule && rule->type ? rule->group : 0;
     }
     return e->space == REGION_KEY ? region_get_replication_group_of_key(s->table, e->key)
@@ -202,7 +202,7 @@ static void store_key(struct region_state *s, uint32_t group, const struct regio
 static void store_part(struct region_state *s, const struct region_entry *e)
 {
     region_begin_store_txn_if_needed(s, e->time_ms, e->author);
-    crdt_flush_merged_value_if_key_differs(s, crdt_get_owning_key_of_component(e->key));
+    crdt_flush_merged_value_if_key_differs(s, crdt_get_owning_key_of_part(e->key));
 }
 
 /* True if storing `e` would erase a revocation marker that we must still resend because its record

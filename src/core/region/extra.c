@@ -36,8 +36,8 @@ static int compare_parts(const void *key, const struct tree_node *node)
 {
     const struct extra_name *name = key;
     const struct non_kv_item *x = (const struct non_kv_item *)(const void *)node;
-    int order = span_compare(crdt_get_owning_key_of_component(name->key),
-                             crdt_get_owning_key_of_component(span_of(x->bytes, x->key_len)));
+    int order = span_compare(crdt_get_owning_key_of_part(name->key),
+                             crdt_get_owning_key_of_part(span_of(x->bytes, x->key_len)));
     return order ? order : compare(key, node);
 }
 

@@ -56,7 +56,7 @@ static bool has_deleted_version(struct region_state *s, struct span ring_key, st
     struct entry_list markers =
         entries_below(s, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &s->out));
     for (size_t i = 0; !found && i < markers.entries.n; i++)
-        found = keyring_tombstone_lists_any_of_key_versions(markers.entries.items[i].value, &keys);
+        found = keyring_deletion_marker_lists_any_version(markers.entries.items[i].value, &keys);
     VEC_CLOSE(&markers.entries, s->alloc);
     return found;
 }
@@ -67,7 +67,7 @@ static void save_if_hidden(struct region_state *s, const struct region_entry *ar
     struct secret_keys keys;
     if (store_key_holds_archived_transit_key(archived->key) &&
         secret_keys_read(archived->value, &s->out, &keys) == ERR_OK &&
-        keyring_tombstone_lists_any_of_key_versions(marker->value, &keys))
+        keyring_deletion_marker_lists_any_version(marker->value, &keys))
         region_store_write_conflict(s, AUTH_GROUP, archived, marker, "revoked");
 }
 
@@ -98,7 +98,7 @@ void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct
     VEC_CLOSE(&others.entries, s->alloc);
 }
 
-void keyring_save_deleted_transit_keys_as_conflicts(struct region_state *s)
+void keyring_save_deleted_keys_after_anti_entropy(struct region_state *s)
 {
     struct entry_list all = entries_below(s, SPAN(KEYRING_KEPT));
     for (size_t i = 0; i < all.entries.n; i++)

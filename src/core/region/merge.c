@@ -154,7 +154,7 @@ enum err anti_entropy_finish_merging_remote_entries(struct region_state *s,
         !heads_acceptable(s, c->group, &heads))
         return ERR_REGION_PENDING;
     if (c->group == AUTH_GROUP)
-        keyring_save_deleted_transit_keys_as_conflicts(s);
+        keyring_save_deleted_keys_after_anti_entropy(s);
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
         struct writer_state *row = region_find_writer_replication_state(s, c->group, h->origin);
         if (!row || h->applied.number < version_vector_get(&g->applied, h->origin))
@@ -236,7 +236,7 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
     /* Record no conflict if our entry `here` was replicated before the prefix's sharing rule last
      * changed. Every region had `here` when the rule changed, so the other region's entry `theirs`
      * is either the same write or a later one, and not a concurrent one. */
-    bool superseded = theirs->there && region_entry_predates_replication_rule_change(s, here);
+    bool superseded = theirs->there && region_entry_predates_prefix_rule_change(s, here);
     anti_entropy_back_up_entry_before_overwrite(s, group, here, theirs);
     region_store_replicated_entry(s, group, theirs);
     if (conflict ||
@@ -333,7 +333,7 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
         return ERR_CORRUPT;
     g->entries++;
     if (entry_is_conflict(&e))
-        region_store_write_conflict_from_remote(s, &e);
+        region_store_conflict_entry(s, &e);
     else if (!c->flag || !replace_outdated(s, c->group, &e))
         merge(s, c->group, &e, s->features.data_loss_recovery && c->number);
     if (e.there == THERE_DELETED && !entry_is_in_vector(&e, &g->applied))

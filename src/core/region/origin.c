@@ -33,7 +33,7 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
     s->rows.items[index].chain = to.chain;
     s->rows.items[index].forgotten = forgotten < to.number ? forgotten : to.number;
     version_vector_close(&s->rows.items[old].seen, s->alloc);
-    region_drop_log_checksums_up_to_record(s, &s->rows.items[old], UINT64_MAX);
+    region_drop_chain_hashes_up_to_record(s, &s->rows.items[old], UINT64_MAX);
     version_vector_set(&g->applied, s->alloc, origin, to.number);
     if (version_vector_get(&g->stable, origin) > to.number)
         version_vector_set(&g->stable, s->alloc, origin, to.number);
@@ -182,7 +182,7 @@ void region_handle_diverged_replication_log(struct region_state *s, const struct
      * those that the regions agreed to keep, and the difference was not detected when the id was
      * retired. Discard all of our copies. */
     if (region_find_retired_writer_id(state_table(s), c->group, c->origin) &&
-        c->chain == region_get_checksum_of_applied_log(s, c->group, c->origin) &&
+        c->chain == region_get_chain_hash_of_applied_records(s, c->group, c->origin) &&
         s->rows.n < ROWS_MAX / 2)
         rewind_to(s, c->group, c->origin, (struct history_position){ 0 }, FATE_REVIEW);
 }

@@ -72,7 +72,7 @@ static void write_own_heads(const struct region_state *s, uint32_t group, struct
         head_write(out, d->origin,
                    (struct history_position){
                        .number = d->number,
-                       .chain = region_get_checksum_of_applied_log(s, group, d->origin) });
+                       .chain = region_get_chain_hash_of_applied_records(s, group, d->origin) });
 }
 
 static bool has_heads(const struct region_sync *y, uint32_t group, struct span heads)
@@ -82,7 +82,7 @@ static bool has_heads(const struct region_sync *y, uint32_t group, struct span h
     for (uint64_t origin; head_read(&in, &origin, &tail);)
         if (version_vector_get(region_applied_version_vector(*y->state, group), origin) <
                 tail.number ||
-            sync_peer_log_checksum_differs_from_local(y, group, origin, tail))
+            sync_peer_chain_hash_differs_from_local(y, group, origin, tail))
             return false;
     return !in.bad;
 }
@@ -337,8 +337,8 @@ static bool write_single_key_head(struct global_quorum_state *q, struct buf *hea
         return false;
     struct region_entry e = region_find_replicated_entry_by_key(s, REGION_KEY, q->need.key);
     struct history_position tail = { .number = e.number };
-    if (e.there && (e.fate || !sync_lookup_replication_log_checksum(q->y, q->group, e.origin,
-                                                                    e.number, &tail.chain)))
+    if (e.there &&
+        (e.fate || !sync_lookup_chain_hash(q->y, q->group, e.origin, e.number, &tail.chain)))
         return false;
     if (e.there)
         head_write(heads, e.origin, tail);

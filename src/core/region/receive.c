@@ -40,7 +40,7 @@ enum region_outcome region_predict_outcome_of_applying_record(const struct regio
         return REGION_BUSY;
     if (r->number > applied + 1)
         return REGION_GAP;
-    if (chain_hash != region_get_checksum_of_applied_log(s, group, writer_id))
+    if (chain_hash != region_get_chain_hash_of_applied_records(s, group, writer_id))
         return REGION_CHAIN;
     if (r->unknown)
         return REGION_KIND;

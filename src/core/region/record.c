@@ -92,7 +92,7 @@ void region_record_encode(const struct region_record *r, struct buf *out)
     }
 }
 
-uint64_t region_add_record_to_log_checksum(uint64_t previous_hash, struct span record)
+uint64_t region_add_record_to_chain_hash(uint64_t previous_hash, struct span record)
 {
     uint8_t bytes[8];
     for (size_t i = 0; i < sizeof(bytes); i++)

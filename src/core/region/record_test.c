@@ -83,9 +83,9 @@ TEST(region_record_bytes_stay)
     EXPECT(span_is(back.ops[0].put.value, "30") && back.ops[0].put.number == 4);
     EXPECT(back.ops[6].origin.common == 90 &&
            span_is(back.ops[6].origin.homes[0].prefix, "confman/"));
-    EXPECT(region_add_record_to_log_checksum(0, buf_all(&bytes)) == 0xe3591887e757d8c4);
-    EXPECT(region_add_record_to_log_checksum(1, buf_all(&bytes)) !=
-           region_add_record_to_log_checksum(0, buf_all(&bytes)));
+    EXPECT(region_add_record_to_chain_hash(0, buf_all(&bytes)) == 0xe3591887e757d8c4);
+    EXPECT(region_add_record_to_chain_hash(1, buf_all(&bytes)) !=
+           region_add_record_to_chain_hash(0, buf_all(&bytes)));
     for (size_t cut = 0; cut < bytes.len; cut++)
         EXPECT(region_record_decode(span_of(bytes.data, cut), &arena, &back) == ERR_CORRUPT);
     buf_u8(&bytes, 0);

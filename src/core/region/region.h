@@ -178,7 +178,7 @@ enum err region_record_decode(struct span bytes, struct arena *arena,
  * Extends the cumulative hash of a writer's records by one encoded record. Equal hashes imply equal
  * histories. The hash before the first record is 0.
  */
-uint64_t region_add_record_to_log_checksum(uint64_t previous_hash, struct span record);
+uint64_t region_add_record_to_chain_hash(uint64_t previous_hash, struct span record);
 
 /* ---- the replication state of a state machine ---- */
 
@@ -201,8 +201,8 @@ struct version_vector region_client_visible_version_vector(const struct region_s
 const struct version_vector *region_get_fully_replicated_positions(const struct region_state *s,
                                                                    uint32_t group);
 /* Returns the cumulative hash of the writer's applied records, or 0 if none is applied. */
-uint64_t region_get_checksum_of_applied_log(const struct region_state *s, uint32_t group,
-                                            uint64_t writer_id);
+uint64_t region_get_chain_hash_of_applied_records(const struct region_state *s, uint32_t group,
+                                                  uint64_t writer_id);
 /* Returns the version vector that the writer `writer_id` had when it wrote the last of its records
  * that this region has applied. */
 const struct version_vector *region_writer_last_known_version_vector(const struct region_state *s,
@@ -271,7 +271,7 @@ int64_t region_clock_skew_wait_ms(const struct region_state *s, uint64_t hlc, in
 /* Returns how often this region's position in a replication stream has jumped, instead of advancing
  * by one record. It jumps when anti-entropy ends, or when diverged records are discarded. Code that
  * sends or receives records must then restart from region_applied_version_vector and
- * region_get_checksum_of_applied_log. */
+ * region_get_chain_hash_of_applied_records. */
 uint64_t region_get_version_vector_reset_count(const struct region_state *s);
 /* True while this region is catching up with the other regions of the replication group. The stored
  * keys may then not match the list of applied replication records (the version vector). */
@@ -322,9 +322,9 @@ struct region_key_metadata region_get_key_replication_metadata(const struct regi
 
 /* The namespace of an entry's name. Stored: append, never renumber. */
 enum region_space { REGION_KEY, REGION_USER, REGION_ROLE, REGION_PART, REGION_SPACES };
-struct span crdt_get_owning_key_of_component(
-    struct span name); /* Returns the key that a CRDT part belongs to. */
-size_t crdt_count_state_components_of_key(const struct region_state *s, struct span key);
+struct span
+crdt_get_owning_key_of_part(struct span name); /* Returns the key that a CRDT part belongs to. */
+size_t crdt_count_parts_of_key(const struct region_state *s, struct span key);
 
 /* ---- conflicts: local keys below confman/conflict/, oldest first ---- */
 

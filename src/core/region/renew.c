@@ -50,9 +50,9 @@ bool region_detect_diverged_history(struct region_sync *sync)
                 return true;
         }
     for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++) {
-        uint64_t chain = region_get_checksum_of_applied_log(s, e->group, e->origin);
+        uint64_t chain = region_get_chain_hash_of_applied_records(s, e->group, e->origin);
         if (region_self_is_in_replication_group(s, e->group) &&
-            sync_peer_log_checksum_differs_from_local(
+            sync_peer_chain_hash_differs_from_local(
                 sync, e->group, e->origin, (struct history_position){ e->last, e->chain })) {
             region_sync_propose_raft_command(sync,
                                              (struct region_command){ .kind = REGION_DO_FORKED,
@@ -78,8 +78,7 @@ static bool end_is_verified(const struct region_sync *y, const struct region_ret
      * numbers. */
     if (e->last > version_vector_get(region_applied_version_vector(s, e->group), e->origin))
         return e->origin != s->table->origin;
-    return sync_lookup_replication_log_checksum(y, e->group, e->origin, e->last, &chain) &&
-           chain == e->chain;
+    return sync_lookup_chain_hash(y, e->group, e->origin, e->last, &chain) && chain == e->chain;
 }
 
 uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *sync,
@@ -148,9 +147,10 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
 static struct history_position own_tail(const struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
-    return (
-        struct history_position){ version_vector_get(&s->groups[group].applied, s->table->origin),
-                                  region_get_checksum_of_applied_log(s, group, s->table->origin) };
+    return (struct history_position){
+        version_vector_get(&s->groups[group].applied, s->table->origin),
+        region_get_chain_hash_of_applied_records(s, group, s->table->origin)
+    };
 }
 
 /* Says whether another region's copy of the replication records that we wrote matches our own copy.
@@ -163,12 +163,11 @@ static enum branch branch_of(const struct region_sync *y, const struct report *r
     const struct region_state *s = *y->state;
     uint64_t origin = s->table->origin, chain;
     if (r->tail.number > own_tail(y, r->group).number ||
-        sync_peer_log_checksum_differs_from_local(y, r->group, origin, r->tail))
+        sync_peer_chain_hash_differs_from_local(y, r->group, origin, r->tail))
         return BRANCH_OTHER;
-    bool unknown =
-        s->table->renewing == REGION_END_FORKED &&
-        r->tail.number > version_vector_get(&s->groups[r->group].stable, origin) &&
-        !sync_lookup_replication_log_checksum(y, r->group, origin, r->tail.number, &chain);
+    bool unknown = s->table->renewing == REGION_END_FORKED &&
+                   r->tail.number > version_vector_get(&s->groups[r->group].stable, origin) &&
+                   !sync_lookup_chain_hash(y, r->group, origin, r->tail.number, &chain);
     return unknown ? BRANCH_UNKNOWN : BRANCH_OURS;
 }
 
@@ -244,7 +243,7 @@ static void end_group(struct region_sync *y, struct bisection *b)
         regions_all_confirmed_min_cluster_version(t))
         e->uncertain = 1;
     if (b->common != e->last.number)
-        sync_lookup_replication_log_checksum(y, b->group, t->origin, b->common, &e->common.chain);
+        sync_lookup_chain_hash(y, b->group, t->origin, b->common, &e->common.chain);
     if (own_tail(y, b->group).number > b->common)
         e->rewinds =
             UINT32_C(1) << region_find_index_by_name(&t->next.table, regions_local_name(t));
@@ -281,9 +280,7 @@ static void narrow_bisection(struct region_sync *y, struct bisection *b)
     uint64_t number = next_probe(b, y->exchange.serial), theirs = decoder_read_u64(&y->exchange.in),
              ours;
     uint64_t stable = version_vector_get(&s->groups[b->group].stable, s->table->origin);
-    bool known =
-        sync_lookup_replication_log_checksum(y, b->group, s->table->origin, number, &ours) &&
-        theirs;
+    bool known = sync_lookup_chain_hash(y, b->group, s->table->origin, number, &ours) && theirs;
     if (known && ours != theirs) {
         b->high = number - 1;
         b->diverged = true;

@@ -21,7 +21,7 @@ const struct region_prefix_rule *region_entry_find_prefix_rule(const struct regi
                                                                const struct region_entry *e)
 {
     if (e->space == REGION_PART)
-        return region_find_prefix_rule_for_key(s->table, crdt_get_owning_key_of_component(e->key));
+        return region_find_prefix_rule_for_key(s->table, crdt_get_owning_key_of_part(e->key));
     return e->space == REGION_KEY ? region_find_prefix_rule_for_key(s->table, e->key) : NULL;
 }
 
@@ -49,8 +49,8 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
             (!rule->previous_group && !span_equal(rule->founder, regions_local_name(s->table))));
 }
 
-bool region_entry_predates_replication_rule_change(const struct region_state *s,
-                                                   const struct region_entry *e)
+bool region_entry_predates_prefix_rule_change(const struct region_state *s,
+                                              const struct region_entry *e)
 {
     const struct region_prefix_rule *rule =
         e->fate == FATE_UNSTAMPED && e->hlc ? region_entry_find_prefix_rule(s, e) : NULL;
@@ -95,7 +95,7 @@ bool region_resent_entry_is_older_than_local(const struct region_state *s,
                                              const struct region_entry *resent,
                                              const struct region_entry *local)
 {
-    return region_entry_predates_replication_rule_change(s, local) &&
+    return region_entry_predates_prefix_rule_change(s, local) &&
            is_copy(s, region_entry_find_prefix_rule(s, resent), resent) &&
            resent->time_ms < local->time_ms;
 }
@@ -323,8 +323,7 @@ bool region_key_lacks_replication_metadata(const struct region_state *s,
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     if (!rule || e->space != REGION_KEY || e->there != THERE_VALUE || keys_is_reserved(e->key))
         return false;
-    return rule->type ? !crdt_count_state_components_of_key(s, e->key)
-                      : !e->hlc && is_settled(s, rule);
+    return rule->type ? !crdt_count_parts_of_key(s, e->key) : !e->hlc && is_settled(s, rule);
 }
 
 void region_delete_leftover_key_after_sharing_change(struct region_state *s, uint8_t space,
@@ -341,7 +340,7 @@ void region_delete_leftover_key_after_sharing_change(struct region_state *s, uin
     if (outdated && region_key_existed_before_prefix_was_shared(s, &here))
         return;
     if ((listed && !founder_has_newer_keys(s, rule)) ||
-        !region_entry_predates_replication_rule_change(s, &here))
+        !region_entry_predates_prefix_rule_change(s, &here))
         region_store_write_conflict(s, rule->group, &here, &none, NULL);
     s->counts.repaired += stray && listed && !region_is_catching_up(s, rule->group);
 }

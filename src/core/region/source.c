@@ -85,7 +85,7 @@ static bool handle_chain(struct anti_entropy_server *x, struct decoder *in)
     uint64_t origin = decoder_read_u64(in), number = decoder_read_varint(in), chain;
     if (!decoder_consumed_all_input(in) || !peer_may_read(x, group))
         return false;
-    sync_lookup_replication_log_checksum(x->sync, group, origin, number, &chain);
+    sync_lookup_chain_hash(x->sync, group, origin, number, &chain);
     buf_u64(&x->body, chain);
     return true;
 }
@@ -135,7 +135,7 @@ static bool handle_open(struct anti_entropy_server *x, struct decoder *in)
     if (fork) {
         x->kind = MESSAGE_FORKED;
         buf_u64(&x->body, fork);
-        buf_u64(&x->body, region_get_checksum_of_applied_log(s, group, fork));
+        buf_u64(&x->body, region_get_chain_hash_of_applied_records(s, group, fork));
     } else {
         region_encode_group_replication_positions(s, group, true, &x->body);
     }

@@ -33,7 +33,7 @@ void region_state_close(struct region_state *s)
     non_kv_items_free(s);
     for (size_t i = 0; i < s->rows.n; i++) {
         version_vector_close(&s->rows.items[i].seen, s->alloc);
-        region_drop_log_checksums_up_to_record(s, &s->rows.items[i], UINT64_MAX);
+        region_drop_chain_hashes_up_to_record(s, &s->rows.items[i], UINT64_MAX);
     }
     for (struct group *g = s->groups; g <= s->groups + REGION_GROUPS_MAX; g++) {
         version_vector_close(&g->applied, s->alloc);
@@ -130,8 +130,8 @@ static void drop_hashes(struct region_state *s, struct hash_run *run, uint64_t l
  * all regions have confirmed the records. If there are too many, the oldest and the newest are
  * kept, and those in the middle are dropped. Only the hash at each peer's position is needed. A
  * peer that has long been cut off is near the oldest record, and the others are near the newest. */
-void region_save_log_checksum_at_record(struct region_state *s, struct writer_state *writer,
-                                        uint64_t record_number)
+void region_save_chain_hash_at_record(struct region_state *s, struct writer_state *writer,
+                                      uint64_t record_number)
 {
     bool full = writer->newest.hashes.n || writer->oldest.hashes.n >= OWN_HASHES_MAX;
     struct hash_run *run = full ? &writer->newest : &writer->oldest;
@@ -143,8 +143,7 @@ void region_save_log_checksum_at_record(struct region_state *s, struct writer_st
         VEC_PUSH(&run->hashes, s->alloc, writer->chain);
 }
 
-uint64_t region_find_log_checksum_at_record(const struct writer_state *writer,
-                                            uint64_t record_number)
+uint64_t region_find_chain_hash_at_record(const struct writer_state *writer, uint64_t record_number)
 {
     const struct hash_run *run = writer->newest.hashes.n && record_number >= writer->newest.first
                                      ? &writer->newest
@@ -153,8 +152,8 @@ uint64_t region_find_log_checksum_at_record(const struct writer_state *writer,
     return kept ? run->hashes.items[record_number - run->first] : 0;
 }
 
-void region_drop_log_checksums_up_to_record(struct region_state *s, struct writer_state *writer,
-                                            uint64_t last_record_number)
+void region_drop_chain_hashes_up_to_record(struct region_state *s, struct writer_state *writer,
+                                           uint64_t last_record_number)
 {
     drop_hashes(s, &writer->oldest, last_record_number);
     drop_hashes(s, &writer->newest, last_record_number);
@@ -205,9 +204,9 @@ void region_advance_fully_replicated_positions(struct region_state *s, uint32_t 
         version_vector_set(&g->stable, s->alloc, dot.origin, dot.number);
         struct writer_state *row = region_find_writer_replication_state(s, group, dot.origin);
         if (row)
-            region_drop_log_checksums_up_to_record(s, row, dot.number);
+            region_drop_chain_hashes_up_to_record(s, row, dot.number);
     }
-    region_prune_superseded_home_region_changes(s->table, group, &g->stable);
+    region_prune_superseded_home_moves(s->table, group, &g->stable);
     g->unswept = true;
 }
 
@@ -401,8 +400,8 @@ enum err region_check_has_complete_copy_of_configs(const struct region_state *s)
     return region_key_awaits_initial_sync(s, REGION_OWN_RULE) ? ERR_REGION_JOINING : ERR_OK;
 }
 
-uint64_t region_get_checksum_of_applied_log(const struct region_state *s, uint32_t group,
-                                            uint64_t writer_id)
+uint64_t region_get_chain_hash_of_applied_records(const struct region_state *s, uint32_t group,
+                                                  uint64_t writer_id)
 {
     const struct writer_state *row = region_find_writer_replication_state(s, group, writer_id);
     return row ? row->chain : 0;

@@ -187,16 +187,16 @@ uint32_t region_find_or_add_writer_replication_state(struct region_state *s, uin
                                                      uint64_t writer_id);
 /* Saves the current cumulative hash (writer->chain) as the hash for this region's record
  * `record_number`, so that it can later be compared with other regions' copies. */
-void region_save_log_checksum_at_record(struct region_state *s, struct writer_state *writer,
-                                        uint64_t record_number);
+void region_save_chain_hash_at_record(struct region_state *s, struct writer_state *writer,
+                                      uint64_t record_number);
 /* Returns the cumulative hash of the writer's replication records up to `record_number`, or 0 if
  * that hash is not stored. */
-uint64_t region_find_log_checksum_at_record(const struct writer_state *writer,
-                                            uint64_t record_number);
+uint64_t region_find_chain_hash_at_record(const struct writer_state *writer,
+                                          uint64_t record_number);
 /* Drops the stored cumulative hashes for the writer's replication records up to
  * `last_record_number`. */
-void region_drop_log_checksums_up_to_record(struct region_state *s, struct writer_state *writer,
-                                            uint64_t last_record_number);
+void region_drop_chain_hashes_up_to_record(struct region_state *s, struct writer_state *writer,
+                                           uint64_t last_record_number);
 /* True if this region is a member of the replication group. */
 bool region_self_is_in_replication_group(const struct region_state *s, uint32_t group);
 /* True if this region has applied all records in the version vector v, except those that are
@@ -422,7 +422,7 @@ void conflict_save_write_undone_by_revocation(struct region_state *s,
 /* Deletes the stored conflict that holds the losing write `loser`, if there is one. */
 void region_remove_write_conflict(struct region_state *s, const struct region_entry *loser);
 /* Stores the encoded conflict `e` under its key, unless that key already exists. */
-void region_store_write_conflict_from_remote(struct region_state *s, const struct region_entry *e);
+void region_store_conflict_entry(struct region_state *s, const struct region_entry *e);
 
 /* ---- keyring.c ---- */
 
@@ -442,7 +442,7 @@ void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct
 /* Anti-entropy may copy archived versions of a Vault transit key that another region has deleted.
  * The deletion makes them unusable, so this saves them as conflicts. Call it when the anti-entropy
  * run ends, before the version vector advances. */
-void keyring_save_deleted_transit_keys_as_conflicts(struct region_state *s);
+void keyring_save_deleted_keys_after_anti_entropy(struct region_state *s);
 /* True if `e` holds archived versions of a transit key, which must be saved in a conflict if a
  * concurrent deletion removes them. */
 bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
@@ -701,8 +701,8 @@ bool region_entry_written_under_old_prefix_rule(const struct region_state *s, ui
 /* True if `e` was replicated before the last change to how its key prefix is shared. Every region
  * that shared the prefix at that time had `e`, because such a change waits until they all have the
  * same writes. */
-bool region_entry_predates_replication_rule_change(const struct region_state *s,
-                                                   const struct region_entry *e);
+bool region_entry_predates_prefix_rule_change(const struct region_state *s,
+                                              const struct region_entry *e);
 /* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that
  * rule was replaced. */
 void region_save_conflict_for_old_sharing_rule_write(struct region_state *s,

@@ -7,12 +7,12 @@ static void keep_hashes(struct region_state *s, uint64_t first, uint64_t last)
 {
     struct writer_state *row = &s->rows.items[0];
     for (row->chain = first; row->chain <= last; row->chain++)
-        region_save_log_checksum_at_record(s, row, row->chain);
+        region_save_chain_hash_at_record(s, row, row->chain);
 }
 
 static bool has_hashes(const struct region_state *s, uint64_t first, uint64_t last)
 {
-    while (first <= last && region_find_log_checksum_at_record(&s->rows.items[0], first) == first)
+    while (first <= last && region_find_chain_hash_at_record(&s->rows.items[0], first) == first)
         first++;
     return first > last;
 }
@@ -43,12 +43,12 @@ TEST(region_state_keeps_oldest_and_newest_hashes)
     keep_hashes(s, 1, LAST);
     s = reload(s);
     EXPECT(has_hashes(s, 1, MAX) && has_hashes(s, LAST - MAX + 1, LAST));
-    EXPECT(!region_find_log_checksum_at_record(&s->rows.items[0], 2 * MAX));
+    EXPECT(!region_find_chain_hash_at_record(&s->rows.items[0], 2 * MAX));
 
-    region_drop_log_checksums_up_to_record(s, &s->rows.items[0], 2 * MAX);
+    region_drop_chain_hashes_up_to_record(s, &s->rows.items[0], 2 * MAX);
     keep_hashes(s, LAST + 1, LAST + 10);
     s = reload(s);
-    EXPECT(!region_find_log_checksum_at_record(&s->rows.items[0], 1) &&
+    EXPECT(!region_find_chain_hash_at_record(&s->rows.items[0], 1) &&
            has_hashes(s, LAST - MAX + 1, LAST + 10));
     region_state_close(s);
     kv_close(kv);

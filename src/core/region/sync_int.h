@@ -221,15 +221,14 @@ bool sync_caught_up_with_peer(const struct region_sync *sync, const struct sync_
                               uint32_t group, int64_t since_ms);
 /* Looks up the cumulative hash of a writer's records up to `record_number`. Returns false if
  * unknown. */
-bool sync_lookup_replication_log_checksum(const struct region_sync *sync, uint32_t group,
-                                          uint64_t writer_id, uint64_t record_number,
-                                          uint64_t *out);
+bool sync_lookup_chain_hash(const struct region_sync *sync, uint32_t group, uint64_t writer_id,
+                            uint64_t record_number, uint64_t *out);
 /*
  * True if the local cumulative hash of the writer's records up to tail.number differs from
  * tail.chain. False if either hash is unknown.
  */
-bool sync_peer_log_checksum_differs_from_local(const struct region_sync *sync, uint32_t group,
-                                               uint64_t writer_id, struct history_position tail);
+bool sync_peer_chain_hash_differs_from_local(const struct region_sync *sync, uint32_t group,
+                                             uint64_t writer_id, struct history_position tail);
 /* Detects a fork by comparing our chain hashes with those in a peer region's `positions`. Returns
  * the id of a writer whose records differ, or 0 if there is none.
  *

@@ -299,8 +299,8 @@ static void restore_superseded(struct regions *r, struct prefix_home *h)
     *newest = r->superseded.items[--r->superseded.n];
 }
 
-void region_prune_superseded_home_region_changes(struct regions *r, uint32_t group,
-                                                 const struct version_vector *stable)
+void region_prune_superseded_home_moves(struct regions *r, uint32_t group,
+                                        const struct version_vector *stable)
 {
     for (size_t i = 0; i < r->homes.n && r->superseded.n; i++) {
         const struct prefix_home *h = &r->homes.items[i];

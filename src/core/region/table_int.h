@@ -200,8 +200,8 @@ void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint
                                          uint64_t record_number);
 /* Forgets a prefix's earlier home region moves once its latest move has reached all regions, as
  * shown by the version vector `stable`. Does so for each prefix in the replication group. */
-void region_prune_superseded_home_region_changes(struct regions *r, uint32_t group,
-                                                 const struct version_vector *stable);
+void region_prune_superseded_home_moves(struct regions *r, uint32_t group,
+                                        const struct version_vector *stable);
 /* Forgets the home region, and its past moves, of each key prefix that the new region table `t`
  * stops sharing or shares under a different rule. */
 void region_clear_home_regions_of_changed_prefixes(struct regions *r, const struct region_table *t);

@@ -58,18 +58,18 @@ struct crdt {
 
 /* ---- typed_part.c ---- */
 
-bool crdt_deserialize_state_component(const struct region_entry *e, struct span *key,
-                                      struct crdt_part *out);
+bool crdt_decode_part_from_entry(const struct region_entry *e, struct span *key,
+                                 struct crdt_part *out);
 /* Encodes one part of the CRDT value at `key`, such as a set element, as an entry that can be
  * replicated. The result's key and value point into s->scratch. */
-struct region_entry crdt_serialize_state_component(struct region_state *s, struct span key,
-                                                   const struct crdt_part *p);
+struct region_entry crdt_encode_part_as_entry(struct region_state *s, struct span key,
+                                              const struct crdt_part *p);
 struct crdt *crdt_load_state_of_key(const struct region_state *s, struct span key,
                                     struct arena *arena);
 /* Finds or adds one part of a CRDT value, such as a set element, and marks it as changed. The tag,
  * text, id and writer id of `name` identify the part. The pointer is valid until another part is
  * added. */
-struct crdt_part *crdt_find_or_add_component_for_update(struct crdt *crdt, struct crdt_part name);
+struct crdt_part *crdt_find_or_add_part_for_update(struct crdt *crdt, struct crdt_part name);
 
 /* ---- typed_view.c ---- */
 
@@ -104,6 +104,5 @@ bool crdt_describe_lost_write_as_json_op(struct region_state *s, struct region_e
 /* ---- typed_write.c ---- */
 
 /* Returns the CRDT that the current command wrote as `v`, with its changed parts marked. */
-const struct crdt *crdt_get_components_changed_by_write(struct region_state *s,
-                                                        const struct kv_version *v,
-                                                        struct arena *arena);
+const struct crdt *crdt_get_parts_changed_by_write(struct region_state *s,
+                                                   const struct kv_version *v, struct arena *arena);

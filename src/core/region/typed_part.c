@@ -2,7 +2,7 @@
  * total in a counter. */
 #include "core/region/typed.h"
 
-struct span crdt_get_owning_key_of_component(struct span name)
+struct span crdt_get_owning_key_of_part(struct span name)
 {
     struct span key;
     return span_sized(&name, SIZE_MAX, &key) ? key : SPAN_NONE;
@@ -11,8 +11,8 @@ struct span crdt_get_owning_key_of_component(struct span name)
 /* Decodes a CRDT part, such as a set element, and sets *key to the CRDT key that it belongs to. The
  * timestamp and writer id in e->key are big-endian, so that parts sort in the order in which they
  * were written. */
-bool crdt_deserialize_state_component(const struct region_entry *e, struct span *key,
-                                      struct crdt_part *out)
+bool crdt_decode_part_from_entry(const struct region_entry *e, struct span *key,
+                                 struct crdt_part *out)
 {
     enum { IDS = 1 + 2 * sizeof(uint64_t) };
     struct decoder name = { .rest = e->key }, value = { .rest = e->value };
@@ -31,8 +31,8 @@ bool crdt_deserialize_state_component(const struct region_entry *e, struct span 
     return !name.bad && (out->gone || !value.bad);
 }
 
-struct region_entry crdt_serialize_state_component(struct region_state *s, struct span key,
-                                                   const struct crdt_part *p)
+struct region_entry crdt_encode_part_as_entry(struct region_state *s, struct span key,
+                                              const struct crdt_part *p)
 {
     struct buf *b = &s->scratch;
     buf_reset(b);
@@ -78,7 +78,7 @@ static int compare(const struct crdt_part *a, const struct crdt_part *b)
     return (a->origin > b->origin) - (a->origin < b->origin);
 }
 
-struct crdt_part *crdt_find_or_add_component_for_update(struct crdt *crdt, struct crdt_part name)
+struct crdt_part *crdt_find_or_add_part_for_update(struct crdt *crdt, struct crdt_part name)
 {
     size_t at = 0;
     while (at < crdt->n && compare(&crdt->parts[at], &name) < 0)
@@ -103,7 +103,7 @@ static size_t collect(struct tree_node *node, struct span key, bool before, bool
     while (node) {
         struct non_kv_item *x = (struct non_kv_item *)(void *)node;
         struct span name = span_of(x->bytes, x->key_len), its_key;
-        int order = before && after ? 0 : span_compare(key, crdt_get_owning_key_of_component(name));
+        int order = before && after ? 0 : span_compare(key, crdt_get_owning_key_of_part(name));
         struct crdt_part part;
         if (order == 0) {
             struct region_entry e = {
@@ -111,7 +111,7 @@ static size_t collect(struct tree_node *node, struct span key, bool before, bool
             };
             n += collect(node->child[0], key, before, true, t) + 1;
             before = true;
-            if (t && crdt_deserialize_state_component(&e, &its_key, &part)) {
+            if (t && crdt_decode_part_from_entry(&e, &its_key, &part)) {
                 part.stored = x;
                 *insert(t, t->n) = part;
             }
@@ -132,7 +132,7 @@ struct crdt *crdt_load_state_of_key(const struct region_state *s, struct span ke
     return t;
 }
 
-size_t crdt_count_state_components_of_key(const struct region_state *s, struct span key)
+size_t crdt_count_parts_of_key(const struct region_state *s, struct span key)
 {
     return collect(s->parts.root, key, false, false, NULL);
 }

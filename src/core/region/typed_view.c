@@ -152,7 +152,7 @@ static struct region_entry value_entry(struct region_state *s, const struct crdt
                                        const struct crdt_part *p)
 {
     struct region_entry e = region_find_replicated_entry_by_key(
-        s, REGION_PART, crdt_serialize_state_component(s, t->key, p).key);
+        s, REGION_PART, crdt_encode_part_as_entry(s, t->key, p).key);
     e.space = REGION_KEY;
     e.key = t->key;
     e.value = p->value;
@@ -260,8 +260,8 @@ bool crdt_describe_lost_write_as_json_op(struct region_state *s, struct region_e
     struct crdt_part p, kept;
     struct span key;
     struct jsonw w;
-    if (!crdt_deserialize_state_component(winner, &key, &kept) ||
-        !crdt_deserialize_state_component(loser, &key, &p) ||
+    if (!crdt_decode_part_from_entry(winner, &key, &kept) ||
+        !crdt_decode_part_from_entry(loser, &key, &p) ||
         (p.tag == TAG_TRANSFER && !s->features.data_loss_recovery) ||
         (p.tag == TAG_EXISTS && !p.gone))
         return false;

@@ -48,7 +48,7 @@ static enum err plan_count(struct operation *o)
     struct crdt_part total = { .tag = TAG_TOTAL,
                                .origin = o->fresh.origin,
                                .region = o->fresh.region };
-    return add_to_part(crdt_find_or_add_component_for_update(o->t, total), amount);
+    return add_to_part(crdt_find_or_add_part_for_update(o->t, total), amount);
 }
 
 static enum err transfer_share(struct operation *o, struct span from, struct span to,
@@ -65,7 +65,7 @@ static enum err transfer_share(struct operation *o, struct span from, struct spa
                               .origin = o->fresh.origin,
                               .region = to,
                               .value = from };
-    return add_to_part(crdt_find_or_add_component_for_update(o->t, gift), amount);
+    return add_to_part(crdt_find_or_add_part_for_update(o->t, gift), amount);
 }
 
 /* True if this region may take over the share of a bounded counter that the region `from` holds.
@@ -155,11 +155,11 @@ static enum err plan_set(struct operation *o)
             drop(&t->parts[i]);
     o->fresh.tag = TAG_EXISTS;
     if (!t->n || t->parts[0].tag != TAG_EXISTS)
-        crdt_find_or_add_component_for_update(t, o->fresh);
+        crdt_find_or_add_part_for_update(t, o->fresh);
     o->fresh.tag = TAG_MEMBER;
     for (uint32_t i = 0; add && i < add->n; i++) {
         o->fresh.text = add->items[i].text;
-        crdt_find_or_add_component_for_update(t, o->fresh);
+        crdt_find_or_add_part_for_update(t, o->fresh);
     }
     return add && count_elements(t) > REGION_SET_MAX ? ERR_REGION_VALUE_LIMIT : ERR_OK;
 }
@@ -182,7 +182,7 @@ static enum err plan_siblings(struct operation *o)
     buf_reset(&o->s->scratch);
     jdoc_write(value, &o->s->scratch);
     o->fresh.value = arena_copy(o->t->arena, buf_all(&o->s->scratch));
-    crdt_find_or_add_component_for_update(o->t, o->fresh);
+    crdt_find_or_add_part_for_update(o->t, o->fresh);
     return o->fresh.value.len > REGION_SIBLING_MAX ? ERR_REGION_VALUE_LIMIT : ERR_OK;
 }
 
@@ -190,11 +190,11 @@ static enum err plan_max_or_min(struct operation *o)
 {
     if (!amount_of(o->body, &o->fresh.amount))
         return ERR_REGION_TYPE;
-    crdt_find_or_add_component_for_update(o->t, o->fresh);
+    crdt_find_or_add_part_for_update(o->t, o->fresh);
     int64_t best = crdt_find_winning_write_by_merge_policy(o->t)->amount;
     for (size_t i = 0; i < o->t->n; i++)
         drop(&o->t->parts[i]);
-    crdt_find_or_add_component_for_update(o->t, o->fresh)->amount = best;
+    crdt_find_or_add_part_for_update(o->t, o->fresh)->amount = best;
     return ERR_OK;
 }
 
@@ -214,7 +214,7 @@ static enum err plan_parts(struct region_state *s, struct crdt *t, struct span t
     struct jdoc_fault fault;
     struct jdoc *body;
     if (t->type == REGION_TYPE_FIRST) {
-        crdt_find_or_add_component_for_update(t, o.fresh)->value = text;
+        crdt_find_or_add_part_for_update(t, o.fresh)->value = text;
         return t->n > 1 ? ERR_REGION_TAKEN : ERR_OK;
     }
     if (jdoc_read(text, t->arena, &body, &fault) != ERR_OK ||
@@ -278,9 +278,8 @@ enum err region_rewrite_txn_crdt_ops_as_puts(struct region_state *s, struct kv_t
 /* Returns the CRDT that was written as `v`, with its changed parts marked. If `v` deletes a
  * counter, the counter is reset. If it deletes another CRDT, all parts that this region knows of
  * are deleted. */
-const struct crdt *crdt_get_components_changed_by_write(struct region_state *s,
-                                                        const struct kv_version *v,
-                                                        struct arena *arena)
+const struct crdt *crdt_get_parts_changed_by_write(struct region_state *s,
+                                                   const struct kv_version *v, struct arena *arena)
 {
     for (const struct crdt *t = s->plans; t && !v->tombstone; t = t->next)
         if (span_equal(t->key, kv_key(v)))
@@ -293,7 +292,7 @@ const struct crdt *crdt_get_components_changed_by_write(struct region_state *s,
             drop(&t->parts[i]);
         if (t->type != REGION_TYPE_COUNTER || p.tag != TAG_TOTAL)
             continue;
-        struct crdt_part *reset = crdt_find_or_add_component_for_update(
+        struct crdt_part *reset = crdt_find_or_add_part_for_update(
             t, (struct crdt_part){ .tag = TAG_RESET, .id = p.origin, .origin = s->table->origin });
         reset->serial = p.serial;
         reset->amount = p.amount;

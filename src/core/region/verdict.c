@@ -85,7 +85,7 @@ static void check_put(struct check *j, const struct kv_put *put)
 static void check_key_deletion(struct check *j, struct span key)
 {
     uint8_t type = region_get_crdt_type_of_key(j->state->table, key);
-    size_t parts = type ? crdt_count_state_components_of_key(j->state, key) : 0;
+    size_t parts = type ? crdt_count_parts_of_key(j->state, key) : 0;
     j->out->ops += parts;
     j->out->bytes += parts * (PART_OVERHEAD_BYTES + key.len);
     /* Exempt the server's own deletions of AppRole secret IDs and revocation records from the limit

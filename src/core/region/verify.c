@@ -61,7 +61,7 @@ static bool verify_stream(struct region_sync *y, struct fork_check *v, const str
     struct region_record_id last = {
         h->origin, version_vector_get(region_applied_version_vector(s, v->group), h->origin)
     };
-    uint64_t chain = region_get_checksum_of_applied_log(s, v->group, h->origin);
+    uint64_t chain = region_get_chain_hash_of_applied_records(s, v->group, h->origin);
     /* This writer needs no further check if any of these holds:
      * - The source region has no more of its records than we do.
      * - Our hash is 0: we have already found a fork and discarded the records.

@@ -30,9 +30,9 @@ void region_advance_applied_position(struct region_state *s, uint32_t group, uin
     struct region_applied_record written = { group, writer_id, r->number, row->chain,
                                              arena_copy(&s->out, bytes) };
     VEC_PUSH(&s->written, s->alloc, written);
-    row->chain = region_add_record_to_log_checksum(row->chain, bytes);
+    row->chain = region_add_record_to_chain_hash(row->chain, bytes);
     if (s->features.disk_rollback && writer_id == s->table->origin)
-        region_save_log_checksum_at_record(s, row, r->number);
+        region_save_chain_hash_at_record(s, row, r->number);
     for (size_t i = 0; i < r->deps.n; i++)
         version_vector_set(&row->seen, s->alloc, r->deps.items[i].origin, r->deps.items[i].number);
     version_vector_set(&s->groups[group].applied, s->alloc, writer_id, r->number);
@@ -127,7 +127,7 @@ static void store_changed_parts(struct region_state *s, const struct crdt *t,
     for (size_t i = 0; i < t->n; i++) {
         if (!t->parts[i].changed)
             continue;
-        struct region_entry e = crdt_serialize_state_component(s, t->key, &t->parts[i]);
+        struct region_entry e = crdt_encode_part_as_entry(s, t->key, &t->parts[i]);
         e.time_ms = about->time_ms;
         e.author = about->author;
         if (!non_kv_item_try_overwrite_in_place(s, t->parts[i].stored, &e, s->stamp))
@@ -147,7 +147,7 @@ void region_replicate_changes_after_local_write(struct region_state *s,
         const struct kv_version *v = changes[i].now;
         bool last = i + 1 == n || kv_get(s->kv, kv_key(v), 0) == (v->tombstone ? NULL : v);
         if (last && !v->stamped && region_get_crdt_type_of_key(s->table, kv_key(v)))
-            store_changed_parts(s, crdt_get_components_changed_by_write(s, v, arena), about, &ops);
+            store_changed_parts(s, crdt_get_parts_changed_by_write(s, v, arena), about, &ops);
         if (!last || !region_get_replication_group_of_key(s->table, kv_key(v)))
             continue;
         struct region_entry e = region_entry_from_kv_version(s, v);

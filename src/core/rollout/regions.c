@@ -59,8 +59,8 @@ static bool is_current(const struct rollout_region_report *seen, const struct ro
            seen->bound == rollout_current_wave_bound(s);
 }
 
-void rollout_update_from_local_region_status(struct rollout *r,
-                                             const struct rollout_region_report *own)
+void rollout_update_from_own_region_report(struct rollout *r,
+                                           const struct rollout_region_report *own)
 {
     r->stopped = own->verdict == ROLLOUT_BREAKS;
     if (is_current(own, &r->state)) {

@@ -132,8 +132,8 @@ static inline int64_t rollout_current_wave_bound(const struct rollout_state *s)
     return s->n_waves ? s->bounds[s->n_waves - 1] : 0;
 }
 /* Copies the stop flag and the client counts from this region's own report into the rollout. */
-void rollout_update_from_local_region_status(struct rollout *r,
-                                             const struct rollout_region_report *local_report);
+void rollout_update_from_own_region_report(struct rollout *r,
+                                           const struct rollout_region_report *local_report);
 /* Replaces *worst with the candidate if the candidate's verdict is worse. */
 void rollout_keep_worse_gate_result(struct rollout_gate_result *worst,
                                     struct rollout_gate_result candidate);

@@ -126,7 +126,7 @@ static const struct rollout_set *set_load(const struct kv *kv, int64_t revision,
             continue;
         struct rollout_region_report own =
             rollout_region_report_load(kv, region, r->id, revision, arena);
-        rollout_update_from_local_region_status(r, &own);
+        rollout_update_from_own_region_report(r, &own);
         s->items[s->n++] = r;
     }
     return s;

@@ -74,7 +74,7 @@ uint64_t keyring_key_fingerprint(const struct secret_key *k)
     return siphash(key, k->material, SPAN_NONE);
 }
 
-bool keyring_tombstone_lists_key_fingerprint(struct span marker, uint64_t fingerprint)
+bool keyring_deletion_marker_lists_fingerprint(struct span marker, uint64_t fingerprint)
 {
     uint64_t listed;
     while (span_u64(&marker, &listed))
@@ -83,11 +83,11 @@ bool keyring_tombstone_lists_key_fingerprint(struct span marker, uint64_t finger
     return false;
 }
 
-bool keyring_tombstone_lists_any_of_key_versions(struct span marker, const struct secret_keys *keys)
+bool keyring_deletion_marker_lists_any_version(struct span marker, const struct secret_keys *keys)
 {
     for (size_t i = 0; i < keys->n; i++)
-        if (keyring_tombstone_lists_key_fingerprint(marker,
-                                                    keyring_key_fingerprint(&keys->items[i])))
+        if (keyring_deletion_marker_lists_fingerprint(marker,
+                                                      keyring_key_fingerprint(&keys->items[i])))
             return true;
     return false;
 }

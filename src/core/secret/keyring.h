@@ -53,10 +53,9 @@ int64_t keyring_next_version(int64_t last, int64_t failover_epoch);
 uint64_t keyring_key_fingerprint(const struct secret_key *k);
 /* True if `marker`, the stored record of a transit key's deletion (KEYRING_DELETED), lists the key
  * version with this fingerprint. */
-bool keyring_tombstone_lists_key_fingerprint(struct span marker, uint64_t fingerprint);
+bool keyring_deletion_marker_lists_fingerprint(struct span marker, uint64_t fingerprint);
 /* True if `marker` lists the fingerprint of at least one of `keys`. */
-bool keyring_tombstone_lists_any_of_key_versions(struct span marker,
-                                                 const struct secret_keys *keys);
+bool keyring_deletion_marker_lists_any_version(struct span marker, const struct secret_keys *keys);
 /* True if the transit key `before` has a version that `after`, which may be empty, lacks. */
 bool keyring_update_drops_versions(struct span before, struct span after, struct arena *arena);
 

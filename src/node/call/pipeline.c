@@ -433,7 +433,7 @@ void call_commit(struct call_request *request, const struct request *r)
         call_refuse(request, e);
 }
 
-enum err call_commit_pipelined_txn(struct call_request *request, const struct kv_txn *txn)
+enum err call_propose_txn_without_waiting(struct call_request *request, const struct kv_txn *txn)
 {
     struct call *call = request->call;
     CHECK(call->work != &request->work);

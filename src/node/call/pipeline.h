@@ -212,8 +212,8 @@ void call_commit(struct call_request *request, const struct request *r);
  *
  * The handler must have pushed its own work item (work.h), which receives the replies. If this
  * function fails, the handler must answer the call. */
-enum err call_commit_pipelined_txn(struct call_request *request,
-                                   const struct kv_txn *txn) MUST_CHECK;
+enum err call_propose_txn_without_waiting(struct call_request *request,
+                                          const struct kv_txn *txn) MUST_CHECK;
 
 /* Waits for a read index in a request that started without one, for example before it reports that
  * something does not exist. Returns true if the state is recent enough to continue. On false the

@@ -239,7 +239,8 @@ static bool verify_and_end(struct node *n, struct running *r, const struct batch
     struct change_author author = { n, kv_author(n->machine.kv, b->head) };
     struct config_callbacks world = config_make_callbacks_to_validate_as_author(&author);
     const char *why;
-    if (batch_verification_continue(&r->verification, &world, b, n->machine.kv, &n->turn, &why))
+    if (batch_verification_check_next_configs(&r->verification, &world, b, n->machine.kv, &n->turn,
+                                              &why))
         return true;
     put_state(n, b, why ? BATCH_STOPPED : BATCH_DONE, why);
     return false;

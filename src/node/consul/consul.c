@@ -897,7 +897,7 @@ static void raise_index_after_member_change(struct node *n)
     if (!n->state.consul->must_raise_index || !registry_get_catalog_if_ready(n) ||
         !replica_leader_id(n))
         return;
-    catalog_add_index_floor_to_txn(SPAN(CATALOG_NS), &t);
+    catalog_add_blocking_index_bump_to_txn(SPAN(CATALOG_NS), &t);
     (void)!replica_propose_txn(n, &t); /* The next tick tries again. */
 }
 
@@ -906,7 +906,7 @@ static void wake_queries_if_index_was_raised(struct node *n)
     struct consul_api *d = n->state.consul;
     const struct catalog *c =
         d->catalog_was_read && d->member_change_revision ? registry_get_catalog_if_ready(n) : NULL;
-    if (!c || catalog_index_floor_revision(c, SPAN(CATALOG_NS)) <= d->member_change_revision)
+    if (!c || catalog_min_blocking_query_revision(c, SPAN(CATALOG_NS)) <= d->member_change_revision)
         return;
     d->member_change_revision = 0;
     d->must_raise_index = false;
@@ -925,7 +925,7 @@ static void installed(struct node *n)
 {
     n->state.consul->waits.installed_ms = loop_now_ms(n->loop);
     consul_session_checks_rebuild_index(n);
-    consul_wake_all_queries(n);
+    consul_end_waits_of_all_queries(n);
 }
 
 /* Wakes the blocking queries that a catalog change affects.
@@ -935,7 +935,7 @@ static void installed(struct node *n)
  * and only with a quorum. */
 static void on_catalog_changed(struct node *n, const struct catalog *c)
 {
-    uint64_t changes = catalog_count_member_changes(registry_mutable_catalog(n));
+    uint64_t changes = catalog_member_list_change_count(registry_mutable_catalog(n));
     consul_wake_affected_queries(n, c);
     if (changes == n->state.consul->member_changes)
         return;
@@ -966,7 +966,7 @@ const struct subsystem consul_subsystem = { .name = "consul",
                                             .installed = installed,
                                             .iteration = turn,
                                             .tick = tick,
-                                            .stop = consul_wake_all_queries,
+                                            .stop = consul_end_waits_of_all_queries,
                                             .serves = "consul",
                                             .listens = offsetof(struct params, listen_consul),
                                             .problem = consul_build_error_response,

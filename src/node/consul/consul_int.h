@@ -173,7 +173,7 @@ void consul_wake_queries_on_acl_change(struct node *n);
  * because a region was added. Changes made during a reload wake no queries. */
 void consul_wake_queries_on_remote_catalog_reload(struct node *n);
 /* Makes all blocked queries respond, a few in each loop iteration. */
-void consul_wake_all_queries(struct node *n);
+void consul_end_waits_of_all_queries(struct node *n);
 /* Makes the blocking queries on the catalog respond. Queries on keys and sessions keep waiting. */
 void consul_end_waits_of_catalog_queries(struct node *n);
 /* Rechecks all blocking queries, and answers those whose X-Consul-Index has changed. */

@@ -262,7 +262,7 @@ void consul_wake_queries_on_kv_changes(struct node *n, const struct machine_done
         consul_wake_affected_queries(n, registry_mutable_catalog(n));
 }
 
-void consul_wake_all_queries(struct node *n)
+void consul_end_waits_of_all_queries(struct node *n)
 {
     struct consul_blocking_queries *w = waits_of(n);
     consul_reset_key_change_tracking(n);

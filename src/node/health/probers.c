@@ -214,7 +214,7 @@ void health_probe_report_result_if_needed(struct node *n, struct catalog_probe_r
         return;
     /* The result is outdated if the check or its instance's address changed during the probe. */
     bool outdated = catalog_instance_mod_revision(i) != report->revision;
-    if (!outdated && registry_try_handle_probe_result_provisionally(n, i, report))
+    if (!outdated && registry_try_handle_probe_result_locally(n, i, report))
         return;
     bool needed =
         outdated || catalog_probe_result_changes_check_state(i, report->at, report->status);

@@ -407,7 +407,7 @@ static bool mesh_cert_is_valid(struct call *call)
     if (from->mesh_changed && call->node->subsystems.hooks->mesh_authenticate_certificate(
                                   call->node, buf_all(&from->certificate), NULL) > 0)
         from->mesh_changed = false;
-    return !from->mesh_changed && !login_mesh_cert_has_ended(call);
+    return !from->mesh_changed && !login_mesh_cert_is_expired_or_revoked(call);
 }
 
 void login_on_mesh_ca_changed(struct node *n)

@@ -127,7 +127,7 @@ enum err login_check_forwarded_author(struct node *n, const struct request *r);
 bool login_resume_waiting_calls(struct node *n);
 void login_tick(struct node *n);
 /* True if the mesh certificate of the call's connection has expired or was revoked. */
-bool login_mesh_cert_has_ended(const struct call *call);
+bool login_mesh_cert_is_expired_or_revoked(const struct call *call);
 /* False if the user was deleted, or got a new password, after the credential was verified. */
 bool login_user_is_unchanged(const struct call *call, struct span user);
 

@@ -36,7 +36,7 @@ static bool password_login_is_revoked(const struct call *call, struct span user)
            (call->caller.revision && call->caller.revision < l->disabled_revision);
 }
 
-bool login_mesh_cert_has_ended(const struct call *call)
+bool login_mesh_cert_is_expired_or_revoked(const struct call *call)
 {
     return call->from && call->from->mesh &&
            call->from->mesh_expiry_ms <= loop_wall_ms(call->node->loop);
@@ -80,7 +80,7 @@ bool login_credential_is_revoked(struct call *call, struct span user)
 {
     struct node *n = call->node;
     struct caller *c = &call->caller;
-    c->lost |= login_mesh_cert_has_ended(call);
+    c->lost |= login_mesh_cert_is_expired_or_revoked(call);
     if (c->lost || !(c->said.len || c->ticket) || !auth_enabled(n->machine.auth))
         return c->lost;
     int64_t expiry_ms = stream_credential_expiry_ms(call, user);
@@ -163,7 +163,7 @@ static bool may_have_expired(const struct call *call)
 inline bool login_stream_must_pause(struct call *call, struct span user)
 {
     const struct node *n = call->node;
-    return (n->state.identity->logins.look || login_mesh_cert_has_ended(call) ||
+    return (n->state.identity->logins.look || login_mesh_cert_is_expired_or_revoked(call) ||
             (auth_enabled(n->machine.auth) && may_have_expired(call))) &&
            (login_credential_is_revoked(call, user) || login_user_is_blocked(call->node, user));
 }

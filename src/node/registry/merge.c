@@ -150,7 +150,7 @@ static void on_read_index(struct waiter *t, enum err e)
     if (e != ERR_OK || !registry_get_catalog_if_ready(m->node))
         return;
     buf_reset(&m->question);
-    provisional_writes_begin_commit(registry_get_provisional_writes(m->node), &m->question);
+    provisional_writes_begin_merge_batch(registry_get_provisional_writes(m->node), &m->question);
     m->since_ms = loop_lasting_ms();
     m->applied = m->node->machine.applied_index;
     if (!m->question.len)

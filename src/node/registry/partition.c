@@ -270,9 +270,8 @@ void registry_record_provisional_heartbeat(struct node *n, const struct catalog_
         provisional_writes_record_instance_heartbeat(registry_get_provisional_writes(n), i);
 }
 
-bool registry_try_handle_probe_result_provisionally(struct node *n,
-                                                    const struct catalog_instance *i,
-                                                    const struct catalog_probe_report *report)
+bool registry_try_handle_probe_result_locally(struct node *n, const struct catalog_instance *i,
+                                              const struct catalog_probe_report *report)
 {
     struct partition *p = state(n);
     bool good = report->status != CATALOG_CRITICAL,

@@ -131,9 +131,8 @@ void registry_record_provisional_heartbeat(struct node *n, const struct catalog_
 /* Handles a probe result locally if this member has no quorum, or instance `i` is only
  * provisionally registered. Returns true if it did. The caller must then neither send the result to
  * the leader nor use the pointer `i` again. */
-bool registry_try_handle_probe_result_provisionally(struct node *n,
-                                                    const struct catalog_instance *i,
-                                                    const struct catalog_probe_report *report);
+bool registry_try_handle_probe_result_locally(struct node *n, const struct catalog_instance *i,
+                                              const struct catalog_probe_report *report);
 /* Proposes writes that make X-Consul-Index equal on all members again. Registry writes that this
  * member accepted without a quorum can raise its indexes above those of the others. Call it every
  * second on each member. */

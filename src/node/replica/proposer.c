@@ -171,7 +171,7 @@ static enum err propose(struct node *n, const struct request *r, struct proposal
                          n, span_from(buf_all(&n->state.replica->commands), start), &p)) {
         n->state.replica->commands.len = start;
     } else {
-        store_space_charge_write_to_emergency_space(n, r);
+        store_space_charge_write_to_reserve(n, r);
         push_proposal(n, p);
     }
     n->state.replica->has_new_work = true;
@@ -263,7 +263,7 @@ static enum err add_command(struct node *n, struct span command, struct proposal
     e = check_command_size(n, &r, start);
     if (e != ERR_OK)
         return e;
-    store_space_charge_write_to_emergency_space(n, &r);
+    store_space_charge_write_to_reserve(n, &r);
     push_proposal(n, p);
     return ERR_OK;
 }

@@ -353,7 +353,7 @@ enum err store_space_require_log_space_for_request(struct node *n,
 void store_space_update_estimate_of_follower_log_size(struct node *n, size_t bytes);
 /* If the write `r` uses the store space that is reserved for emergency writes, counts it against
  * that reserve. Call it after the write is proposed. */
-void store_space_charge_write_to_emergency_space(struct node *n, const struct request *r);
+void store_space_charge_write_to_reserve(struct node *n, const struct request *r);
 
 /* ---- vitals.c ---- */
 

@@ -125,7 +125,7 @@ static void refill_reserve(struct node *n)
         s->reserve_used_bytes = used - s->floor_bytes;
 }
 
-void store_space_charge_write_to_emergency_space(struct node *n, const struct request *r)
+void store_space_charge_write_to_reserve(struct node *n, const struct request *r)
 {
     int64_t cost = cost_in_reserve(n, r);
     if (!cost || !store_space_classify_write_for_full_store(n, r).class)

@@ -107,7 +107,7 @@ static struct span key_of(const struct region_op *op)
     if (op->kind == REGION_OP_PUT || op->kind == REGION_OP_DELETE)
         return op->put.key;
     if (op->kind == REGION_OP_PART)
-        return crdt_get_owning_key_of_component(op->auth.name);
+        return crdt_get_owning_key_of_part(op->auth.name);
     return op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ? op->auth.name : SPAN_NONE;
 }
 

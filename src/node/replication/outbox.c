@@ -201,9 +201,9 @@ enum spool_read replication_outbox_read_records(struct outbox *o, uint32_t group
     return s ? spool_read(s->records, from.number, records, count) : SPOOL_MISSING;
 }
 
-bool replication_outbox_get_log_checksum(struct outbox *o, const struct region_state *state,
-                                         uint32_t group, struct region_record_id record,
-                                         uint64_t *chain)
+bool replication_outbox_get_chain_hash(struct outbox *o, const struct region_state *state,
+                                       uint32_t group, struct region_record_id record,
+                                       uint64_t *chain)
 {
     const struct outbox_stream *s = find(o, group, record.origin);
     struct span entries;
@@ -213,7 +213,7 @@ bool replication_outbox_get_log_checksum(struct outbox *o, const struct region_s
         return true;
     if (record.number ==
         version_vector_get(region_applied_version_vector(state, group), record.origin)) {
-        *chain = region_get_checksum_of_applied_log(state, group, record.origin);
+        *chain = region_get_chain_hash_of_applied_records(state, group, record.origin);
         return true;
     }
     if (!s)

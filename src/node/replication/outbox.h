@@ -56,9 +56,9 @@ enum spool_read replication_outbox_read_records(struct outbox *o, uint32_t group
  * Gets the cumulative hash of a writer's records up to `record`, reading the disk synchronously if
  * needed. Returns false if the hash is no longer stored.
  */
-bool replication_outbox_get_log_checksum(struct outbox *o, const struct region_state *state,
-                                         uint32_t group, struct region_record_id record,
-                                         uint64_t *chain);
+bool replication_outbox_get_chain_hash(struct outbox *o, const struct region_state *state,
+                                       uint32_t group, struct region_record_id record,
+                                       uint64_t *chain);
 /* Returns the number of the first stored record after `after`, or 0. */
 uint64_t replication_outbox_next_record_number(const struct outbox *o, uint32_t group,
                                                struct region_record_id after);

@@ -143,7 +143,7 @@ static void add_receiver(struct replication *r, uint32_t group, uint64_t origin,
                                          .last = last,
                                          .logged = applied,
                                          .received = applied,
-                                         .chain = region_get_checksum_of_applied_log(
+                                         .chain = region_get_chain_hash_of_applied_records(
                                              m->region, group, origin) };
     buf_open(&in->queue, &r->n->alloc);
     VEC_PUSH(&r->intakes.all, &r->n->alloc, in);
@@ -237,7 +237,7 @@ void replication_receiver_on_batch(struct replication *r, struct remote_region *
     for (; region_batch_next_record(&records, &record); in->received++) {
         buf_u64(&in->queue, in->chain);
         region_batch_append_record(record, &in->queue);
-        in->chain = region_add_record_to_log_checksum(in->chain, record);
+        in->chain = region_add_record_to_chain_hash(in->chain, record);
     }
 }
 

@@ -93,8 +93,8 @@ static bool sync_lookup_chain(void *context, uint32_t group, uint64_t origin, ui
                               uint64_t *out)
 {
     struct replication *r = context;
-    return replication_outbox_get_log_checksum(&r->outbox, r->n->machine.region, group,
-                                               (struct region_record_id){ origin, number }, out);
+    return replication_outbox_get_chain_hash(&r->outbox, r->n->machine.region, group,
+                                             (struct region_record_id){ origin, number }, out);
 }
 
 static void update_sync_metrics(struct replication *r)

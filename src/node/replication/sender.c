@@ -81,8 +81,8 @@ static enum spool_read send_batch(struct replication *r, struct region_channel *
              records.len);
         return SPOOL_MISSING;
     }
-    if (!replication_outbox_get_log_checksum(&r->outbox, r->n->machine.region, s->group, last,
-                                             &f.batch.chain))
+    if (!replication_outbox_get_chain_hash(&r->outbox, r->n->machine.region, s->group, last,
+                                           &f.batch.chain))
         return SPOOL_MISSING;
     region_batch_compress(records, &f.batch, &r->scratch);
     region_channel_send_frame(r, c, &f);

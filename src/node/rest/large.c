@@ -405,7 +405,7 @@ static void check_quotas_of_step(struct large *x)
 
 static bool propose(struct large *x, struct kv_txn *txn)
 {
-    enum err e = call_commit_pipelined_txn((struct call_request *)x->work.below, txn);
+    enum err e = call_propose_txn_without_waiting((struct call_request *)x->work.below, txn);
     if (e != ERR_OK) {
         refuse(x, e, NULL);
         return false;

@@ -495,7 +495,7 @@ static struct span value_to_restore(const struct machine *m, const struct confli
 static void write_loser(struct call *call, const struct region_conflict *c)
 {
     const struct kv *kv = call->node->machine.kv;
-    struct span value = conflict_keep_current_min_transit_key_version(
+    struct span value = conflict_cap_restored_min_transit_key_version(
         call, c, value_to_restore(&call->node->machine, call->regional->restoring, &call->arena));
     struct txn *t = ARENA_NEW(&call->arena, struct txn);
     t->arena = &call->arena;

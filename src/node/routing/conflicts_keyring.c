@@ -49,7 +49,7 @@ bool conflict_restore_would_overwrite_keyring(struct call *call, const struct re
            !(is_of_revoked_key(c) || was_trimmed(call, c, kv_value(now)));
 }
 
-struct span conflict_keep_current_min_transit_key_version(struct call *call,
+struct span conflict_cap_restored_min_transit_key_version(struct call *call,
                                                           const struct region_conflict *c,
                                                           struct span restored_value)
 {
@@ -89,7 +89,7 @@ void conflict_back_up_keyring_before_restore(struct call *call, const struct reg
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keep.name, .value = keep.value } };
     struct span ring_key = conflict_get_keyring_store_key(c, &call->arena);
     if (!c->lost.deleted && store_key_holds_vault_transit_key(ring_key))
-        key_archive_remove_transit_key_tombstones(call->node, t, ring_key, c->value);
+        key_archive_remove_deletion_markers(call->node, t, ring_key, c->value);
 }
 
 bool conflict_refuse_unless_only_crypto_keys_differ(struct call *call,

@@ -24,8 +24,7 @@
 /* Request header with the reason for the audit log. Older releases ignore it. */
 #define REASON_HEADER "x-confman-reason"
 
-struct span routing_encode_write_delegated_to_home_region(struct call *call,
-                                                          const struct request *r)
+struct span routing_encode_write_as_command(struct call *call, const struct request *r)
 {
     struct buf b;
     buf_open(&b, &call->node->alloc);
@@ -209,8 +208,7 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
     if (splits && !remote.txn.n_success)
         return false;
     struct http_request request = { .method = SPAN(METHOD_COMMAND),
-                                    .body = routing_encode_write_delegated_to_home_region(
-                                        call, &remote) };
+                                    .body = routing_encode_write_as_command(call, &remote) };
     if (splits)
         add_rate_limit_headers(x, &request);
     add_conflicts_header(x, &request);
@@ -219,9 +217,8 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
     struct region_verdict verdict;
     enum err e = machine_check_region_access(&call->node->machine, &remote, &verdict);
     x->delegated_deletions = e == ERR_REGION_ELSEWHERE ? verdict.deletions : REGION_OPS_MAX;
-    x->rest_of_command = splits && local.txn.n_success
-                             ? routing_encode_write_delegated_to_home_region(call, &local)
-                             : SPAN_NONE;
+    x->rest_of_command =
+        splits && local.txn.n_success ? routing_encode_write_as_command(call, &local) : SPAN_NONE;
     x->target = arena_copy(&call->arena, place.home);
     x->answered = on_home_response;
     session_track_replication_groups_of_key_range(x, HOME_KEY, SPAN_NONE);

@@ -79,7 +79,7 @@ static bool visit(void *context, struct span key, const struct kv_version *v)
     buf_reset(&m->at);
     buf_span(&m->at, key);
     buf_u8(&m->at, 0);
-    if (crdt_count_state_components_of_key(m->node->machine.region, key) > 1) {
+    if (crdt_count_parts_of_key(m->node->machine.region, key) > 1) {
         arena_reset(&m->arena);
         m->key = arena_copy(&m->arena, key);
         m->revision = v->mod_revision;

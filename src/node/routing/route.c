@@ -608,8 +608,8 @@ static bool await_lease(struct routing_call_state *x, const struct request *r,
         lease_is_decided(x) || call->node->state.federation->waiting.n >= CALLS_MAX)
         return false;
     x->held_write = ARENA_NEW(&call->arena, struct request);
-    enum err e = machine_command_read(routing_encode_write_delegated_to_home_region(call, r),
-                                      &call->arena, x->held_write);
+    enum err e =
+        machine_command_read(routing_encode_write_as_command(call, r), &call->arena, x->held_write);
     if (e != ERR_OK)
         return false;
     x->held_write->plain = r->plain;

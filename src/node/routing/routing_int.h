@@ -302,8 +302,7 @@ bool routing_can_delegate_vault_write_to_home_region(const struct call *call);
 bool routing_try_delegate_write_to_home_region(struct call *call, const struct request *r);
 void routing_run_write_delegated_by_other_region(struct call *call, enum err refusal);
 /* Returns the write as a log command in the call's arena. */
-struct span routing_encode_write_delegated_to_home_region(struct call *call,
-                                                          const struct request *r);
+struct span routing_encode_write_as_command(struct call *call, const struct request *r);
 
 /* ---- flag_override.c ---- */
 
@@ -347,7 +346,7 @@ struct span conflict_get_keyring_store_key(const struct region_conflict *c, stru
 /* Returns `restored_value`. For a transit key, min_available_version is first capped at its
  * currently stored value. A restore must not raise that setting, because versions below it can
  * never decrypt again. */
-struct span conflict_keep_current_min_transit_key_version(struct call *call,
+struct span conflict_cap_restored_min_transit_key_version(struct call *call,
                                                           const struct region_conflict *c,
                                                           struct span restored_value);
 /* True if the conflict's store key currently holds a key ring (a set of encryption keys), which

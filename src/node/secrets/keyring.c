@@ -70,9 +70,9 @@ uint64_t key_archive_compute_transit_key_id(const struct secret_keys *key)
  * `marker` records the deletion of `key`, and not of another transit key that had the same name. */
 static bool marker_is_of(const struct kv_version *marker, const struct secret_keys *key)
 {
-    return key->n && (keyring_tombstone_lists_key_fingerprint(
+    return key->n && (keyring_deletion_marker_lists_fingerprint(
                           kv_value(marker), key_archive_compute_transit_key_id(key)) ||
-                      keyring_tombstone_lists_any_of_key_versions(kv_value(marker), key));
+                      keyring_deletion_marker_lists_any_version(kv_value(marker), key));
 }
 
 static struct kv_range_result deletion_markers(struct node *n, struct span ring_key)
@@ -101,7 +101,7 @@ static bool was_deleted(const struct kv_range_result *markers, const struct secr
 {
     uint64_t fingerprint = markers->n ? keyring_key_fingerprint(k) : 0;
     for (size_t i = 0; i < markers->n; i++)
-        if (keyring_tombstone_lists_key_fingerprint(kv_value(markers->items[i]), fingerprint))
+        if (keyring_deletion_marker_lists_fingerprint(kv_value(markers->items[i]), fingerprint))
             return true;
     return false;
 }
@@ -344,7 +344,7 @@ void key_archive_add_range_delete_to_txn(struct node *n, struct txn *t, struct s
  * copies of those versions arrive later from another region, they are ignored. The marker is
  * written only if the home region was ever moved by force, because no such copies exist
  * otherwise. */
-void key_archive_add_transit_key_tombstone(struct node *n, struct txn *t, struct span ring_key)
+void key_archive_add_deletion_marker(struct node *n, struct txn *t, struct span ring_key)
 {
     struct secret_keys ring;
     struct buf b;
@@ -368,8 +368,8 @@ void key_archive_add_transit_key_tombstone(struct node *n, struct txn *t, struct
         &b);
 }
 
-void key_archive_remove_transit_key_tombstones(struct node *n, struct txn *t, struct span ring_key,
-                                               struct span restored)
+void key_archive_remove_deletion_markers(struct node *n, struct txn *t, struct span ring_key,
+                                         struct span restored)
 {
     struct kv_range_result markers = deletion_markers(n, ring_key);
     struct secret_keys key, current;

@@ -134,12 +134,12 @@ void key_archive_add_encryption_keys_to_txn(struct node *n, struct txn *t, struc
                                             const struct secret_keys *keys);
 /* Adds to t a deletion marker for the versions of this transit key, so that saved copies which
  * arrive later from another region are ignored. */
-void key_archive_add_transit_key_tombstone(struct node *n, struct txn *t, struct span ring_key);
+void key_archive_add_deletion_marker(struct node *n, struct txn *t, struct span ring_key);
 /* Adds to `t` the removal of a restored transit key's deletion markers, so that its archived
  * versions become usable again. `restored` is the encoded key ring of that key. Other deleted keys
  * of the same name stay deleted. */
-void key_archive_remove_transit_key_tombstones(struct node *n, struct txn *t, struct span ring_key,
-                                               struct span restored);
+void key_archive_remove_deletion_markers(struct node *n, struct txn *t, struct span ring_key,
+                                         struct span restored);
 /* Returns the id that identifies a transit key in deletion markers. It is the fingerprint of the
  * key's first version. Code that removes the first version must save the id, in hex, in the setting
  * KEY_ARCHIVE_ID_SETTING, which is then used instead. `key` must have at least one version. */

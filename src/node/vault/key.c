@@ -497,7 +497,7 @@ static bool delete_key(struct vault_work *w, const struct vault_key *k)
     bool allowed = jsonr_get_bool(k->settings, "deletion_allowed") ||
                    w->node->machine.level < MACHINE_LEVEL_KEYS;
     vault_remove(w, k->at);
-    key_archive_add_transit_key_tombstone(w->node, w->txn, k->ring.at);
+    key_archive_add_deletion_marker(w->node, w->txn, k->ring.at);
     vault_destroy_archived_keys(w, VAULT_TEXT(w, "%s//", k->at));
     return (k->latest && allowed) || VAULT_BAD(w, "error deleting policy %s: %s", k->name,
                                                k->latest ? "deletion is not allowed for this key"

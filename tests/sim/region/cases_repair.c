@@ -21,7 +21,7 @@ static void lose_all_hashes(int i)
     struct region_state *s = site_state(i);
     world.sites[i].disk.n_streams = 0;
     for (size_t row = 0; row < s->rows.n; row++)
-        region_drop_log_checksums_up_to_record(s, &s->rows.items[row], UINT64_MAX);
+        region_drop_chain_hashes_up_to_record(s, &s->rows.items[row], UINT64_MAX);
 }
 
 /* ---- a removed region whose disk is rolled back ---- */

@@ -352,8 +352,8 @@ static void trace_site(int i)
         for (size_t j = 0; j < v->n; j++)
             trace("     %u/%04x:%d chain %04x, comparing %d, joining %d", group,
                   (unsigned)v->items[j].origin & 0xffff, (int)v->items[j].number,
-                  (unsigned)region_get_checksum_of_applied_log(site_state(i), group,
-                                                               v->items[j].origin) &
+                  (unsigned)region_get_chain_hash_of_applied_records(site_state(i), group,
+                                                                     v->items[j].origin) &
                       0xffff,
                   region_is_catching_up(site_state(i), group),
                   regions_local_region_is_joining_group(t, group));

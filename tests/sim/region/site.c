@@ -93,8 +93,7 @@ static void fill_outbox(int i)
         struct stored *r = ARENA_NEW(&world.arena, struct stored);
         MUST(!s->newest || s->newest->record.number < w->number, "P5");
         MUST(w->bytes.len <= REGION_RECORD_BYTES_MAX, "P16");
-        *r =
-            (struct stored){ s->newest, *w, region_add_record_to_log_checksum(w->chain, w->bytes) };
+        *r = (struct stored){ s->newest, *w, region_add_record_to_chain_hash(w->chain, w->bytes) };
         r->record.bytes = arena_copy(&world.arena, w->bytes);
         s->newest = r;
         oracle_record(i, w);

@@ -237,7 +237,7 @@ static void stream(int from, int to, uint32_t group, struct region_record_id has
     for (uint64_t number = next; number <= has.number && number < end; number++) {
         const struct stored *s = site_stored(from, group, has.origin, number, true);
         struct region_record r;
-        if (number == next && (!s || s->record.chain != region_get_checksum_of_applied_log(
+        if (number == next && (!s || s->record.chain != region_get_chain_hash_of_applied_records(
                                                             site_state(to), group, has.origin))) {
             region_sync_mark_peer_log_unavailable(world.sites[to].sync, site_name(from), group);
             if (via) {
