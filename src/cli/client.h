@@ -24,8 +24,8 @@ int client_log_in(struct client *c);
  * automatically.
  *
  * It first tries the next endpoint for which the login is valid, unless the command is about one
- * specific member. It then tries to log in again at the same member. If both fail, it returns false
- * and changes nothing. */
+ * specific member. It then tries to log in again at the same member, if the login can be renewed.
+ * If both fail, it returns false and changes nothing. */
 bool client_try_next_member(struct client *c);
 /* Switches to the next member that does not report the error `reason` (ERR_NO_LEADER or
  * ERR_UNHEALTHY). Returns false and keeps the connection if no such member exists, or if the

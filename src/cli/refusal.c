@@ -96,9 +96,9 @@ static int public_length(const struct options *o, const char *argument)
     return n < ARGUMENT_SHOWN_MAX ? (int)n : ARGUMENT_SHOWN_MAX;
 }
 
-/* True if an error message would show only part of a user name, such as "service" for "service:ci".
- * Messages always hide the text after a colon, because it could be the password in
- * NAME:PASSWORD. */
+/* True if the argument is known to be a user name with a colon, such as "service:ci", rather than
+ * NAME:PASSWORD. Error messages show only "service". They always hide the text after a colon,
+ * because it could be the password in NAME:PASSWORD. */
 static bool is_cut_name(const struct options *o, const char *argument)
 {
     return strcmp(o->of->name, "user") == 0 && strchr(argument, ':') &&

@@ -111,8 +111,9 @@ struct catalog_check {
     uint16_t failures, warnings, successes;
     int64_t interval_ms, timeout_ms; /* for checks that members probe */
     /* ttl_ms is the check's TTL, or 0 if it has none. hide_after_ms is Consul's
-     * DeregisterCriticalServiceAfter. If hide_after_ms is 0, a critical instance is hidden from
-     * lookups after CATALOG_HIDE_MS. */
+     * DeregisterCriticalServiceAfter: how long the check may be critical before the instance is
+     * deregistered. If it is 0, the instance is hidden from lookups after CATALOG_HIDE_MS
+     * instead. */
     int64_t ttl_ms, hide_after_ms;
     enum catalog_status initial;
     /* catalog_read_instance_record fills in the remaining fields from the health record. */

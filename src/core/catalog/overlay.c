@@ -178,7 +178,8 @@ static uint64_t mark_key(struct span ns, struct span service)
  *
  * A revision R normally has index(R) = R << INDEX_SHIFT. If R is newer than the last provisional
  * write, we return a value between index(R-1) and index(R):
- * - Above index(R-1), because the client may already have that index from another member.
+ * - Above index(R-1), because the client may already have that index, with older data, from another
+ *   member.
  * - Below index(R), so that the index can rise again when the provisional writes are gone. */
 static uint64_t mark_index(const struct mark *m, int64_t revision)
 {

@@ -172,8 +172,9 @@ bool provisional_write_removes_check(const struct provisional_entry *e, uint32_t
 }
 
 /* True if the provisional write `old` creates a health check, rather than redefining one that the
- * same client created earlier. Such a write must be kept even if a later one redefines the check.
- * It sets the check's initial status, and status updates in between need the check to exist. */
+ * same client has created since the check was last removed. Such a write must be kept even if a
+ * later one redefines the check. It sets the check's initial status, and status updates in between
+ * need the check to exist. */
 static bool creates_check(const struct provisional_instance_writes *g,
                           const struct provisional_entry *old)
 {

@@ -176,7 +176,8 @@ static bool survives_registration(struct provisional *p, const struct provisiona
 /* True if `e` is a provisional update of a check's status that must be dropped, because:
  * - a later update reported a different status, or
  * - `e` is too old, or
- * - a later registration may have reset the status (with exceptions, see survives_registration).
+ * - the instance's stored statuses have changed, and a registration after `e` may have reset the
+ *   status (with exceptions, see survives_registration).
  * is_outdated handles removed checks and other conflicts. */
 static bool is_stale_update(struct provisional *p, const struct provisional_instance_writes *g,
                             const struct provisional_entry *e, const struct provisional_write *b,

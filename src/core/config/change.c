@@ -164,7 +164,9 @@ void change_set_record_unchanged_key(struct change_set *c, struct span key)
         c->unchanged_key_rollout = r->id;
 }
 
-/* True if the key is within the scope of this rollback, or of this import in "replace" mode. */
+/* True if the key is within the scope of this rollback, or of this import in "replace" mode, so
+ * that the change set decides whether the key exists. Keys that the import must not delete are
+ * excluded. */
 static bool covers_key(const struct change_set *c, struct span key, struct arena *arena)
 {
     for (size_t i = 0; i < c->n_keys; i++)

@@ -711,9 +711,12 @@ void batch_quota_check_close(struct batch_quota_check *q);
 struct batch_planner;
 struct batch_planner *batch_planner_open(struct change_set *c, struct arena *arena);
 /* Plans the changes for about `budget` more keys, and sets *more if keys remain. Returns
- * ERR_CHANGES if there are more than BATCH_CHANGES_MAX changes, ERR_CONFLICT if an undo without
- * "force" finds a key that has changed again, or any error of change_set.plan. The details are in
- * the change set's `faults`. */
+ * ERR_CHANGES if there are more than BATCH_CHANGES_MAX changes or BATCH_BYTES_MAX bytes, or an
+ * error from reading the store. An undo returns ERR_BATCH_NOT_FOUND for an unknown batch, and
+ * ERR_CONFLICT if a stored step cannot be decoded.
+ *
+ * The caller must check the change set's `faults` even after ERR_OK. Other errors are recorded only
+ * there, such as the conflict when an undo without "force" finds a key that has changed again. */
 enum err batch_planner_plan_next_keys(struct batch_planner *planner, const struct kv *kv,
                                       size_t budget, bool *more) MUST_CHECK;
 /* Sorts the changes. This is slow but does not read the store, so it can run on another thread. */

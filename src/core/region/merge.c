@@ -349,8 +349,8 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
  * deletion cannot explain a missing copy, because we have dropped no tombstones since the other
  * region took its snapshot.
  *
- * If the timestamps are equal, the greater value wins in all regions. The other value is saved as a
- * conflict. */
+ * If the timestamps are equal but the values differ, the greater value wins in all regions. The
+ * other value is saved as a conflict. */
 bool anti_entropy_entry_needs_repair(const struct region_state *s,
                                      const struct region_entry *remote)
 {

@@ -364,9 +364,9 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
                                              const struct region_conflict *c, int64_t revision,
                                              struct arena *arena);
 
-/* True if another region had already removed the secret when the conflict `c` was recorded here.
- * The caller should save the result in c->after_removal, because it depends on a tombstone that
- * compaction drops. */
+/* True if another region had already removed the secret when the conflict `c` was recorded here,
+ * although the removal had not arrived yet. The caller should save the result in c->after_removal,
+ * because it depends on a tombstone that compaction drops. */
 bool region_conflict_is_for_deleted_secret(const struct region_state *s,
                                            const struct region_conflict *c, int64_t revision);
 

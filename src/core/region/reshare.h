@@ -23,8 +23,8 @@ static inline bool region_has_copy_recovery(const struct region_state *s)
     return s->features.denylists;
 }
 /* True if the key was resent after its prefix rule changed, but may not have arrived here yet. That
- * is the case while an anti-entropy run is still copying the resent keys. Always false below
- * cluster version 29. */
+ * is the case if this region knows of the resending only through an anti-entropy run that has not
+ * finished. Always false below cluster version 29. */
 bool region_key_awaits_resync(const struct region_state *s, struct span key);
 /* True if the write `loser`, which lost to `winner`, need not be stored as a conflict. That is the
  * case if `loser` merely replicated an existing value again after a change of its prefix's sharing

@@ -126,8 +126,8 @@ uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *syn
  * access.
  *
  * After a split brain, adopting the other side's table discards our side's writes since the split.
- * That undoes our deletions and revocations. We cannot report an undone deletion if we have already
- * dropped its tombstone. */
+ * That undoes our deletions and revocations. We cannot report an undone deletion or revocation if
+ * we have already dropped its tombstone. */
 bool region_new_table_would_resurrect_deleted_data(const struct region_sync *sync,
                                                    struct span gossip);
 

@@ -230,10 +230,10 @@ static uint64_t epoch_after_change(const struct region_table *t,
 /* Chooses a replacement for a region that failed while it was copying a prefix's keys to a new
  * replication group.
  *
- * A candidate must be in both the old and the new group. It must not have failed at region table
- * version `before` or later. The candidate that has gone longest without a failure wins, because
- * its data is the most likely to be intact. The default is the rule's fallback region,
- * rule->heir. */
+ * A candidate must be in both the old and the new group. It must not have failed after region table
+ * version `before`, and only rule->heir may have failed at that version. The candidate that has
+ * gone longest without a failure wins, because its data is the most likely to be intact. The
+ * default is the rule's fallback region, rule->heir. */
 static struct span choose_heir(const struct regions *r, const struct region_table *t,
                                const struct region_prefix_rule *rule, uint64_t before)
 {

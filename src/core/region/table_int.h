@@ -179,7 +179,7 @@ void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group);
  *
  * While a prefix moves between two replication groups, every region in both groups is assumed to
  * have its keys. Such a region answers reads, and may have to finish copying the keys. So no region
- * without the keys may be added to both groups during the move. */
+ * without the keys may end up in both groups during the move. */
 bool region_table_would_add_replica_lacking_keys(const struct regions *r,
                                                  const struct region_table *next);
 /* True if the change `c` only adds regions to a prefix's former replication group. That is unsafe:

@@ -4,7 +4,7 @@
  *
  * So for each writer, we compare the chain hash at the last record that we have applied. We ask the
  * source for its hash first, and then the writer's own region. The check must come before the copy,
- * because anti-entropy overwrites our hash. */
+ * because anti-entropy overwrites our hash, which is the last evidence of a fork. */
 #include "core/region/sync_int.h"
 
 /* The most requests for one writer's chain hash during a check for forks. The first goes to the

@@ -664,8 +664,9 @@ struct rollout_leader_state {
     int64_t bound;  /* at the last timer reset, the wave covered clients with a hash below this */
     int64_t seen_ms, unsettled_ms, baking_ms, pending_ms, away_ms, losing_ms;
     int64_t census_ms, empty_ms, unregistered_ms;
-    /* The number of client restarts in all regions when the leader last evaluated the rollout. If
-     * the number changes, the wave's observation period starts over. */
+    /* The sum of all regions' rollout_tracked_processes.rebakes when the leader last evaluated the
+     * rollout. It counts client restarts, except those in a crash loop. If the sum changes, the
+     * wave's observation period starts over. */
     uint32_t rebakes;
     struct rollout_gate_result gates[ROLLOUT_BUILTIN_GATES + ROLLOUT_GATES_MAX];
     int64_t asked_ms[ROLLOUT_GATES_MAX]; /* for each gate, when its latest result was requested */

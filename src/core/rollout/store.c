@@ -237,9 +237,12 @@ void rollout_index_close(struct rollout_index *index)
     mem_free(index->alloc, index, sizeof(*index));
 }
 
-/* Returns the revision at which a rollout or a flag override last ended, or 0 if none has. Every
- * deletion of an override also writes the key "confman/pending/", so that key's revision shows when
- * the last override ended. */
+/* Returns the revision at which a rollout or a local flag override last ended, or 0 if none has.
+ * Call it only while no rollout is active, because it treats the last write of each state record as
+ * that rollout's end.
+ *
+ * Every deletion of an override also writes the key "confman/pending/", so that key's revision
+ * shows when the last override ended. */
 static int64_t last_end(const struct kv *kv, struct arena *arena)
 {
     struct kv_range_result all = rollout_list_state_records(kv, 0, arena);

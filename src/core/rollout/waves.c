@@ -420,8 +420,8 @@ static struct span host_or_instance(const struct rollout_client *x)
 }
 
 /* True if the first wave should reach only some hosts, but the plan's grouping labels ("by") cannot
- * tell the hosts apart. Either no client has those labels, or all clients have the same values for
- * them. */
+ * tell the hosts apart. Either no client has those labels, or there is only one region and all its
+ * clients have the same values for them. */
 static bool hosts_are_inseparable(const struct wave_builder *b,
                                   const struct rollout_client *clients, size_t n)
 {
