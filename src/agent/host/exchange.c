@@ -139,8 +139,9 @@ static void move_to_current(void *context)
 
 /* Restarts the reads that are waiting at other members, and sends them to the member
  * `server_index`, which has just reported a quorum. Heartbeats now go only to this member, so the
- * agent would not notice if another member lost contact with the cluster. Writes are not restarted,
- * because they could be applied out of order. */
+ * agent would not notice if another member lost contact with the cluster. Session renewals are
+ * restarted too. Other writes, including the agent's own, are not, because they could be applied
+ * out of order. */
 void agent_move_reads_to_server_with_quorum(struct agent *a, size_t server_index)
 {
     char name[TCP_ADDRESS_MAX];

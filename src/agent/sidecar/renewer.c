@@ -134,7 +134,9 @@ static void check_clock(const json_t *answer)
 }
 
 /* Writes the certificate, roots and revocation list from a response to a new folder on disk. A
- * response from a lagging member must not bring back an older revocation list. */
+ * revocation list with a lower version than the stored one is ignored, because it may come from a
+ * lagging member. It is accepted, however, if the response has different roots or a certificate
+ * from a different epoch. */
 static bool store_credentials(struct cert_renewer *k, const json_t *answer)
 {
     struct tls_credentials next = k->held;

@@ -161,7 +161,8 @@ static void trim_done(struct job *job)
 }
 
 /* Starts a backup if one is due, or deletes old backups if disk space is short. Followers also
- * delete backups, because they may have some from their time as leader.
+ * delete backups, because they may have some from their time as leader, and need the space as the
+ * store grows.
  *
  * The store's memory use serves as an upper bound for the size of the next checkpoint or backup. */
 static void backups_tick(struct node *n)

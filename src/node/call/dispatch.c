@@ -270,9 +270,9 @@ static void store_read(struct call *call, const struct request *r, struct span m
         store_barrier(call, message);
 }
 
-/* Starts a write to the store. A raw write first waits for a read index if a guard could cover it.
- * This member checks such a write itself, so it must have applied all committed guards and
- * references. */
+/* Starts a write to the store. A raw write (through the key-value API) first waits for a read index
+ * if it is a dry run or a guard could cover it. This member checks such a write itself, so it must
+ * have applied every guard and reference that was committed before the write arrived. */
 static void store_write(struct call *call, const struct request *r, struct span message)
 {
     struct node *n = call->node;

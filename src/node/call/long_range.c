@@ -146,7 +146,8 @@ static enum err open_parts(struct long_range *x, const struct request *r)
 /* True if a new large read must wait until a pending compaction has freed its memory. Running reads
  * block the compaction, so overlapping reads could otherwise block it forever.
  *
- * A read does not wait if something other than large reads is blocking the compaction. */
+ * A read does not wait if something other than large reads is blocking the compaction, because
+ * waiting would not help. */
 static bool has_to_wait(const struct node *n)
 {
     struct kv_stats stats;

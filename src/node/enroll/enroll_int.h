@@ -138,7 +138,8 @@ bool enroll_decode_unexpired_pending_join(const struct node *n, const struct kv_
 struct span enroll_get_pending_join_peer_address(const struct kv_version *pending_join);
 enum err enroll_handle_join(struct enroll_call *c);
 /* Called when a new server at `peer_url` asks to join. If the server has used a join token and is
- * not a member yet, starts adding it and returns a message for its log. Otherwise returns NULL. */
+ * not a member yet, tries to start adding it and returns a message for its log. The message may be
+ * a refusal or refer the server to the leader. Otherwise returns NULL. */
 const char *enroll_admit_member(struct node *n, struct span peer_url);
 
 /* ---- region.c ---- */

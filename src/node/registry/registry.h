@@ -15,7 +15,8 @@ struct subsystem;
  * catalog. On NULL, callers respond with HTTP 503 or DNS SERVFAIL. */
 const struct catalog *registry_get_catalog_if_ready(const struct node *n);
 /* Expires the catalog's history of provisional values; call it periodically. After a provisional
- * value is replaced, merged or dropped, it stays in the history for `periods` calls. */
+ * value is replaced, merged or dropped, the catalog keeps reporting it from that history for
+ * `periods` calls. */
 void registry_forget_old_provisional_values(struct node *n, unsigned periods);
 /* Returns the catalogs of the other regions, or NULL if this is not a region or they are still
  * loading. */

@@ -69,9 +69,9 @@ struct write_turns {
 
 void cas_scheduler_open(struct node *n);
 void cas_scheduler_close(struct node *n);
-/* On the leader, delays a conditional write if a write turn is in progress, or if the write has
- * conflicted so often that it needs its own turn. Returns true if it has queued the proposal, with
- * a copy of `command`. */
+/* On the leader, delays a write from replica_propose_planned if a write turn is in progress, or if
+ * the write has conflicted so often that it needs its own turn. Returns true if it has queued the
+ * proposal, with a copy of `command`. */
 bool cas_scheduler_delay_write_if_contended(struct node *n, struct span command,
                                             const struct proposal *p);
 /* Ends the current write turn if it is over, and starts the next member's turn. Proposes the

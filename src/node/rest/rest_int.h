@@ -29,10 +29,10 @@ struct large_plan {
 };
 /* Returns the request's struct large_plan, which is allocated on first use. */
 struct large_plan *transaction_large_plan(struct call_request *request);
-/* Returns true if concurrent writes have invalidated the computed changes of a large import or
- * rollback. The request has then been restarted or refused. */
+/* Returns true if concurrent writes have invalidated the computed changes of a large import,
+ * rollback or undo. The request has then been restarted or refused. */
 bool batch_replan_if_outdated(struct call_request *request);
 
 enum { LARGE_LISTED_MAX = 1000 /* changes listed in one response */ };
-/* Handles an import or rollback whose changes may not fit in one transaction. */
+/* Handles an import, rollback or undo whose changes may not fit in one transaction. */
 void batch_handle_rest_write_too_large_for_one_txn(struct call *call);

@@ -195,8 +195,8 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
  * $out (all others).
  *
  * This is normal before the first wave and during the last, so the gate is then skipped. At other
- * times the gate blocks the rollout. It also blocks a rollout with only one wave, whose query would
- * otherwise never run. */
+ * times the gate blocks the rollout. It also blocks if the first wave already covers all clients,
+ * because the query would otherwise never run. */
 static struct rollout_gate_result without_hosts(const struct rollout *r,
                                                 const struct rollout_census *clients)
 {

@@ -1,6 +1,7 @@
 /* Implements consistency=GLOBAL_QUORUM, which holds back the response until a majority of regions
  * has confirmed it. The forwarding code can already capture the response of any API. To reuse that
- * code, this member runs the request by forwarding it to itself. */
+ * code, this member runs the request by forwarding it to itself, once node/replication allows the
+ * request to run. */
 #include "node/routing/routing_int.h"
 
 struct quorum_call {
@@ -81,9 +82,9 @@ static void finish(struct routing_call_state *x)
     call_pop_work_item(x->call, &x->quorum->work);
 }
 
-/* True if a retried write got the response "already done", but its first attempt may have been
- * discarded in a conflict between regions. The client would wrongly take that response as
- * success. */
+/* True if a retried write got the response "already done", but its first attempt may have lost a
+ * conflict between regions. The client would treat that response as success, although a majority of
+ * regions may have kept the write only as a conflict record. */
 static bool repeats_lost_write(const struct routing_call_state *x)
 {
     struct call *call = x->call;

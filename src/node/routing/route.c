@@ -348,9 +348,9 @@ static bool wants_home(const struct call *call)
            (call->rest && call->rest->consistency == CONSISTENCY_HOME);
 }
 
-/* Rejects a request that needs cross-region consistency while its prefix rule is about to change,
- * and returns true if it did. Other regions may already be writing under the new rule, and the
- * request would miss those writes. */
+/* Rejects a request that needs cross-region consistency while its prefix is about to be shared or
+ * may have moved to another replication group, and returns true if it did. Other regions may
+ * already be writing under the new rule, and the request would miss those writes. */
 static bool refuse_arriving(const struct routing_call_state *probe)
 {
     struct call *call = probe->call;

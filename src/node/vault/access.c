@@ -120,7 +120,7 @@ static struct span token_user_name(struct vault_work *w, const struct bearer_tok
 
 /* Sets call->token_owner for a token with its own policy list. The owner is the token's user, or
  * else the login that the token descends from. If rate limits and audit searches used only token
- * names, a client could evade them by creating new tokens. */
+ * names, a client could evade them by creating new tokens, whose names it chooses. */
 static void set_token_owner(struct vault_work *w, const struct bearer_token *t)
 {
     if (!t->chosen || w->call->token_owner)

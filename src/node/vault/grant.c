@@ -10,8 +10,9 @@ enum { UNRECORDED_ORIGIN_TTL_MS = 3600 * 1000 };
  * read that field. Revoking the credential then cannot revoke the token, so the token's lifetime is
  * limited to UNRECORDED_ORIGIN_TTL_MS.
  *
- * A token that depends only on a password or a parent token is exempt from this limit. A periodic
- * scan fills in its origin after the upgrade. */
+ * A token that depends only on a password or a parent token is exempt from this limit, because a
+ * periodic scan fills in its origin after the upgrade. A token that a root caller creates is also
+ * exempt. In every case, the token expires no later than its credential. */
 static void replace_origin_by_deadline(struct vault_work *w, struct bearer_token *t)
 {
     enum bearer_origin_kind kind = t->origin.kind;

@@ -150,9 +150,9 @@ struct env_file {
     struct buf value;
 };
 
-/* Adds a variable of a .env file. The dotenv parser escapes a quoted "${" as "$${", so that it is
- * not a reference. But exported files quote their references to secrets, so this turns "$${secret:"
- * back into "${secret:". */
+/* Adds a variable of a .env file. The dotenv parser escapes a literal "${", such as one in single
+ * quotes, as "$${". But an export writes references to secrets as quoted literals, so this turns
+ * "$${secret:" back into "${secret:". */
 static void add_variable(void *context, struct span name, struct span value)
 {
     struct env_file *f = context;

@@ -60,8 +60,8 @@ static struct config_list_tag *slot_of(const struct rest_call *call, uint64_t ke
 void config_list_cache_put_etag(const struct rest_call *call, uint64_t cache_key,
                                 const struct config_items *page, uint64_t etag)
 {
-    /* Do not cache a page with secrets, external values or a page token. Those can change while the
-     * cache key stays the same. */
+    /* Do not cache a page with secrets, unresolved references or a page token. Those can change
+     * while the cache key stays the same. A value from an external provider counts as a secret. */
     bool cacheable = cache_key && !page->next_page_token.len;
     for (size_t i = 0; i < page->n && cacheable; i++)
         cacheable = !page->items[i].secret && !page->items[i].unresolved;

@@ -105,7 +105,8 @@ void push_begin_message(enum push_server_type tell, int64_t id, struct buf *out)
 enum {
     PUSH_VIEW_CONFIGS_MAX = 10000,
     PUSH_VIEW_BYTES_MAX = 8 << 20, /* total size of a subscription's encoded configs */
-    /* Maximum number of bytes processed to resolve the references of one subscription. */
+    /* Limits the work of resolving one subscription's references. The work is the bytes processed
+     * plus a cost for each reference; see resolve_reset_limits. */
     PUSH_VIEW_WORK_MAX = 32 << 20,
 };
 
