@@ -412,7 +412,7 @@ static bool login_is_for(const struct client *c, const char *endpoint)
 static bool trusts(const struct client *c, const char *endpoint)
 {
     return c->uses_login ? login_is_for(c, endpoint)
-                         : connection_may_send_credentials_to(c->options, endpoint);
+                         : connection_trusts_endpoint(c->options, endpoint);
 }
 
 /* For a pending request that is safe to repeat. Waits briefly for input. If none arrives and the
@@ -625,8 +625,7 @@ static int prove(struct client *c)
     c->uses_login = !o->user && login_find_saved_token(o, c->endpoint, &c->token);
     if (c->uses_login)
         return EXIT_DONE;
-    if (o->context && o->user == o->context->user &&
-        !connection_may_send_credentials_to(o, c->endpoint))
+    if (o->context && o->user == o->context->user && !connection_trusts_endpoint(o, c->endpoint))
         return EXIT_DONE;
     int status = credentials_read(c->options, &r.name, &r.password);
     return status == EXIT_DONE && r.name.len ? log_in(c, &r) : status;

@@ -372,7 +372,7 @@ static bool is_local_member(const struct options *o, const char *endpoint)
     return endpoints_overlap(members, endpoint);
 }
 
-bool connection_may_send_credentials_to(const struct options *o, const char *endpoint)
+bool connection_trusts_endpoint(const struct options *o, const char *endpoint)
 {
     const char *named = o->named_endpoint;
     bool tls = connection_forces_tls(o);

@@ -29,7 +29,7 @@ bool connection_forces_tls(const struct options *o);
  * list. They are withheld in two cases:
  * - The endpoint lacks TLS, although the user's own endpoint has it.
  * - It is a remote member's loopback address, which would reach an unrelated local server. */
-bool connection_may_send_credentials_to(const struct options *o, const char *endpoint);
+bool connection_trusts_endpoint(const struct options *o, const char *endpoint);
 /* After a connection has failed for the reason `error`, suggests the context's other members.
  * Returns false if it has printed nothing. */
 bool connection_print_hint_to_try_other_members(const struct options *o, const char *error);

@@ -30,11 +30,11 @@ TEST(cli_endpoints_of_members_are_trusted_unless_local_or_plain)
 {
     static struct options o;
     o.named_endpoint = "https://a:1";
-    EXPECT(connection_may_send_credentials_to(&o, "https://b:1") &&
-           !connection_may_send_credentials_to(&o, "http://b:1"));
-    EXPECT(!connection_may_send_credentials_to(&o, "https://127.0.0.1:1") &&
-           !connection_may_send_credentials_to(&o, "unixs:/s"));
+    EXPECT(connection_trusts_endpoint(&o, "https://b:1") &&
+           !connection_trusts_endpoint(&o, "http://b:1"));
+    EXPECT(!connection_trusts_endpoint(&o, "https://127.0.0.1:1") &&
+           !connection_trusts_endpoint(&o, "unixs:/s"));
     o.named_endpoint = "a:1";
-    EXPECT(connection_may_send_credentials_to(&o, "http://b:1") &&
-           !connection_may_send_credentials_to(&o, "http://0.0.0.0:1"));
+    EXPECT(connection_trusts_endpoint(&o, "http://b:1") &&
+           !connection_trusts_endpoint(&o, "http://0.0.0.0:1"));
 }

@@ -64,7 +64,7 @@ bool login_find_saved_token(const struct options *o, const char *endpoints, stru
     struct session_line *lines = NULL;
     struct user_file file;
     struct arena arena;
-    if (!connection_may_send_credentials_to(o, endpoints))
+    if (!connection_trusts_endpoint(o, endpoints))
         return false;
     arena_open(&arena, &cli_heap);
     /* Do not fall back to the sessions file if a context is in use, because the login there may be

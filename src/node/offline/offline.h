@@ -11,8 +11,8 @@
 /* If the data directory belongs to a test copy (`snapshot restore --copy`), overrides each setting
  * that could affect the production cluster, and adds a warning for it. The function is
  * idempotent. */
-void test_cluster_disable_production_settings(struct params *p);
-/* Like test_cluster_disable_production_settings, but keeps the peer addresses, because this member
+void test_copy_disable_production_settings(struct params *p);
+/* Like test_copy_disable_production_settings, but keeps the peer addresses, because this member
  * has just used them to join a cluster. Returns false, and changes nothing, if that cluster is not
  * a test copy or --settings-for-copy is set. */
-bool test_cluster_disable_prod_settings_after_join(struct params *p);
+bool test_copy_disable_production_settings_after_join(struct params *p);

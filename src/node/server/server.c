@@ -198,7 +198,7 @@ static void isolate_if_joined_copy(struct params *p)
 {
     char why[SLOG_WHY_MAX];
     p->n_warnings = 0; /* these have been logged */
-    if (!test_cluster_disable_prod_settings_after_join(p))
+    if (!test_copy_disable_production_settings_after_join(p))
         return;
     CHECK(slog_open(p->log_format, p->log_outputs, why)); /* opens no file */
     log_setting_warnings(p);
@@ -292,7 +292,7 @@ static bool set_log_level(const struct params *p, char *why)
 
 static bool open_log(struct params *p, char *why)
 {
-    test_cluster_disable_production_settings(p); /* before any file is opened for writing */
+    test_copy_disable_production_settings(p); /* before any file is opened for writing */
     return set_log_level(p, why) && slog_open(p->log_format, p->log_outputs, why);
 }
 
@@ -318,7 +318,7 @@ static int run(struct params *p)
     if (!data_dir_force_new_cluster_or_convert_etcd(p))
         return 1;
     /* a crash may have left the directory without an identity till now */
-    test_cluster_disable_production_settings(p);
+    test_copy_disable_production_settings(p);
     struct node *n = node_open(p, LOG_SEGMENT_BYTES);
     if (!n)
         return 1;

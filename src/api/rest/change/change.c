@@ -180,7 +180,7 @@ void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct are
         draft_told(call, kv, arena, out);
         return;
     }
-    if (call->flag_switch && !flag_plan_enable_or_disable(call, kv, arena, out))
+    if (call->flag_switch && !flag_plan_kill_switch(call, kv, arena, out))
         return;
     c->large = c->large || (c->gathers && wide(c, kv, arena));
     if (c->large)

@@ -85,11 +85,11 @@ enum err change_count(const struct jdoc *object, const char *name, struct arena 
 /* Asks whether all keys of the items may be read, and waits for the state to be new enough. */
 void change_read_first(struct rest_call *call, struct arena *arena);
 /* Sets call->flag_switch if the transaction disables a flag. */
-enum err flag_parse_enable_or_disable_request(struct rest_call *call, struct arena *arena,
-                                              const char **detail) MUST_CHECK;
+enum err flag_parse_kill_switch(struct rest_call *call, struct arena *arena,
+                                const char **detail) MUST_CHECK;
 /* Builds that change from the stored flag. Returns false with an error response in *out. */
-bool flag_plan_enable_or_disable(struct rest_call *call, const struct kv *kv, struct arena *arena,
-                                 struct http_answer *out);
+bool flag_plan_kill_switch(struct rest_call *call, const struct kv *kv, struct arena *arena,
+                           struct http_answer *out);
 
 enum err rollback_call(const struct http_request *http, struct arena *arena, struct rest_call *call,
                        const char **detail) MUST_CHECK;

@@ -188,7 +188,7 @@ static enum err read_txn(const struct http_request *http, struct arena *arena,
     *detail = "one transaction takes 120 changes, or 60 with a change_log";
     if (c->list->n > CHANGES_MAX)
         return ERR_CHANGES;
-    e = flag_parse_enable_or_disable_request(call, arena, detail);
+    e = flag_parse_kill_switch(call, arena, detail);
     if (e != ERR_OK)
         return e;
     c->plan = change_set_plan_from_request_items;

@@ -54,8 +54,7 @@ static enum err expand(struct rest_call *call, struct span definition, struct ar
     return e;
 }
 
-enum err flag_parse_enable_or_disable_request(struct rest_call *call, struct arena *arena,
-                                              const char **detail)
+enum err flag_parse_kill_switch(struct rest_call *call, struct arena *arena, const char **detail)
 {
     const struct jdoc *list = call->change->list;
     bool disables = false;
@@ -70,13 +69,13 @@ enum err flag_parse_enable_or_disable_request(struct rest_call *call, struct are
                            "without a value");
     call->flag_switch = list->items;
     /* Use a placeholder definition, so that the request can be routed and authorized.
-     * flag_plan_enable_or_disable replaces it with the stored definition before anything is
+     * flag_plan_kill_switch replaces it with the stored definition before anything is
      * written. */
     return expand(call, SPAN("{\"percentage\":0}"), arena, detail);
 }
 
-bool flag_plan_enable_or_disable(struct rest_call *call, const struct kv *kv, struct arena *arena,
-                                 struct http_answer *out)
+bool flag_plan_kill_switch(struct rest_call *call, const struct kv *kv, struct arena *arena,
+                           struct http_answer *out)
 {
     const char *detail = "this environment has no flag of its own with this name";
     /* Report validation errors before reading the flag. For an invalid request, the caller's
