@@ -112,6 +112,8 @@ class RenewedTokenTest(AuthenticatedCluster):
         keys = {"key": b64("lock/"), "range_end": b64("lock0")}
         wait_until(lambda: len(self.must("POST", "/v3/kv/range", keys)["kvs"]) == 2, SECONDS,
                    "the second contender waits")
+        flags = self.must("POST", "/ofrep/v1/evaluate/flags", {"context": {}}, renewed)
+        ticket = flags["eventStreams"][0]["endpoint"]["requestUri"]
         for token in renewed, expired:
             vault("renew", token=token, increment="6s")
         self.must("POST", "/v3/kv/range", keys, port=member.port)
@@ -122,6 +124,7 @@ class RenewedTokenTest(AuthenticatedCluster):
         for stream in streams:
             self.assertNotIn(b"denied", stream.read())
         self.assertEqual(read(member, renewed), 503)
+        self.assertEqual(Request(member.port, "GET", ticket).result()[0], 503)
         self.cluster.proxy.tell("heal")
         wait_until(lambda: read(member, renewed) == 200, SECONDS, "the member catches up")
         wait_until(lambda: read(member, expired) == 401, SECONDS, "the other token is refused")

@@ -164,15 +164,20 @@ int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t)
                                    : BEARER_ENDED;
 }
 
+bool credential_expiry_is_unconfirmed(struct node *n, int64_t expiry_ms)
+{
+    int64_t now_ms = loop_wall_ms(n->loop);
+    return expiry_ms > BEARER_ENDED && expiry_ms <= now_ms && !replica_members(n)->alone &&
+           now_ms - expiry_ms < replica_staleness_ms(n);
+}
+
 bool credential_may_have_been_renewed(struct node *n, struct span token)
 {
     uint64_t index;
-    int64_t now_ms = loop_wall_ms(n->loop);
     int64_t expiry_ms = span_starts(token, SPAN(BEARER_PREFIX))
                             ? client_token_expiry_ms(n, client_token_to_store_key(n, token, &index))
                             : token_revoked_from_ms(n, token);
-    return expiry_ms > BEARER_ENDED && expiry_ms <= now_ms && !replica_members(n)->alone &&
-           now_ms - expiry_ms < replica_staleness_ms(n);
+    return credential_expiry_is_unconfirmed(n, expiry_ms);
 }
 
 /* Parsing and verifying a certificate is slow, so a positive result is cached for

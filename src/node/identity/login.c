@@ -862,7 +862,7 @@ enum err login_recheck_credential(struct call *call)
                : mesh_cert_is_valid(call))
         return ERR_OK;
     c->lost = true;
-    c->err = ERR_AUTH_TOKEN;
+    c->err = login_error_for_lost_credential(call);
     return c->err;
 }
 

@@ -157,6 +157,8 @@ int64_t client_token_expiry_ms(struct node *n, struct span key);
 /* Returns the expiry of a simple or signed token that has authenticated the call, in Unix
  * milliseconds. */
 int64_t credential_verified_token_expiry_ms(struct call *call, struct span token);
+/* True if expiry_ms has passed, but this member's state is from before that time. */
+bool credential_expiry_is_unconfirmed(struct node *n, int64_t expiry_ms);
 /* True if a Vault token or OIDC session has expired in this member's state, but that state is older
  * than the expiry. The member may then have missed a renewal. */
 bool credential_may_have_been_renewed(struct node *n, struct span token);

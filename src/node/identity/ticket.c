@@ -84,9 +84,9 @@ static bool decode(struct arena *arena, struct span text, struct span *out)
     return good;
 }
 
-/* Returns when the credential recorded in the ticket expires: 0 if never, BEARER_ENDED if it is
- * invalid. A session's idle timeout is checked only when a stream is being opened, because a
- * session with an open stream is not idle. */
+/* Returns when the credential recorded in the ticket expires or has expired: 0 if never,
+ * BEARER_ENDED if it is invalid for another reason. A session's idle timeout is checked only when a
+ * stream is being opened, because a session with an open stream is not idle. */
 static int64_t origin_expiry_ms(struct call *call, struct span user, struct span text, bool opening)
 {
     struct node *n = call->node;
@@ -98,11 +98,13 @@ static int64_t origin_expiry_ms(struct call *call, struct span user, struct span
     if (span_u64(&bytes, &signing_key) && oidc_key_is_withdrawn(n, signing_key))
         return BEARER_ENDED;
     struct span id = t.origin.id;
-    if (t.origin.kind == BEARER_ORIGIN_TOKEN)
-        return client_token_is_valid_in_all_apis(n, id, &t) ? client_token_expiry_ms(n, id)
-                                                            : BEARER_ENDED;
-    int64_t end_ms = credential_expiry_ms(n, &t);
-    if (bearer_has_ended(end_ms, loop_wall_ms(n->loop)) || !credential_is_trusted(n, &t.origin))
+    bool is_vault_token = t.origin.kind == BEARER_ORIGIN_TOKEN;
+    int64_t end_ms = is_vault_token ? client_token_expiry_ms(n, id) : credential_expiry_ms(n, &t);
+    if (bearer_has_ended(end_ms, loop_wall_ms(n->loop)))
+        return end_ms;
+    if (is_vault_token)
+        return client_token_is_valid_in_all_apis(n, id, &t) ? end_ms : BEARER_ENDED;
+    if (!credential_is_trusted(n, &t.origin))
         return BEARER_ENDED;
     /* Record the auth revision, so that this stream ends if authentication is disabled later.
      * Streams that are opened directly with a password or session token behave the same way. */
@@ -166,9 +168,12 @@ bool url_ticket_authenticate_flag_stream_request(struct call *call, const struct
     if (call->method || !span_is(head->path, EVENTS_PATH) ||
         !find_ticket(call->node, head->query, &ticket, &environment))
         return false;
-    call->caller.ticket = verify_ticket(call, ticket, environment, true, &user) != BEARER_ENDED;
+    int64_t expiry_ms = verify_ticket(call, ticket, environment, true, &user);
+    call->caller.ticket = !bearer_has_ended(expiry_ms, loop_wall_ms(call->node->loop));
     if (call->caller.ticket)
         call->caller.who = principal_new(&call->node->alloc, user);
+    else if (credential_expiry_is_unconfirmed(call->node, expiry_ms))
+        call->caller.err = ERR_UNHEALTHY;
     else
         call->caller.err = ERR_AUTH_TOKEN;
     return call->caller.ticket;

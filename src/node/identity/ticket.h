@@ -20,5 +20,5 @@ struct http_request;
 bool url_ticket_authenticate_flag_stream_request(struct call *call,
                                                  const struct http_request *head);
 /* Returns when the stream that a ticket opened must end, in Unix milliseconds: 0 if never,
- * BEARER_ENDED if the ticket or its credential is no longer valid. */
+ * and a time in the past if the ticket or its credential is no longer valid. */
 int64_t url_ticket_expiry_ms(struct call *call);

@@ -193,7 +193,9 @@ void push_send_error(struct push_stream *s, enum push_server_type what, const in
     struct buf *b = push_get_message_buffer(s);
     s->call->node->metrics.push_errors++;
     if (e == ERR_USER_EMPTY && s->user.len) /* The stream's credential is no longer valid. */
-        e = ERR_AUTH_TOKEN;
+        e = login_error_for_lost_credential(s->call);
+    if (e == ERR_UNHEALTHY && what == PUSH_DENIED) /* Clients treat a denial as final. */
+        what = PUSH_ERROR;
     if (said && said->stream == s) {
         *said = (struct said){ .stream = s, .err = e, .detail = detail };
         return;

@@ -509,7 +509,7 @@ static void send_refusal(struct watch_stream *s, const char *why)
     /* Other APIs authorize a stream before it starts, but its token can have expired or been
      * revoked while it waited for its region. The client gets the error when it reconnects. */
     if (!s->etcd) {
-        call_end(s->call, ERR_AUTH_TOKEN);
+        call_end(s->call, login_error_for_lost_credential(s->call));
         return;
     }
     etcd_watch_canceled(&n->header, kv_revision(n->machine.kv), -1, 0, true, why,
