@@ -113,8 +113,8 @@ static void respond_with_code(struct dns_query *q, enum dns_code code)
 /* Finds a cached reply to the query. The cache can hold two replies to one question: a complete
  * one, and a newer one that was truncated for UDP.
  *
- * A TCP client can use only the complete reply. A UDP client gets the complete reply if it is
- * longer and still fits the client's size limit, and otherwise the truncated one. */
+ * A TCP client can use only the complete reply. A UDP client gets the longer reply. If the complete
+ * reply exceeds its size limit, it gets the truncated one. */
 static bool find_cached(struct dns_query *q, struct span *reply)
 {
     struct span truncated;
@@ -160,12 +160,11 @@ static bool respond_from_cache(struct dns_query *q)
 
 /* ---- forwarding queries to the members ---- */
 
-/* Directs future DNS queries to the member `server_index`, whose heartbeat response has reported a
- * quorum. DNS replies cannot guide this choice, because they do not report a quorum.
+/* Directs future DNS queries to the member `server_index`, which has reported a quorum in a
+ * heartbeat response. (DNS replies do not say whether a member has a quorum.)
  *
- * The member's DNS address is found by searching --dns-servers for its host. Several addresses may
- * match. The search starts at `server_index`, so it finds the right one if the HTTP and DNS
- * addresses are listed in the same order. */
+ * The member's DNS address is the one in --dns-servers with the same host as its HTTP address.
+ * Several members may share a host, so the address at the same list position is tried first. */
 void agent_dns_prefer_server(struct agent *a, size_t server_index)
 {
     struct agent_servers *dns = &a->dns_servers;

@@ -118,9 +118,9 @@ struct agent_registration *agent_registration_put(struct agent *a,
     e->sent_ms = e->critical_ms = loop_now_ms(a->loop);
     inherit_results(e, old);
     e->status_unsent = old && d->kind == CONSUL_IS_CHECK;
-    /* Members of earlier releases drop a service's checks and maintenance mode when the service is
-     * renamed, so queue them to be sent again. If a definition file made the rename, the
-     * maintenance mode is left to the agent's next anti-entropy sync. */
+    /* If the service is renamed, queue its checks and maintenance mode to be sent again. Members of
+     * earlier releases drop both on a rename. For a rename in a definition file, queue only the
+     * checks; the next sync with the catalog resends the maintenance mode. */
     bool renamed = old && !span_equal(old->is.service.name, e->is.service.name);
     for (size_t i = 0; renamed && i < a->entries.n; i++)
         if (agent_registration_belongs_to_service(a->entries.items[i], e->is.id) &&
@@ -141,8 +141,8 @@ void agent_registration_remove(struct agent_registration *e)
 {
     struct agent *a = e->agent;
     agent_check_stop(e);
-    /* Only the first refusal by the cluster is logged for each entry. Reset that flag when the
-     * deregistration begins, so that a refused deregistration is still logged. */
+    /* `complained` suppresses repeated log messages about refused requests. Clear it when the
+     * deregistration begins, so that a refused deregistration is logged once. */
     e->complained = e->complained && e->gone;
     e->gone = true;
     e->refused = false;
@@ -338,9 +338,8 @@ static bool is_ttl_check(const struct agent_registration *e)
     return !e->gone && e->is.kind == CONSUL_IS_CHECK && !e->is.check.target.len;
 }
 
-/* Formats the line "STATUS ID\n" that records a failing TTL check on disk. The ID is
- * percent-encoded, so it contains no space or newline. A plain substring search can therefore find
- * this line without matching a part of another. */
+/* Formats the line "STATUS ID\n" that records a failing TTL check in a file. The ID is
+ * percent-encoded, so a substring search for this line cannot match another check's line. */
 static struct span failure_line(const struct agent_registration *e, enum catalog_status status,
                                 struct arena *arena)
 {

@@ -137,11 +137,11 @@ static void move_to_current(void *context)
     attempt(x);
 }
 
-/* Restarts the reads that are waiting at other members, and sends them to the member
- * `server_index`, which has just reported a quorum. Heartbeats now go only to this member, so the
- * agent would not notice if another member lost contact with the cluster. Session renewals are
- * restarted too. Other writes, including the agent's own, are not, because they could be applied
- * out of order. */
+/* Moves pending reads and session renewals to the member `server_index`, which has just reported a
+ * quorum. Only this member gets heartbeats from now on. If the requests stayed at another member,
+ * the agent would not notice when that member lost contact with the cluster.
+ *
+ * No other write is moved, because resent writes could be applied out of order. */
 void agent_move_reads_to_server_with_quorum(struct agent *a, size_t server_index)
 {
     char name[TCP_ADDRESS_MAX];
@@ -199,9 +199,9 @@ static size_t count_idle(const struct agent *a)
     return n;
 }
 
-/* Resets the count of failed attempts of each waiting blocking query. A query can wait for minutes,
- * so unrelated member failures can add up until it has tried every member. It should not give up
- * while the cluster still answers heartbeats. */
+/* Resets the failure count of each waiting blocking query, because the cluster still answers
+ * heartbeats. A query gives up once it has failed at every member. It can wait for minutes, so
+ * without this reset, unrelated failures could add up and end it. */
 static void forget_failures(struct agent *a)
 {
     for (struct member_connection *c = a->connections; c; c = c->next)

@@ -178,13 +178,13 @@ void agent_dns_close(struct agent *a);
 
 /* Answers a read of this host's services or checks from the agent's own registrations.
  *
- * The agent cannot check permissions, so it has first sent the unfiltered request to a member. The
- * member's response shows what the caller may read.
- * - `server_response` is the JSON body. It may be empty if the caller's `token` made all of the
- *   registrations.
- * - `acl_check_header` is the value of the response's CONSUL_READABLE_HEADER.
- * - `use_server_maintenance` reports maintenance mode as the member sees it, not as the agent
- *   does. */
+ * The agent cannot check permissions. It must first forward the request to a member, without
+ * ?filter, to learn what the caller may read.
+ * - `server_response` is the body of the member's response. It may be empty if every service and
+ *   check was registered with the caller's `token`.
+ * - `acl_check_header` is the value of that response's CONSUL_READABLE_HEADER.
+ * - If `use_server_maintenance` is set, maintenance mode is taken from that response instead of
+ *   from the agent's state. */
 void agent_respond_from_local_state(struct agent *a, const struct consul_call *c, struct span token,
                                     struct span server_response, struct span acl_check_header,
                                     bool use_server_maintenance, struct arena *arena,
@@ -208,15 +208,15 @@ struct agent_registration {
      * service under its old name. */
     struct span former_token;
     /* What the agent still has to send to the cluster:
-     * - `gone`: the entry's removal, after which the entry is freed;
-     * - `unsent`: its definition;
-     * - `status_unsent`: its check status.
+     * - `gone`: the deregistration, after which this struct is freed;
+     * - `unsent`: the definition;
+     * - `status_unsent`: the check's status.
      *
-     * A maintenance entry whose removal was accepted without a quorum is not freed at once. It
-     * stays `gone` until a member with a quorum confirms the removal. Meanwhile, `unsent` means
-     * that the removal must be sent again. */
+     * If maintenance mode was turned off without a quorum, this struct is kept, with `gone` set,
+     * until a member with a quorum confirms the change. If `unsent` is also set, the "disable"
+     * request must be sent again. */
     bool gone, unsent, status_unsent;
-    /* A member has refused this entry since the agent last compared its entries with the
+    /* A member has refused this entry since the agent last compared its registrations with the
      * catalog. */
     bool refused;
     bool complained; /* A member's refusal of this entry has already been logged. */
@@ -224,17 +224,18 @@ struct agent_registration {
     /* The service's tags as overridden in the catalog, in JSON. The agent keeps them when it
      * registers the service again to repair a difference. */
     struct buf kept_tags;
-    /* The next read to make with this service's own ACL token: first the service, then its checks.
-     * These reads are needed if the catalog did not list the service (`seen` is false), because the
-     * service may merely be hidden from the agent's token. */
+    /* A service that the catalog did not list may just be hidden from the agent's ACL token. The
+     * agent then reads the service, and next its checks, with the service's own token. This field
+     * says which of those two reads is due. */
     enum { LIST_NOTHING, LIST_SERVICE, LIST_CHECKS } list_due;
     bool seen;
     /* For a maintenance entry: true if the catalog did not show this maintenance mode when the
      * agent last read the node's checks. */
     bool unlisted;
-    /* True to deregister this entry through /v1/catalog instead of /v1/agent. It is set for an
-     * entry that only the catalog has. It is also set after a failed deregistration, because
-     * /v1/catalog reports a missing permission, whereas /v1/agent may just answer 404. */
+    /* True to deregister through /v1/catalog instead of /v1/agent. It is set in two cases:
+     * - The catalog has a service or check that the agent does not know.
+     * - /v1/agent has refused the deregistration. It may report a missing permission as 404,
+     *   whereas /v1/catalog reports the real cause. */
     bool foreign;
 
     enum catalog_status status;
@@ -292,14 +293,14 @@ struct agent_registration *maintenance_mode_find_entry(const struct agent *a,
 /* True if the agent knows that a member has this node, or one of its services, in
  * maintenance. */
 bool maintenance_mode_is_on_for_node_or_any_service(const struct agent *a);
-/* Updates the agent's copy of the maintenance mode of its node and services from a response to GET
- * /v1/health/node. Services whose maintenance is missing from the response need a second step: call
- * agent_reconcile_maintenance_with_catalog afterwards. */
+/* Updates the agent's record of maintenance mode, for its node and services, from a response to GET
+ * /v1/health/node. A service may be in maintenance at the agent but not in the response. Call
+ * agent_reconcile_maintenance_with_catalog afterwards to handle such services. */
 void maintenance_mode_reconcile_with_catalog(struct agent *a,
                                              const struct http1_response *node_health_response,
                                              const struct jdoc *checks);
 /* True if the response shows that the cluster was restored from a backup since the agent last
- * compared its entries with the catalog. */
+ * compared its registrations with the catalog. */
 bool agent_detect_cluster_restored_from_backup(const struct agent *a,
                                                const struct http1_response *response);
 /* Handles each service whose maintenance mode is on at the agent but off in the catalog:
@@ -313,9 +314,12 @@ void agent_reconcile_maintenance_with_catalog(struct agent *a, const struct jdoc
  * member's response to /v1/agent/checks, requested with that service's own ACL token. */
 void maintenance_mode_reconcile_service_with_catalog(struct agent *a, struct span service_id,
                                                      const struct jdoc *checks);
-/* Records the outcome of a client's request to turn the maintenance `d` on or off. `accepted` means
- * that a member accepted the request. `outcome_unknown` means that a member did not answer, and may
- * still apply it. Both are true if one member timed out and the next accepted the retry. */
+/* Records the outcome of a client's request to turn maintenance mode on or off, for the service or
+ * node in `d`.
+ * - `accepted`: a member accepted the request.
+ * - `outcome_unknown`: a member did not answer, and may still apply the request.
+ *
+ * Both are true if one member timed out and the next accepted the retry. */
 void maintenance_mode_record_request_outcome(struct agent *a, const struct consul_definition *d,
                                              bool enable, bool accepted, bool outcome_unknown);
 /* Records that a member without a quorum has accepted a request to end the service's maintenance
@@ -328,8 +332,8 @@ void maintenance_mode_record_disabled_without_quorum(struct agent *a, struct spa
  * freed. */
 bool maintenance_mode_on_retry_response(struct agent_registration *mark,
                                         const struct http1_response *r);
-/* Records that the agent is about to register the service again, to correct its name in the
- * catalog. */
+/* Call before registering a service again to correct its name in the catalog. The rename can turn
+ * maintenance mode back on after a client has turned it off. This call lets the agent undo that. */
 void maintenance_mode_on_service_reregistration(struct agent *a, struct span service_id);
 
 /* ---- drift.c: comparing with the catalog; `listed` is NULL if the catalog lacks the entry ---- */
@@ -389,10 +393,9 @@ struct late_write {
     int64_t until_ms;
     bool on;
     bool reversed; /* A later write through this agent has made the opposite change. */
-    /* Set when maintenance mode was turned off without a quorum. Until that change commits, the
-     * catalog may still show maintenance as on, and the agent just waits. The agent turns
-     * maintenance off a second time only if the service is renamed, because a rename stores the old
-     * maintenance mode again. */
+    /* True if this record applies only once the service is renamed. Such a record is made when
+     * maintenance mode is turned off without a quorum. A rename before that change commits stores
+     * "on" again, so the agent must then turn maintenance off a second time. */
     bool only_if_renamed;
 };
 
@@ -408,9 +411,9 @@ struct agent_sync {
     /* The node's address and metadata have yet to be sent. They are written with catalog/register,
      * which needs a quorum. */
     bool record_unsent;
-    /* A hash of the address that the catalog had for this node when it last showed the node as
-     * dead. The agent may overwrite this leftover address, and does not mistake it for another host
-     * with the same node name. */
+    /* A hash of this node's address in the catalog, saved whenever the catalog shows the node as
+     * dead. If the agent finds the same address there later, it is a leftover that may be
+     * overwritten. It does not mean that another host uses this node name. */
     uint64_t old_address;
     /* Index of the member that gets the next heartbeat while the agent searches for a member with a
      * quorum. */
@@ -439,11 +442,11 @@ struct agent_sync {
     uint64_t seen_marks[AGENT_SEEN_MARKS_MAX];
     size_t n_seen_marks;
     struct late_write late_writes[AGENT_LATE_WRITES_MAX];
-    /* True if the cluster was restored from a backup, and may still have the outdated maintenance
-     * modes from that backup. */
+    /* True after the cluster was restored from a backup, until the agent has corrected the outdated
+     * maintenance modes that the backup may contain. */
     bool restored;
     /* True if a definition file has changed a service's name since the agent last began to compare
-     * its entries with the catalog. */
+     * its registrations with the catalog. */
     bool renamed;
     /* Until this time, a request that gets 429 fails at once instead of being retried after a
      * pause. */
@@ -457,14 +460,14 @@ struct agent_sync {
     enum consul_definition_kind kind;
     struct span id;
     bool removes;
-    /* True if the current deregistration had to use a /v1/agent endpoint, because
-     * /v1/catalog/deregister needs a quorum. A 404 response is then ambiguous: it can mean "not
-     * registered" or "permission denied". */
+    /* True if a 404 response to the current deregistration could mean either "not registered" or
+     * "permission denied". /v1/catalog/deregister would tell these apart, but it needs a quorum, so
+     * the agent had to use /v1/agent. */
     bool ambiguous;
     /* Set during shutdown if the node has to stay registered in the catalog. */
     bool keeps_node;
-    /* The stages of a shutdown. `leaving` is set when the agent starts its final read of the
-     * maintenance state, and `left` when it has sent all its requests. */
+    /* `leaving` is set when shutdown begins, with a last check of what is in maintenance mode.
+     * `left` is set once the last request of the shutdown has been sent. */
     bool leaving, left;
     bool warned;    /* The warning that the agent's token cannot read services has been logged. */
     char why[1024]; /* the error message of the last failure */
@@ -476,8 +479,8 @@ void agent_schedule_catalog_sync(struct agent *a); /* Call when there may be som
 /* Sends the pending change of an entry. No other request may be in progress. */
 void agent_sync_send_registration(struct agent_registration *e);
 void agent_schedule_anti_entropy(struct agent *a, int64_t ms);
-/* Starts comparing the agent's entries with the catalog. Clients' writes wait until the differences
- * are repaired. No request may be in flight. */
+/* Starts a sync of the agent's services and checks to the catalog. Clients' writes wait until the
+ * catalog is repaired. Call only while no sync request is in flight. */
 void agent_pause_writes_and_resync_catalog(struct agent *a);
 /* Sends a request to a member on behalf of this node. `path` is relative to /v1/. The arguments may
  * point into a->sync.arena. */

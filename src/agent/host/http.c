@@ -18,7 +18,8 @@ struct api_request {
     struct span token, headers;
     struct span key;     /* the cache key; empty if the response is never cached */
     int64_t deadline_ms; /* the time at which a blocking query's wait ends */
-    /* The agent builds the response itself, with the member's response as input; see local.c. */
+    /* True if the agent answers from its own registrations instead of relaying the member's
+     * response; see local.c. */
     bool local;
     struct upstream_request exchange;
     struct loop_timer hold;
@@ -148,8 +149,8 @@ static struct span key_of(struct api_request *q)
     return arena_take(&q->arena, &b);
 }
 
-/* Updates the cache, unless the response is a server failure. A refusal also replaces the cached
- * response, so a token that has lost access cannot read it later. */
+/* Caches a member's response. A refusal, such as 403, deletes the cached response instead, so that
+ * a token that has lost access cannot read it later. A server failure or 429 changes nothing. */
 static void remember(struct api_request *q, const struct http1_response *r)
 {
     struct agent *a = q->client->agent;
@@ -211,9 +212,9 @@ static void end_hold(void *context)
         send_to_member(q);
 }
 
-/* Keeps the X-Consul-Index of a cached catalog response from going backward, by raising it to at
- * least the request's ?index, as a member would. Returns false if the cached response must not be
- * used, because the client has already seen newer data. */
+/* Raises the X-Consul-Index of a cached catalog response to at least the request's ?index, so that
+ * the client never sees the index go backward. Members do the same. Returns false if the client has
+ * already seen newer data; the cached response must then not be used. */
 static bool adapt_index(struct api_request *q, struct span *text, uint64_t *index)
 {
     (void)number_digits(*text, index);
@@ -280,8 +281,8 @@ static bool respond_from_cache(struct api_request *q)
     return true;
 }
 
-/* Tries to answer the request from the cache or from the agent's own entries. Returns false if only
- * a member can answer it. */
+/* Tries to answer the request from the cache or from the agent's own registrations. Returns false
+ * if only a member can answer it. */
 static bool respond_without_member(struct api_request *q)
 {
     if (respond_from_cache(q))
@@ -353,9 +354,9 @@ static enum err add_unless_local(void *query, struct span name, struct span valu
     return ERR_OK;
 }
 
-/* Returns true if the agent can answer this read from its own registrations. A member still gets
- * the request, but only to show what the caller may read, so this function removes the filter and
- * format parameters.
+/* Returns true if the agent can answer this read from its own registrations. The request is still
+ * forwarded to a member, to learn what the caller may read. This function removes the filter and
+ * format parameters from the forwarded query.
  *
  * Returns false for an invalid request, which is forwarded unchanged for the member to reject. */
 static bool make_local(struct api_request *q)

@@ -49,9 +49,9 @@ static struct span item_of(const struct agent_registration *service, struct aren
     return arena_take(arena, &b);
 }
 
-/* Ranks a service for the header that asks a member which services the caller may read. The header
- * has a size limit, so the lowest ranks are listed first. Rank 0 is the service that the request
- * names. Next come the services that may be missing from the catalog. */
+/* Returns a service's priority in the header CONSUL_READABLE_HEADER, which asks a member what the
+ * caller may read. The header may not have space for all services. The service that the request
+ * names goes first (0), followed by those that may be missing from the catalog. */
 static int rank_of(const struct agent_registration *e, const struct consul_call *c)
 {
     if (span_equal(c->name, e->is.id) || span_equal(c->name, e->is.service.name))
@@ -121,10 +121,10 @@ static struct consul_host_item *find(struct local_read *l, enum consul_definitio
 
 /* ---- merging in the member's response ---- */
 
-/* Marks one of the agent's services as visible to the caller, because a member's response lists it.
- * With EnableTagOverride, also copies the tags from the response. `listed` is the service's JSON
- * object, with the fields `id_field` and `tags_field`. Returns the agent's service, or NULL if the
- * ID is unknown. */
+/* Handles `listed`, the JSON of one service in a member's response. The member lists only what the
+ * caller may read, so the agent's copy of that service is marked as visible. With
+ * EnableTagOverride, the copy also takes the listed tags. Returns the copy, or NULL if the agent
+ * has no such service. */
 static struct consul_host_item *take_service(struct local_read *l, const struct jdoc *listed,
                                              const char *id_field, const char *tags_field)
 {

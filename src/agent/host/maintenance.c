@@ -96,8 +96,8 @@ void maintenance_mode_record_disabled_without_quorum(struct agent *a, struct spa
 
 /* True if the agent should stop retrying an "enable maintenance" request that got 404.
  *
- * The 404 is permanent if the ACL token may not read the service. It is temporary if the member
- * just does not know the service yet. The agent blames the token once all of these hold:
+ * A 404 has two possible causes: the member does not know the service yet, or the ACL token may not
+ * read it. Retrying helps only with the first, which is ruled out once all of these hold:
  * - the request was refused before;
  * - the agent has synced with a member that has a quorum;
  * - the service's registration has been sent. */
@@ -139,12 +139,12 @@ void maintenance_mode_on_service_reregistration(struct agent *a, struct span ser
             a->sync.late_writes[i].only_if_renamed = false;
 }
 
-/* True if a maintenance change in the catalog looks like a delayed write, which the caller must
- * undo. For example: "enable" times out, the client sends "disable", and then the cluster applies
- * "enable".
+/* True if a maintenance change in the catalog matches an earlier request that timed out, and must
+ * be undone. For example: "enable" times out, the client sends "disable", and then the cluster
+ * applies "enable".
  *
- * A deliberate change by an operator looks the same. Each timed-out write therefore matches only
- * once, so that the agent does not keep undoing the operator's change. */
+ * The matching request is then forgotten. An operator may have made the same change on purpose, and
+ * the agent must not undo it again and again. */
 static bool take_late_write(struct agent *a, struct span service_id, bool on, struct span reason,
                             bool renamed)
 {
@@ -165,11 +165,10 @@ static bool take_late_write(struct agent *a, struct span service_id, bool on, st
 }
 
 /* Called when maintenance mode is on at the agent but off in the cluster. Normally the maintenance
- * has ended, and the agent frees its copy.
- *
- * There are two exceptions. If an old "disable" request timed out and was applied late, the agent
- * queues a request to enable the maintenance again. If the last change was accepted without a
- * quorum, the agent keeps its copy until it has read from a member that has a quorum. */
+ * has ended, and `mark`, the agent's record of it, is freed. There are two exceptions:
+ * - The last change was accepted without a quorum. `mark` is kept until the agent has read from a
+ *   member that has a quorum.
+ * - An old "disable" request timed out and was applied late. The agent sends "enable" again. */
 static void free_or_resend(struct agent_registration *mark)
 {
     if (mark->is.provisional && mark->agent->sync.unconfirmed)
@@ -194,11 +193,11 @@ static bool remember_mark(struct agent_sync *s, uint64_t hash)
     return false;
 }
 
-/* True if restoring the cluster from a backup has brought back an outdated maintenance mode. The
- * agent then sends its own state again: either "off", or "on" with the newer reason.
+/* True if `check`, a maintenance check in the catalog, is an outdated one that a restore from a
+ * backup has brought back. The agent then turns the maintenance off again, or resends its newer
+ * reason.
  *
- * `check` is the maintenance check that the catalog lists. Each call remembers it, so that it can
- * be recognized as old after a later restore. */
+ * Each call records a hash of `check`, so that the check is recognized after a later restore. */
 static bool replace_restored_mark(struct agent *a, const struct jdoc *check, struct span token)
 {
     struct span id = jdoc_get_text(check, "CheckID"), reason = jdoc_get_text(check, "Notes");
@@ -219,8 +218,8 @@ static bool replace_restored_mark(struct agent *a, const struct jdoc *check, str
     return mark->gone || (mark->unsent && !span_equal(mark->is.check.notes, reason));
 }
 
-/* If the catalog shows a maintenance check that a client has already turned off, queues another
- * "disable" request and returns true. This happens in two cases:
+/* Turns maintenance mode off again if a client has turned it off but the catalog still shows it as
+ * on. Returns true if it queued a "disable" request. This happens in two cases:
  * - An "enable" request timed out, and the cluster applied it after the client's "disable".
  * - The client's "disable" was accepted without a quorum, and the catalog does not show it yet. */
 static bool end_late_mark(struct agent *a, const struct jdoc *check, struct span token,
@@ -259,12 +258,11 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
         service && !span_equal(jdoc_get_text(check, "ServiceName"), service->is.service.name);
     if (replace_restored_mark(a, check, token) || end_late_mark(a, check, token, renamed))
         return;
-    /* Resend the maintenance mode if a definition file has renamed the service and the catalog
-     * still has the old name. The agent is about to send the new name, and members of earlier
-     * releases drop the maintenance mode on a rename.
-     *
-     * A rename through the API causes no resend, because the cluster has already accepted it. The
-     * old name then shows that this response is stale, and the maintenance may have ended since. */
+    /* If the catalog still shows a renamed service under its old name, there are two cases:
+     * - A definition file made the rename, and the agent is about to send it. Resend the
+     *   maintenance mode, because members of earlier releases drop it on a rename.
+     * - An API client made the rename, and the cluster has already accepted it. This response is
+     *   therefore stale. Do not resend, because the maintenance may have ended since. */
     bool resend = renamed && (service->from_file || (mark && mark->unsent));
     bool provisional = mark && mark->is.provisional && a->sync.unconfirmed;
     if (!mark || !span_equal(mark->is.check.notes, reason)) {
@@ -328,9 +326,9 @@ static bool advance_history(struct agent *a, const struct http1_response *r)
     if (!a->sync.history.cluster_id)
         load_history(a);
     bool restored = agent_detect_cluster_restored_from_backup(a, r);
-    /* A member reports its revision only after obtaining a read index, so a nonzero revision proves
-     * that it has a quorum. Members of earlier releases report neither a cluster ID nor a
-     * revision. */
+    /* Clear `unconfirmed` if this member has a quorum. A nonzero revision proves that, because a
+     * member reports one only after a read index. Members of earlier releases report no cluster ID
+     * or revision, so rely on `lacks_quorum` for them. */
     if (now.revision || (!now.cluster_id && !a->sync.lacks_quorum))
         a->sync.unconfirmed = false;
     if (restored || now.revision || !a->sync.history.cluster_id)
@@ -338,8 +336,8 @@ static bool advance_history(struct agent *a, const struct http1_response *r)
     return restored;
 }
 
-/* True if the agent has yet to send a maintenance change. After the cluster was restored from a
- * backup, it is also true until the agent has read the state of each of its services. */
+/* True if maintenance mode may still be out of sync with the cluster. Either a change has yet to be
+ * sent, or the cluster was restored from a backup and a service has yet to be read back. */
 static bool has_pending_marks(const struct agent *a)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
@@ -379,9 +377,9 @@ static void free_ended_marks(struct agent *a)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];
-        /* Keep a service's maintenance entry if its last change was accepted without a quorum. Its
-         * absence from the catalog's response proves nothing, because the service may be hidden
-         * from the agent's ACL token. */
+        /* If a service's maintenance mode was last changed without a quorum, keep the agent's
+         * record of it. The catalog's response may omit it only because the agent's ACL token
+         * cannot read the service. */
         if (e->is.provisional && agent_registration_get(a, CONSUL_IS_SERVICE, e->is.service_id))
             continue;
         if (e->unlisted && (e->gone || (!e->is.service_id.len && !e->unsent)))

@@ -173,9 +173,9 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
             agent_set_timer(a, &a->sync.beat, 0, beat, a);
         agent_record_that_server_lacks_quorum(a, x->server);
     }
-    /* While no member is known to have a quorum, heartbeats rotate through the members to find one.
-     * Other requests do not rotate, because the next member may be unresponsive. They go to the
-     * member that has just answered. */
+    /* While no member is known to have a quorum, send each heartbeat to the next member in turn, to
+     * find one that has. Send all other requests to the member that has just answered, because it
+     * is known to be reachable. */
     bool follows = a->no_quorum && (r->status == 200 || agent_is_not_found_response(r));
     a->sync.next_to_ask = (x->server + 1) % a->servers.n;
     if (follows)
@@ -292,10 +292,9 @@ static const char *read_self(struct agent *a, const struct jdoc *self)
         a->sync.record_unsent = true;
     if (same || !alive)
         return NULL;
-    /* The catalog has a live node with our name but not our address. Usually that is another host
-     * with the same name. But it can be our own node: if we registered while there was no quorum,
-     * our address could not be written. In that case the catalog has no address, or still has the
-     * old one. */
+    /* The catalog has a live node with our name but not our address. Usually that is another host.
+     * However, a registration without a quorum cannot store an address. So the node is ours if it
+     * has no address, or still has the address from before our registration. */
     if (!address.len || (a->sync.record_unsent && a->sync.old_address == hash_bytes(address, 0))) {
         a->sync.record_unsent = true;
         return NULL;
@@ -404,8 +403,9 @@ static const struct jdoc *read_body(struct agent *a, const struct http1_response
     return ok && doc->type == (array ? JDOC_ARRAY : JDOC_OBJECT) ? doc : NULL;
 }
 
-/* Handles the response to one step of comparing the agent's entries with the catalog. May change
- * *next, the step that follows. Returns an error message if the comparison must stop, or NULL. */
+/* Handles the response to one step of comparing the agent's registrations with the catalog. May
+ * change *next, the step that follows. Returns an error message if the comparison must stop, or
+ * NULL. */
 static const char *take_step_response(struct agent *a, const struct http1_response *r,
                                       enum sync_step *next)
 {
@@ -500,14 +500,14 @@ static void send_step(struct agent *a)
 
 /* ---- sending entries ---- */
 
-/* Prepares to retry a refused deregistration with another ACL token. Returns false if there is no
- * retry.
+/* Prepares to retry a refused deregistration with the next ACL token. Returns false if there is no
+ * retry. The tokens are tried in this order:
+ * - the service's current token, which may have been revoked;
+ * - the token from before a rename, because the current one may not cover the old name;
+ * - the agent's token.
  *
- * The service's own token may be revoked, or may not cover the service's name from before a rename.
- * So the agent next tries the token from before the rename, and finally its own token.
- *
- * A refusal is a 403, or the first 404 for a service: /v1/agent answers 404 if the token cannot
- * read the service. */
+ * Besides 403, the first 404 for a service counts as a refusal, because /v1/agent answers 404 if
+ * the token cannot read the service. */
 static bool retries_removal(struct agent_registration *e, const struct http1_response *r)
 {
     if (!r || !e->agent->sync.removes || !e->gone)
@@ -532,10 +532,10 @@ static bool postpones_removal(struct agent_registration *e, const struct http1_r
     return true;
 }
 
-/* Handles these special responses after the agent has sent the entry `e` to a member:
- * - the ACL token is invalid;
- * - any response to a resent provisional maintenance change;
- * - a deregistration has failed.
+/* Handles three special cases of a member's response to the sync request for `e`:
+ * - The ACL token is invalid, so the agent stops trusting it.
+ * - The request repeated a maintenance change that was accepted without a quorum.
+ * - A deregistration has failed, and is retried or postponed.
  *
  * Returns true if the response is fully handled. `e` may then have been freed. */
 static bool handle_special_response(struct agent_registration *e, const struct http1_response *r)
@@ -615,10 +615,9 @@ static void on_service_listed(struct upstream_request *x, const struct http1_res
     }
 }
 
-/* Handles the list of checks that was read with one service's own token. Updates the agent's copy
- * of the service's maintenance state, and compares the service's checks with the agent's. Checks
- * that only the catalog has, for example from an import or an earlier run of the agent, are
- * deregistered. */
+/* Syncs one service's checks and maintenance mode with a member's list of checks. The list was
+ * requested with the service's own ACL token. A listed check that the agent does not know is
+ * deregistered; it may come from an import or an earlier run of the agent. */
 static void on_checks_listed(struct upstream_request *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
@@ -726,9 +725,9 @@ void agent_sync_send_registration(struct agent_registration *e)
                                       body, on_entry_sent);
 }
 
-/* The order in which entries are sent to the cluster. Whatever can make a service unhealthy goes as
- * early as possible, so that the service does not briefly look healthy. The node's checks and
- * maintenance precede the services, and a service's maintenance (RANK_MARK) precedes its checks. */
+/* The order in which the agent sends changes to the cluster: the node's checks and maintenance,
+ * services, their maintenance (RANK_MARK), their checks, and the rest. Whatever can make a service
+ * unhealthy goes as early as possible, so that the service does not briefly look healthy. */
 enum send_rank { RANK_NODE, RANK_SERVICE, RANK_MARK, RANK_CHECK, RANK_RESULT_OR_REMOVAL };
 
 static enum send_rank rank_of(const struct agent_registration *e)
@@ -815,14 +814,15 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
     agent_schedule_catalog_sync(a);
 }
 
-/* Returns the next entry that needs a request during shutdown, or NULL. The order is:
- * - Services that must still be read from the cluster. They go before any deregistration, because
- *   each read saves the agent's registrations to disk.
+/* Returns the next registration that needs a request during shutdown, or NULL. The order is:
+ * - Services that must still be read from the cluster. Each read saves the agent's registrations to
+ *   disk, so it must happen before any of them is removed.
  * - Provisional maintenance changes that must be sent again.
- * - Services to deregister. A service in maintenance mode is never deregistered.
+ * - Services to deregister, except those in maintenance mode.
  *
- * Unless `node_stays` is set, deregistering the node will remove its services. Only services with
- * their own ACL token then need a request, because the agent's token may not cover them. */
+ * If `node_stays` is false, the node's deregistration removes its services, so they are skipped
+ * here. A service with its own ACL token is never skipped, because the agent's token may not be
+ * allowed to remove it. */
 static struct agent_registration *next_to_leave(const struct agent *a, bool node_stays)
 {
     for (size_t i = 0; i < a->entries.n; i++)
@@ -842,9 +842,11 @@ static struct agent_registration *next_to_leave(const struct agent *a, bool node
     return NULL;
 }
 
-/* Deregisters the services and the node at shutdown. Anything in maintenance stays registered,
- * because deregistration would end the maintenance; the node then becomes critical. The node also
- * stays registered if there is no quorum. */
+/* Deregisters the services and the node at shutdown. A service in maintenance mode stays
+ * registered, because deregistration would end the maintenance.
+ *
+ * The node stays registered if it or any of its services is in maintenance mode, or if there is no
+ * quorum. It is then marked critical instead. */
 static void leave(struct agent *a)
 {
     bool stays = maintenance_mode_is_on_for_node_or_any_service(a) || a->sync.lacks_quorum ||
@@ -871,9 +873,9 @@ static void leave(struct agent *a)
     }
 }
 
-/* Returns true if the agent should send a client's write next, and false for one of its own sync
- * requests. The two kinds alternate, except that s->holds_writes makes clients wait until the
- * catalog is repaired. `next` is the next entry to sync, or NULL. */
+/* Chooses the next request to send: true for a client's write, false for one of the agent's own
+ * sync requests. Normally the two alternate. If s->holds_writes is set, clients wait until the
+ * catalog is repaired. `next` is the next registration to sync, or NULL. */
 static bool take_clients_turn(struct agent_sync *s, const struct agent_registration *next)
 {
     bool compares = s->step != STEP_NONE;

@@ -69,7 +69,8 @@ static struct agent_registration *target_of(const struct client_write *w)
                                   w->call.name);
 }
 
-/* Returns the maintenance that the write ends by deregistering its check, or NULL. */
+/* If the write deregisters a maintenance check, such as "_node_maintenance", returns the agent's
+ * record of that maintenance mode. Otherwise returns NULL. */
 static struct agent_registration *deregistered_mark(const struct client_write *w)
 {
     if (w->call.op != CONSUL_CHECK_DEREGISTER)
@@ -115,9 +116,9 @@ static void apply_maintenance(struct client_write *w, bool provisional)
 {
     struct consul_definition d;
     consul_build_maintenance_definition(w->call.name, w->call.reason, w->token, &w->arena, &d);
-    /* Mark the maintenance state in cached responses as outdated, so that reads use the agent's own
-     * state instead. Then sync with the cluster at once, because the agent's state may be outdated
-     * for other services. */
+    /* Cached responses now show an outdated maintenance mode. Raising marks_version makes reads use
+     * the agent's own record instead, for all services. That record may be stale for the other
+     * services, so sync with the cluster at once. */
     w->agent->sync.marks_version++;
     agent_schedule_anti_entropy(w->agent, 0);
     if (!w->call.enable && !provisional) {
@@ -171,8 +172,8 @@ static void apply(struct client_write *w, const struct http1_response *r)
                                         "--data-dir, so a restart would undo it"));
 }
 
-/* True if the write updates or removes an entry, and uses an ACL token that a member has accepted
- * for that entry before. */
+/* True if the write updates or removes a service or check with a trusted ACL token. A token is
+ * trusted if a member has accepted it for the same service or check before. */
 static bool is_by_owner(const struct client_write *w)
 {
     const struct agent_registration *e = target_of(w);
@@ -214,8 +215,8 @@ static struct span service_id_of(const struct agent_registration *e)
     return e->is.kind == CONSUL_IS_SERVICE ? e->is.id : e->is.service_id;
 }
 
-/* Records whether a member accepted or refused the token of this write. The result is recorded for
- * the target's service and all of that service's checks, because they need the same permission. */
+/* Records whether a member accepted or refused this write's ACL token. A service and its checks all
+ * need the same permission, so the result is recorded for all of them. */
 static void record_permission(const struct client_write *w, bool allowed)
 {
     const struct agent_registration *target = target_of(w);
@@ -235,11 +236,12 @@ bool agent_is_not_found_response(const struct http1_response *r)
                                 memmem(r->body.data, r->body.len, text.data, text.len));
 }
 
-/* Stops trusting this write's ACL token, after a member has refused its check update with 403 or
- * "unknown check". The token has probably lost its permission.
+/* Stops trusting this write's ACL token. Called when a member has refused a check update with 403
+ * or "unknown check", which suggests that the token has lost its permission.
  *
- * Otherwise the token could keep updating the check. The agent accepts updates from a trusted token
- * (`reporter`) by itself, and later sends them to the cluster under the check's own token. */
+ * The agent accepts updates from a trusted token (`reporter`) without asking a member, and later
+ * sends them with the check's own token. So a token that stayed trusted could keep updating the
+ * check. */
 static void forget_reporter(const struct client_write *w)
 {
     struct agent_registration *e = target_of(w);

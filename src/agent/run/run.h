@@ -90,10 +90,9 @@ struct service_registration *service_registration_open(const struct options *o,
                                                        struct confman *client, struct loop *loop);
 void service_registration_start(
     struct service_registration *s); /* call when the program has started */
-/* Reports the outcome of starting the child process. `well` is true when the health check passes.
- * If a restart takes too long, there is first one call with `well` false. The first start never
- * times out, because the normal startup time is not known yet. Set the callback to NULL to cancel
- * it. */
+/* Called with `well` true when the started child process passes its health check. If a restart
+ * times out before that, it is also called once with `well` false. The first start never times out,
+ * because the normal startup time is not known yet. Setting a NULL callback cancels the wait. */
 typedef void served_ready(void *context, bool well);
 void service_registration_set_ready_callback(struct service_registration *s, served_ready *ready,
                                              void *context);

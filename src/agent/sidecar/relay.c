@@ -444,8 +444,8 @@ static void on_guest_ready(void *context, int fd, int ready)
     struct guest *g = context;
     uint8_t bytes[READ_BYTES];
     long n = (ready & LOOP_READ) ? tcp_read(fd, bytes, sizeof(bytes)) : TCP_AGAIN;
-    /* Exempt the local xDS client from the limit on HTTP/2 stream resets per second. h2_second adds
-     * one second's allowance of resets, so call it at every read. */
+    /* Refill the client's allowance of HTTP/2 stream resets at every read, instead of once a
+     * second. This exempts the local xDS client from that rate limit. */
     h2_second(g->h2);
     if (n != TCP_AGAIN && (n <= 0 || h2_feed(g->h2, span_of(bytes, (size_t)n)) != ERR_OK))
         g->broken = true;

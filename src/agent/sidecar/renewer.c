@@ -133,10 +133,11 @@ static void check_clock(const json_t *answer)
                         : "");
 }
 
-/* Writes the certificate, roots and revocation list from a response to a new folder on disk. A
- * revocation list with a lower version than the stored one is ignored, because it may come from a
- * lagging member. It is accepted, however, if the response has different roots or a certificate
- * from a different epoch. */
+/* Writes the certificate, roots and revocation list from a response to a new folder on disk.
+ *
+ * A lagging member may send an older revocation list than the stored one, so the list with the
+ * higher version is kept. If the roots or the CA rotation step (epoch) have changed, the response's
+ * list is always used. */
 static bool store_credentials(struct cert_renewer *k, const json_t *answer)
 {
     struct tls_credentials next = k->held;
@@ -174,9 +175,9 @@ static int request_certificate(struct cert_renewer *k, bool as_service, const ch
 
 /* Renews the certificate. The service proves its identity by signing the request with its old key.
  *
- * The first attempt presents the old certificate for TLS, if it has not expired, because the server
- * may require a client certificate. If the connection fails, the certificate may be revoked, so a
- * second attempt presents none. */
+ * The server may require a TLS client certificate, so the first attempt presents the old one,
+ * unless it has expired. That connection fails if the certificate is revoked. After a failed
+ * connection, a second attempt is therefore made without the certificate. */
 static int renew_with_old_cert(struct cert_renewer *k, json_t **answer)
 {
     struct buf signature;

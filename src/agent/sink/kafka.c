@@ -32,8 +32,8 @@ static void on_position_record(void *context, const struct kafka_record *record)
 }
 
 /* Searches the whole position topic if its last records did not contain the sink's feed position.
- * This can happen to an idle sink. It writes no new position, but each comparison of Kafka with the
- * cluster appends a barrier record to the topic. */
+ * An idle sink's position can lie far back, because the sink appends a marker record (a barrier)
+ * each time it compares Kafka with the cluster. */
 static bool search_whole_topic(struct sink_target *t, struct position_search *s)
 {
     return t->position[0] ||
@@ -80,11 +80,11 @@ static bool read_position(struct sink_target *t)
     return search_whole_topic(t, &s) && may_use_topic(t, &s);
 }
 
-/* Checks the data topic's offsets. If the end offset has gone down, the topic was recreated.
- *
- * Also turns off the comparison of the topic's content with the cluster if the topic is very large,
- * or if its first offset is above 0. Such an offset means that Kafka's retention has removed
- * records, which the comparison would mistake for lost data. */
+/* Reads the data topic's offsets, and sets two flags:
+ * - t->replaced, if the end offset has gone down, which means that the topic was recreated.
+ * - t->incomparable, which turns off the search for lost records. It is set if the topic is very
+ *   large, or if its first offset is above 0. In the second case Kafka's retention has removed
+ *   records, which would look lost. */
 static bool check_kafka(struct sink_target *t)
 {
     int64_t first, end;
@@ -164,9 +164,9 @@ static void on_data_record(void *context, const struct kafka_record *record)
 
 /* Reads all records of the data topic into t->content.
  *
- * The sink's previous write may not be visible in all partitions yet. To wait for it, first reread
- * the feed position. Doing so starts a transaction, which Kafka delays until the previous one is
- * visible. A read-only target does not wait. */
+ * Unless the target is read-only, it first waits until the sink's last write is visible in all
+ * partitions. Rereading the feed position has that effect: it starts a transaction, which Kafka
+ * delays until the previous transaction is visible. */
 static bool list_kafka(struct sink_target *t)
 {
     char expected[POSITION_MAX];

@@ -203,8 +203,8 @@ static void set_state(struct runner *r, const char *state, const char *error)
 
 /* Writes the sink's status key. Only the first of several consecutive failures is logged.
  *
- * A failure does not stop the sink, because the server may be out of space. Automatic compaction
- * waits for lagging sinks, so the sink must catch up before the server can free space. */
+ * The sink keeps running if the write fails, because the store may be full. Automatic compaction
+ * cannot free space until lagging sinks have caught up, so stopping would keep the store full. */
 static void report(struct runner *r, bool now)
 {
     if (!r->session.holds || !r->unreported ||
@@ -403,8 +403,9 @@ static int open_target(struct runner *r)
 
 /* ---- snapshots ---- */
 
-/* Returns when the target's entries must next be rewritten to renew their TTL. Without a TTL they
- * are rewritten only once per connection, which removes any earlier TTL. */
+/* Returns the next time at which the sink rewrites the target's keys to renew their TTL. If no TTL
+ * is configured, returns INT64_MAX. The keys are then rewritten only once after connecting, to
+ * remove any TTL left from earlier settings. */
 static int64_t next_refresh_ms(const struct runner *r)
 {
     int64_t ttl_s = r->target.settings->ttl_s;
@@ -434,9 +435,10 @@ static int snapshot_page(struct runner *r, struct feed_page *page)
     return status;
 }
 
-/* Finds the target's entries that came from this cluster, and marks them `verified`. An entry must
- * match the cluster's config or flag at r->cursor's revision (0 means the newest). With
- * `any_version`, only the name must match. Sets *gaps if the target lacks a config or flag. */
+/* Compares the target with the cluster at r->cursor's revision (0 means the newest). Each of the
+ * target's configs and flags that matches the cluster's is marked `verified`. With `any_version`,
+ * only the name must match. Sets *gaps if the target lacks one of the cluster's configs or
+ * flags. */
 static int compare(struct runner *r, bool any_version, bool *gaps)
 {
     const struct sink_entries *content = &r->target.content;
@@ -462,15 +464,13 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
     return EXIT_DONE;
 }
 
-/* Marks as `verified` the target's entries that the cluster has deleted since the feed position
- * `position`. A snapshot may delete them, because following the feed would have done the same.
+/* Finds the target's configs and flags that the cluster has deleted since `position`. Marks them
+ * `verified`, which allows a snapshot to delete them, as following the feed would have done.
  *
- * The cluster may be unable to list its deletions, for example after its data directory was rolled
- * back. The fallback marks every entry that has a version and is not newer than `position`,
- * assuming that this sink wrote it.
- *
- * There is no fallback if the last comparison found entries that only the target had, because
- * another application may own them. */
+ * The cluster may be unable to list its deletions, for example after a disk rollback. Every entry
+ * that has a version and is not newer than `position` is then assumed to be this sink's, and is
+ * marked. That guess is skipped if the last comparison found entries unknown to the cluster,
+ * because another application may own them. */
 static int mark_deleted(struct runner *r, const struct feed_cursor *position)
 {
     struct feed_page page = { .more = true };
@@ -500,10 +500,10 @@ static int mark_deleted(struct runner *r, const struct feed_cursor *position)
 }
 
 /* Fails if a snapshot (a full copy) would overwrite or delete data that this sink did not write.
- * Normally the feed position stored at the target shows who wrote the data. If that position is
- * lost or the sink's settings have changed, each entry is compared with the cluster instead. An
- * entry counts as the sink's own if it matches the cluster's data, either now or at the last known
- * position. */
+ *
+ * Normally the feed position stored at the target shows who wrote the data. That does not work if
+ * the position is lost or the sink's settings have changed. Each value at the target must then
+ * match the cluster's current value, or the cluster's value at the sink's last known position. */
 static int check_ownership(struct runner *r)
 {
     struct sink_target *t = &r->target;
@@ -557,9 +557,8 @@ static int start_copying(struct runner *r)
 
 /* Starts a snapshot (a full copy) of the cluster's data.
  *
- * A new sink skips the snapshot if it would be empty and the target is a webhook receiver that
- * stores no feed position. The sink cannot tell whether such a receiver holds another cluster's
- * data, and an empty snapshot would make the receiver delete all of it. */
+ * A new sink never sends an empty snapshot to a webhook receiver that stores no feed position. Such
+ * a receiver may hold another cluster's data, and an empty snapshot would delete all of it. */
 static int begin_snapshot(struct runner *r)
 {
     struct sink_target *t = &r->target;
@@ -654,9 +653,9 @@ static int delete_orphans(struct runner *r)
 
 /* ---- comparing the target with the cluster ---- */
 
-/* True if it is time to compare the target with the cluster. An `incomparable` target, such as one
- * that is too large to list, is compared only to finish an interrupted repair. The repair's own
- * writes may be what made the target too large. */
+/* True if it is time to compare the target with the cluster. A target that is too large, or
+ * otherwise `incomparable`, is normally skipped. An interrupted repair is still finished, because
+ * its own writes may have pushed the target over the size limit. */
 static bool comparison_due(const struct runner *r)
 {
     return r->ops->list && (!r->target.incomparable || r->session.report.repairing) &&

@@ -10,9 +10,8 @@ enum stage { CLOSED, REPAIRS, SNAPSHOT_BEGINS, SNAPSHOT_COPIES, SNAPSHOT_DELETES
  * with other settings. The code compares these values with < and >=, so their order matters. */
 enum origin { NO_POSITION, OTHER_CLUSTER, OTHER_SCOPE, THIS_SINK };
 
-/* A placeholder that replaces the change feed position in the sink's stored status. It means that
- * the target's data came from an earlier cluster with the same cluster ID; see
- * is_from_earlier_cluster. */
+/* Stored in the sink's status key instead of a feed position if the target's data came from an
+ * earlier cluster with the same cluster ID. Recreating a cluster can reuse its ID. */
 #define POSITION_DISOWNED "disowned"
 
 struct runner {
@@ -49,9 +48,9 @@ struct runner {
     /* True during the read-only comparison that checks whether a repair of the target has
      * worked. */
     bool confirming;
-    /* `unconfirmed` is true until the sink has read its writes back, to check that no SQL trigger
-     * altered them. `finishing` is true if a sink with --until-caught-up waits only for that check
-     * before it exits. */
+    /* An SQL trigger can alter the sink's writes, so the sink reads them back. `unconfirmed` is
+     * true until it has done so. `finishing` is true if the sink will then exit
+     * (--until-caught-up). */
     bool unconfirmed, finishing;
     /* The error message if the target still differed from the cluster after a repair. */
     char unrepaired[SINK_WHY_MAX];

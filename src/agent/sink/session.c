@@ -227,11 +227,11 @@ static void load_report(struct sink_session *s, struct span text)
         for (size_t i = 0; i < NUMBERS; i++)
             *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
     }
-    /* For a webhook sink, keep a saved feed position with a different cluster ID. Only that ID
-     * tells the sink that this cluster was restored from a backup. Keep the position even if the
-     * URL has changed, because the receiver may be the same.
+    /* A webhook sink detects a restore from a backup only by the old cluster ID in its saved feed
+     * position. So keep a position that has another cluster's ID. Do so even if the webhook's URL
+     * has changed, because the receiver may be the same.
      *
-     * If the sink never sent anything, the status has no position, and the ID is in `prefix`. */
+     * A sink that never sent anything has no saved position; `prefix` then holds the cluster ID. */
     const char *origin = position[0] ? position : prefix;
     if (s->settings->type == SINK_WEBHOOK && strchr(origin, ':') &&
         !span_starts(span_text(origin), span_text(position_prefix(s))))
@@ -333,8 +333,8 @@ int sink_session_renew_lease(struct sink_session *s)
     buf_open(&request, &cli_heap);
     pb_lease_keep_alive_request_encode(&(struct pb_lease_keep_alive_request){ .id = s->lease },
                                        &request);
-    /* Do not retry this request. Retries go through wait_to_retry, which itself renews the
-     * lease. */
+    /* Do not retry a failed keep-alive. The pause before a retry renews the lease, and so would
+     * call this function recursively. */
     const char *path = "/etcdserverpb.Lease/LeaseKeepAlive";
     int status =
         ensure_connected(s) ? client_call(s->client, path, &request, &answer) : EXIT_UNREACHABLE;

@@ -40,8 +40,8 @@ struct sink_target {
     /* This cluster's ID and a colon, with which all of its feed positions start. */
     char cluster[CLUSTER_TEXT_MAX];
     bool read_only; /* for `sink verify`: the open and list operations change nothing */
-    /* True if the target must not be compared with the cluster, because listing its content would
-     * cost too much or could not show whether data was lost. */
+    /* True if the sink must not search the target for lost data. Either the target is too large to
+     * list, or data may be missing on purpose, as with Kafka's retention. */
     bool incomparable;
     /* True if the target may have lost data, and must be compared with the cluster at once. Set
      * after connecting, and when a table or topic turns out to be recreated or emptied. */
@@ -113,9 +113,9 @@ bool sink_target_read_password(struct sink_target *t);
 /* True if e, an entry read from the target, has the change's version and value. e may be NULL. */
 bool sink_entry_is_up_to_date(struct sink_target *t, const struct sink_entry *e,
                               const struct feed_change *c);
-/* True if the target's entry `e` was written from the change `c`. The version must match. In
- * addition, either the timestamp or the value must match. One is enough, because a user may have
- * edited the value, or an SQL trigger may have changed the timestamp. */
+/* True if the target's entry `e` was written from the change `c`. They must have the same version,
+ * and the same timestamp or value. Requiring both would be too strict: a user may have edited the
+ * value, or an SQL trigger may have changed the timestamp. */
 bool sink_target_entry_matches_change(struct sink_target *t, const struct sink_entry *e,
                                       const struct feed_change *c);
 /* True if the entry exists at the target and matches this sink's settings for what to copy. */
@@ -123,8 +123,8 @@ bool sink_entry_exists_and_is_in_scope(const struct sink_target *t, const struct
 /* Returns the first entry, starting at e, that is present and selected by the sink's settings, or
  * NULL. */
 struct sink_entry *sink_find_next_entry_in_scope(const struct sink_target *t, struct sink_entry *e);
-/* Returns the target's first entry that the sink's settings select and that is not marked as
- * verified, or NULL. */
+/* Returns the first config or flag at the target that is not known to come from this cluster, or
+ * NULL. Those outside the sink's configured scope are skipped. */
 const struct sink_entry *sink_first_unverified_entry(const struct sink_target *t);
 /* Adds an entry to t->content for a message that was read back from Redis or Kafka. `c` identifies
  * the config or flag that the message is about. */
@@ -194,8 +194,8 @@ void sink_session_free(struct sink_session *s);
 /* Reads the sink's last status report without acquiring the lease. Sets *active if a runner holds
  * the lease and does not report an error. */
 int sink_session_read_status(struct sink_session *s, bool *active);
-/* Tries to become the sink's active runner by attaching its runner key to a new lease. On success,
- * reads the sink's last status report. */
+/* Tries to become the one process that runs this sink, by attaching the sink's lock key to a new
+ * lease. On success, reads the sink's last status report. */
 int sink_session_acquire_lease(struct sink_session *s);
 int sink_session_renew_lease(struct sink_session *s); /* renews the lease if a renewal is due */
 int sink_session_publish_status_to_cluster(struct sink_session *s);
@@ -206,9 +206,9 @@ void sink_session_release_lease(struct sink_session *s);
 int sink_session_read_feed_page(struct sink_session *s, const struct feed_cursor *cursor,
                                 const struct span *from, struct arena *arena,
                                 struct feed_page *out);
-/* Reads a page of the names that were deleted after the cursor, even if the cursor's revision is
- * compacted. Returns SESSION_COMPACTED if the cursor is not from this cluster's history, or if the
- * server's release lacks this request. */
+/* Reads one page of the names of configs and flags that were deleted after `cursor`. This works
+ * even if the cursor's revision is compacted. Returns SESSION_COMPACTED if the deletions are
+ * unknown: the cursor is not from this cluster's history, or the server is too old to list them. */
 int sink_read_keys_deleted_since_cursor(struct sink_session *s, const struct feed_cursor *cursor,
                                         struct span from, struct arena *arena,
                                         struct feed_page *out);

@@ -194,9 +194,8 @@ static bool write_webhook(struct sink_target *t)
         sink_encode_change_as_json(&batch->changes[i], &b);
     }
     buf_put(&b, "]}", 3);
-    /* This write also verifies the feed position that the webhook has stored, because the webhook
-     * compares it with the request's "previous" field. So the next separate query for that position
-     * can be postponed. */
+    /* Postpone the next periodic check of the receiver's feed position. This write makes the same
+     * check, because the receiver compares its position with the request's "previous" field. */
     t->asked_ms = loop_lasting_ms();
     bool good = post(t, (const char *)b.data, &answer);
     buf_close(&b);
