@@ -323,9 +323,9 @@ static void translate_sessions(struct consul_acl *a)
     grant(a, keys_prefix(KEYS_SESSION), keys_prefix_end(KEYS_SESSION), lowest);
 }
 
-/* Grants `level` on a service's keys in the store. A service has keys under three prefixes (health,
- * maintenance and registrations), and `rest` is the part that follows each prefix. Read access is
- * granted only on the registrations, because that is all that a lookup checks. */
+/* Grants the access `level` on a service's store keys. They lie under three prefixes: health,
+ * maintenance and registrations. `rest` follows the prefix and namespace, as in "web/". READ is
+ * granted only on the registrations, because a lookup needs no other permission. */
 static void add_catalog_region(struct regions *out, struct span rest, bool prefix, enum level level)
 {
     static const enum keys_prefix_id roots[] = { KEYS_HEALTH, KEYS_MAINTENANCE, KEYS_SERVICE };
@@ -335,12 +335,12 @@ static void add_catalog_region(struct regions *out, struct span rest, bool prefi
                    prefix, level == READ && roots[i] != KEYS_SERVICE ? NONE : level);
 }
 
-/* Translates Consul's node rules into permissions on the keys of nodes, which are stored like a
- * service with an empty name.
+/* Translates Consul's node rules into permissions on store keys. A node is stored like a service
+ * with an empty name.
  *
- * Two kinds of rule can be translated: access to all nodes, and write access to one named node. A
- * rule such as node_prefix "web-" cannot, because a host that registers itself is stored under its
- * IP address, not its name. */
+ * Only two kinds of rule are supported: access to all nodes, and write access to one named node. A
+ * rule such as node_prefix "web-" has no matching key range, because a host that registers itself
+ * is stored under its IP address, not its name. */
 static void add_nodes(struct regions *out)
 {
     struct consul_acl *a = out->acl;
@@ -359,10 +359,9 @@ static void add_nodes(struct regions *out)
 
 /* Translates a Consul service rule into permissions.
  *
- * In Consul, a token that may write a service but not read nodes can register the service, but
- * cannot look it up. To get the same effect, grant the service's key range without its first key,
- * "NAME/". A lookup is then denied, because it needs the whole range. Registering works, because no
- * instance uses the first key. */
+ * In Consul, a token with service:write but without node:read can register the service but not look
+ * it up. Such a token gets the prefix "NAME/", except for the key "NAME/" itself. No instance uses
+ * that key, so registering works. A lookup needs the whole prefix, so it is denied. */
 static void add_service_rule(struct regions *out, const struct acl_rule *r, bool reads_nodes)
 {
     struct consul_acl *a = out->acl;

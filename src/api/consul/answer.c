@@ -444,8 +444,9 @@ static bool first_seen(struct tag_set *s, struct span tag)
     return true;
 }
 
-/* True if the instance passes the filter and the node metadata query. The filter is applied to
- * JSON, so only the `fields` that it reads are written and parsed. */
+/* True if the instance matches the request's ?node-meta and ?filter. The filter works on JSON, so
+ * the instance is encoded temporarily. Only `fields`, the fields that the filter reads, are
+ * encoded. */
 static bool is_selected(struct consul_response_writer *t, const struct catalog_instance *i,
                         unsigned fields)
 {
@@ -832,12 +833,12 @@ uint64_t consul_compute_response_index(const struct consul_call *c, const struct
     return catalog_blocking_query_index(catalog, c->name_space, service ? c->name : SPAN_NONE, r);
 }
 
-/* A member adds a multiple of this value to X-Consul-Index if the client's ?index is ahead of the
- * member's own index. Some clients would ignore a response whose index has not risen. The real
- * index is the reported one modulo INDEX_STEP, so no state is kept per client.
+/* Keeps X-Consul-Index from going backward, because some clients ignore a response whose index has
+ * not risen. A client's ?index can be ahead of this member's index after a restore, or if the
+ * client's previous member had newer or provisional writes.
  *
- * A client can be ahead after a restore, or if its previous member had newer or provisional
- * writes. */
+ * The member then adds a multiple of INDEX_STEP to the index that it reports. It needs no state per
+ * client, because the real index is the reported one modulo INDEX_STEP. */
 #define INDEX_STEP UINT64_C(1000000000000)
 
 uint64_t consul_keep_index_monotonic(uint64_t member_index, uint64_t client_index)

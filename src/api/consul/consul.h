@@ -50,7 +50,7 @@ struct filter;
 struct prepared_query;
 
 /* A value of hide_after_ms that means "never": the instance stays listed however long its check is
- * critical. It is used for checks that nobody runs, and that a client updates through
+ * critical. It is used for checks that are not probed, and whose status a client sets through
  * /v1/catalog/register. */
 #define NEVER_HIDE_MS (INT64_C(100) * 365 * 24 * 3600 * 1000)
 
@@ -80,15 +80,15 @@ struct consul_entry {
  * the member's state may be stale. */
 #define CONSUL_HISTORY_HEADER "x-confman-history"
 /* With this header, `confman agent` asks a member which instances a caller may read.
- * - The request has "SERVICE/ID," for each instance, with both parts percent-encoded. "/," stands
- *   for the agent's node.
- * - The response repeats the readable ones, even if they are not registered. "*" means all. */
+ * - The request lists percent-encoded SERVICE/ID pairs, such as "web/web-1,db/db-1,". The empty
+ *   pair "/," stands for the agent's node.
+ * - The response lists the pairs that the caller may read, registered or not, or "*" for all. */
 #define CONSUL_READABLE_HEADER "x-confman-readable"
 enum { CONSUL_READABLE_BYTES_MAX = 3000 };
 /* The node check that the heartbeats of `confman agent` keep passing. On a host without an agent it
  * always passes. */
 #define CONSUL_HOST_CHECK "serfHealth"
-/* True if the name can be stored in keys without escaping. */
+/* True if the name is a valid node name, which can be part of a store key without escaping. */
 bool consul_is_node_name(struct span name);
 
 /* A parsed request. The spans point into the arena. */
@@ -175,11 +175,11 @@ struct consul_view {
     const struct catalog_regions *regions; /* the other datacenters; may be NULL */
     const struct consul_member *members;
     size_t n_members, self;
-    /* True for the first attempt to build the response. It runs on the core thread, so ?filter=
-     * gets a smaller CPU budget. */
+    /* True while the response is built on the core thread, where ?filter= gets only a small CPU
+     * budget. If the budget runs out, a worker thread makes a second attempt. */
     bool first_attempt;
-    /* True if the caller is allowed to read the service. `service` is the name as escaped in keys;
-     * "" stands for node checks. If the callback is NULL, everything is allowed. */
+    /* True if the caller is allowed to read the service. `service` is the escaped name that is used
+     * in store keys; "" stands for node checks. If the callback is NULL, everything is allowed. */
     bool (*may_read)(void *context, struct span ns, struct span service);
     /* True if the caller is allowed to read this one record. May be NULL. */
     bool (*may_read_record)(void *context, struct span key);
@@ -191,10 +191,9 @@ struct consul_view {
 
 /* Returns the X-Consul-Index of a response. It changes whenever the response may have changed. */
 uint64_t consul_compute_response_index(const struct consul_call *c, const struct catalog *catalog);
-/* Returns the X-Consul-Index to send, so that a client never sees the index go backward.
- * `member_index` is this member's index, and `client_index` is the request's ?index. The result is
- * `member_index` plus the smallest multiple of 10^12 that makes it at least `client_index`. If the
- * data is unchanged, the result equals `client_index`. */
+/* Returns the X-Consul-Index to send, so that a client never sees the index go backward. Starting
+ * from this member's index, it adds 10^12 until the result is at least `client_index`, the
+ * request's ?index. If the data is unchanged, the result equals `client_index`. */
 uint64_t consul_keep_index_monotonic(uint64_t member_index, uint64_t client_index);
 /* True if the client has already seen newer data than this member has. `client_index` is the
  * request's ?index, and `response_index` must come from consul_keep_index_monotonic. */

@@ -101,8 +101,7 @@ static bool decode(struct consul_request_parser *r, const struct jdoc *v,
     if (out->kind == CONSUL_IS_MAINTENANCE) {
         out->service_id = text_of(v, "ServiceID", NULL);
         out->check.notes = text_of(v, "Reason", NULL);
-        /* Search the fields with a loop. jdoc_get cannot be used, because it needs an index of the
-         * fields, and the copy that add() makes has none. */
+        /* jdoc_get would not work here, because `v` is a copy without an index of field names. */
         for (uint32_t i = 0; i < v->n; i++)
             if (is_named(&v->items[i], "Provisional", NULL) && v->items[i].type == JDOC_BOOL)
                 out->provisional = v->items[i].truth;
@@ -175,9 +174,9 @@ static bool is_users_file(const struct source *s)
 
 static bool is_replaced(const struct jdoc *field, const struct extra *extras, size_t n)
 {
-    /* Always drop the original "Token" field, whose type the decoder does not check. Any other
-     * field is replaced only if it is a string or null, so that the decoder still sees and rejects
-     * a value of the wrong type. */
+    /* Always drop the original "Token" field, because its type is never validated. Drop another
+     * field only if `extras` replaces it and it is a string or null. A value of any other type must
+     * stay, so that the decoder rejects it. */
     if (is_named(field, "Token", NULL))
         return true;
     for (size_t i = 0; i < n; i++)
@@ -209,11 +208,11 @@ static void add_default_weights(struct jdoc *weights, struct arena *arena)
     *weights = all;
 }
 
-/* Decodes the JSON object `v`, plus the `n` fields in `extras`, and appends the result to s->out as
- * a service or check definition. A service's "Check" and "Checks" are left out, because they become
- * separate definitions.
+/* Decodes the JSON object `v` as a service or check definition, and appends it to s->out.
  *
- * The decoder gets a copy of `v` without a field index, so it cannot look fields up by name. */
+ * It decodes a modified copy of `v`. The `n` fields in `extras` are added. A service's "Check" and
+ * "Checks" are removed, because they become separate definitions. The copy has no index of field
+ * names, so jdoc_get does not work on it. */
 static bool add(struct source *s, enum consul_definition_kind kind, const struct jdoc *v,
                 const struct extra *extras, size_t n)
 {
@@ -303,9 +302,11 @@ static const struct jdoc *item_of(const struct jdoc *v, uint32_t i)
     return v->type == JDOC_ARRAY ? &v->items[i] : v;
 }
 
-/* Collects the checks in the order in which Consul numbers them: "Check" comes before "Checks" in a
- * request, and after it in a file. An empty field means no check, because clients send it that way.
- * An empty item of "Checks" is an invalid check, as in Consul. */
+/* Collects a service's checks in the order in which Consul numbers them. The field "Check" comes
+ * before "Checks" in an HTTP request, and after it in a definition file.
+ *
+ * "Check": {} is skipped, because clients send it to mean no check. "Checks": [{}] is kept, and
+ * later rejected as invalid, as in Consul. */
 static size_t collect_checks(const struct source *s, const struct jdoc *service,
                              const struct jdoc **out, size_t max)
 {
@@ -572,9 +573,9 @@ void consul_write_check_registration_json(struct jsonw *w, const struct consul_d
     jsonw_put_string(w, "Status", catalog_status_text(status));
     jsonw_put_text(w, "AgentCheckType", c->type);
     put_duration(w, "TTL", CONSUL_AGENT_CHECK_TTL_S * INT64_C(1000));
-    /* If the check has no DeregisterCriticalServiceAfter, send a practically infinite value.
-     * Otherwise the members would eventually hide a failing instance, and the agent would conclude
-     * that the cluster has lost the registration. */
+    /* DeregisterCriticalServiceAfter defaults to a practically infinite time here. If the field
+     * were omitted, the members would eventually hide a failing instance, and the agent would
+     * conclude that the cluster has lost the registration. */
     put_duration(w, "DeregisterCriticalServiceAfter",
                  c->hide_after_ms && c->hide_after_ms < NEVER_HIDE_MS ? c->hide_after_ms
                                                                       : NEVER_HIDE_MS);

@@ -66,8 +66,8 @@ void consul_write_agent_definitions_json(const struct consul_definition *const *
 /* True if the text can be sent in a header as it is. */
 bool consul_token_is_valid_header_value(struct span text);
 
-/* `confman agent` registers each check at a member as a TTL check with this TTL, labeled with the
- * check's real type. */
+/* `confman agent` runs its checks itself, and registers each in the cluster as a TTL check with
+ * this TTL. The field "AgentCheckType" carries the real type, such as "http". */
 enum { CONSUL_AGENT_CHECK_TTL_S = 24 * 3600 };
 
 /* Writes the fields of agent/service/register, except for the checks. */
@@ -81,9 +81,9 @@ void consul_write_check_registration_json(struct jsonw *w, const struct consul_d
 
 struct consul_host_item {
     const struct consul_definition *is;
-    /* For a check, its last result. For a service, its status before its checks are considered,
-     * such as maintenance. A service's health is the worst of its own status and those of its
-     * checks. */
+    /* For a check, its last result. For a service, a status that does not come from its checks,
+     * such as maintenance. The service's reported health is the worst of this field and its checks'
+     * results. */
     enum catalog_status status;
     struct span output;
     /* True if the caller may see this item. Hidden items still affect the health of their

@@ -49,9 +49,9 @@ static const struct catalog_record *node_record(struct consul_response_writer *t
     if (t->node == a)
         return &t->node_record;
     size_t stored = a->itself ? stored_bytes(a->itself) : 0;
-    /* The CPU budget for ?filter= normally grows by the size of each record that is read.
-     * /v1/catalog/services rereads a node for each of its services, which would inflate the budget.
-     * On that route, node records therefore add nothing. */
+    /* Each record that is read normally increases the CPU budget for ?filter=. Make an exception
+     * for nodes in /v1/catalog/services. That route rereads a node for each of its services, which
+     * would inflate the budget. */
     bool repeats = t->call->op == CONSUL_CATALOG_SERVICES;
     grant_steps(t, repeats ? 0 : stored);
     (void)consul_filter_consume_cpu_budget(&t->run, stored);
@@ -83,8 +83,8 @@ void consul_write_node_id_json(struct consul_response_writer *t, const char *fie
 static void write_node_name(struct consul_response_writer *t, const struct catalog_agent *a)
 {
     char name[CATALOG_NODE_NAME];
-    /* For a cluster member of another region, take the name from the node's stored record. The
-     * local copy of that region's catalog does not keep members' names anywhere else. */
+    /* The node may be a cluster member in another region. This region knows such a member's name
+     * only from the node's stored record. */
     struct span member = a->itself && !a->named && !a->member ? node_record(t, a)->name : SPAN_NONE;
     jsonw_put_text(&t->w, "Node", member.len ? member : catalog_node_name(a, name));
 }

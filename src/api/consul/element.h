@@ -55,8 +55,8 @@ bool consul_response_is_within_limits(struct consul_response_writer *t);
 
 void consul_write_raft_indexes_json(struct consul_response_writer *t, int64_t create,
                                     int64_t modify);
-/* True if the caller is allowed to read the service. `service` is the name as escaped in keys; ""
- * stands for node checks. */
+/* True if the caller is allowed to read the service. `service` is the escaped name that is used in
+ * store keys. Pass "" to ask about node checks. */
 bool consul_may_read_service(const struct consul_response_writer *t, struct span service);
 void consul_write_node_id_json(struct consul_response_writer *t, const char *field_name,
                                const struct catalog_agent *a, struct span address);
@@ -158,7 +158,7 @@ void consul_write_all_checks_on_node_json(struct consul_response_writer *t,
 /* Returns a bit mask (the FIELDS_ constants in answer.c) of the instance fields that the ?filter=
  * expression reads. */
 unsigned consul_instance_fields_used_by_filter(const struct filter *filter);
-/* Writes the service's name and the union of the selected instances' tags, or nothing if none is
- * selected. `fields` comes from consul_instance_fields_used_by_filter. */
+/* Writes the service's name and the distinct tags of its instances that match the request. Writes
+ * nothing if no instance matches. `fields` is the bit mask of the fields that ?filter= reads. */
 void consul_write_service_name_and_tags_json(struct consul_response_writer *t,
                                              const struct catalog_service *s, unsigned fields);

@@ -230,9 +230,9 @@ bool consul_parse_catalog_register(struct consul_request_parser *r)
     return read_entry(r, &g, &out) && read_registration(r, &g, out);
 }
 
-/* True if a catalog/deregister body has registration fields, such as Service or Check. The client
- * then probably wants to remove only a part of the node, not the whole node. NodeMeta and
- * TaggedAddresses are ignored if the body also has an Address. */
+/* True if a catalog/deregister body seems to mean only a part of the node, not the whole node. The
+ * sign is a field that belongs to catalog/register, such as Service or Check. NodeMeta and
+ * TaggedAddresses count as such fields only in a body without Address. */
 static bool describes_part(const struct given_entry *g)
 {
     return g->id.len || (!g->address.len && (g->facts.n_meta || g->facts.n_tagged)) ||

@@ -582,10 +582,11 @@ static bool may_be_supplementary(struct span s)
     return s.data[0] >= 0xf0 || span_starts(s, SPAN("\\o{")) || span_starts(s, SPAN("\\N{"));
 }
 
-/* Estimates an upper bound on the cost of a regular expression's non-ASCII ("wide") characters, and
- * sets f->class_weight. Returns false if the filter's patterns could take too long to compile. The
- * danger is a huge non-ASCII range in a case-insensitive pattern, because PCRE2 visits every
- * character of the range. */
+/* Estimates the worst-case cost of a regular expression's non-ASCII ("wide") characters. The cost
+ * of matching goes into f->class_weight.
+ *
+ * Returns false if compiling the filter's patterns could take too long. To compile a
+ * case-insensitive range, PCRE2 visits every character in it, and a non-ASCII range can be huge. */
 static bool charge_wide_characters(struct type_checker *m, struct filter *f)
 {
     enum { WIDE_RANGES_MAX = 16, WIDE_PER_STEP = 8 };
@@ -595,7 +596,7 @@ static bool charge_wide_characters(struct type_checker *m, struct filter *f)
     for (size_t i = 0; i < f->value.len; i++) {
         uint8_t c = f->value.data[i];
         wide += c >= 0xc0 || (before == '\\' && (c == 'x' || c == 'o' || c == 'N'));
-        sets += before == '\\' && c && strchr("pPhHvV", c); /* each stands for many characters */
+        sets += before == '\\' && c && strchr("pPhHvV", c); /* a character class such as \p{L} */
         if (may_be_supplementary(span_from(f->value, i)))
             cost = WIDE_RANGES_MAX / 2;
         dashes += c == '-';
@@ -756,8 +757,8 @@ struct filter_matcher {
     pcre2_general_context *memory;
     pcre2_match_context *context;
     pcre2_match_data *data;
-    /* The cost factors of the pattern being matched (see struct filter), and the last offset
-     * reached in the text. */
+    /* `item_steps` and `class_weight` estimate the CPU cost of the current pattern (see struct
+     * filter). `position` is the last offset that the match reached in the text. */
     size_t item_steps, class_weight, position;
 };
 
@@ -829,8 +830,8 @@ static bool matches_pattern(const struct filter *f, struct span text,
     m->item_steps = f->item_steps + reach / SCAN_BYTES_PER_STEP;
     m->class_weight = f->class_weight;
     m->position = 0;
-    /* Require enough CPU budget for one scan of the whole text. PCRE2 can be stopped only between
-     * the elements of a pattern, and a single element may scan that far. */
+    /* Require enough CPU budget for one scan of the whole text. A single pattern item, such as
+     * ".*", may scan all of it, and PCRE2 cannot be interrupted within an item. */
     if ((int64_t)(text.len / SCAN_BYTES_PER_STEP * f->class_weight) > run->steps_left)
         run->exhausted = true;
     if (!consul_filter_consume_cpu_budget(run, MATCH_STEPS))

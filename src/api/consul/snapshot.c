@@ -248,9 +248,9 @@ struct snapshot_writer {
     bool may_read_node;
 };
 
-/* Permission callback for encoding a catalog snapshot. All services are allowed, because unreadable
- * ones were never copied. An empty `service` stands for the node, whose permission was checked when
- * the snapshot was taken. */
+/* Permission callback for encoding a catalog snapshot. Every service is allowed, because the
+ * snapshot holds only readable ones. An empty `service` asks about the node itself, and gets the
+ * answer that was saved with the snapshot. */
 static bool may_read(void *context, struct span ns, struct span service)
 {
     const struct snapshot_writer *w = context;

@@ -1,8 +1,10 @@
 /* snapshot: writes a large list from a copy of the catalog, so that a worker thread can encode it.
- * The supported lists are health/state, catalog/nodes, catalog/services with ?filter or ?node-meta,
- * and the lookups of one service: health/service, health/checks and catalog/service. The lists of a
- * single node's services or checks never count as large, but are supported too, because their
- * filter can be expensive. */
+ * It supports:
+ * - health/state and catalog/nodes;
+ * - catalog/services with ?filter or ?node-meta;
+ * - health/service, health/checks and catalog/service;
+ * - the services or checks of one node. These never count as large, but their ?filter can be
+ *   expensive. */
 #pragma once
 #include "api/consul/consul.h"
 
