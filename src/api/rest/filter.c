@@ -18,8 +18,7 @@ enum err rest_read_permitted_range(const struct rest_filter *caller, const struc
         struct kv_range range = *whole;
         struct kv_range_result found;
         *permitted = true;
-        /* Stop without counting. A count-only request is used only to test whether the user may
-         * read anything in the range, and *permitted now answers that. */
+        /* The caller of a count-only request needs only *permitted, so skip the counting. */
         if (whole->count_only)
             break;
         range.key = part.key;

@@ -96,11 +96,12 @@ static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
     return after == INT64_MAX ? before : after - 1;
 }
 
-/* Converts a rollback's target revision to a time before it is forwarded to the home region,
- * because each region numbers its revisions independently.
+/* Replaces a rollback's target revision with a time, before the request is forwarded to the home
+ * region. Each region numbers its revisions independently, but a time is valid in all of them.
  *
- * The request must say with ?consistency= that the revision is a local one. The number alone is
- * ambiguous: reads return local revisions, but forwarded writes return the home region's. */
+ * Fails unless the request declares the revision as this region's, with ?consistency=local. A
+ * client can hold either kind: reads return local revisions, but writes return the home
+ * region's. */
 static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
                                  struct arena *arena, struct http_request *http,
                                  const char **detail)
@@ -169,8 +170,8 @@ static int64_t published_revision(const struct kv *kv, int64_t id, struct arena 
 }
 
 /* Finds the draft's revision fields by text search, because the response may be too large for the
- * JSON parser. A nested field with the same name cannot match first, because these fields are
- * written before all nested objects (head_write in change/draft_write.c). */
+ * JSON parser. The first match is always the top-level field, because a draft's JSON has these
+ * fields before any nested object (head_write in change/draft_write.c). */
 void rest_translate_draft_revision_to_local_region(const struct rest_call *c, const struct kv *kv,
                                                    struct arena *arena, struct http_answer *a)
 {

@@ -301,8 +301,8 @@ struct rest_page_window *rest_page_key_range_open(const struct rest_call *call, 
     return window;
 }
 
-/* Returns a list item's key as it will appear in the JSON response, where invalid UTF-8 is
- * replaced. The result matches what key_of later reads from that response. */
+/* Returns a list item's key with invalid UTF-8 replaced, as in the JSON response. Pagination later
+ * reads the keys back from that response, so both forms must be equal. */
 static struct span key_in_response(struct span key, struct arena *arena)
 {
     struct buf b;

@@ -223,8 +223,8 @@ bool query_remove_param(struct span *query, const char *name, struct arena *aren
     return false;
 }
 
-/* True for a read whose ?consistency= parameter is handled entirely in this file, because the
- * route's own parser does not know it. */
+/* True for a read whose route has no parser for ?consistency=. The parameter must then be removed
+ * from the query before the route sees it. */
 static bool has_common_consistency(const struct rest_call *c)
 {
     bool flags = c->route == ROUTE_FLAGS || c->route == ROUTE_FLAG ||
@@ -233,9 +233,9 @@ static bool has_common_consistency(const struct rest_call *c)
            !c->deletes;
 }
 
-/* Parses the query parameters that all routes share, and removes them from the query. The exception
- * is ?consistency= with the value "linearizable" or "serializable", which stays if the route parses
- * it itself. */
+/* Parses the query parameters that all routes share, and removes them from the query. Some routes
+ * parse ?consistency=linearizable and ?consistency=serializable themselves; for those routes, these
+ * two stay in the query. */
 static enum err extract_common_params(struct http_request *http, struct arena *arena,
                                       struct rest_call *out, const char **detail)
 {
@@ -288,8 +288,8 @@ static enum err check_staleness(struct rest_call *c, bool reads, const char **de
     return ERR_OK;
 }
 
-/* True if the request may write configs in the environment "default". Items of a change list that
- * name their own environment do not count. */
+/* True if the request may write configs in the environment "default". In a list of changes, only
+ * those without an "environment" field of their own are considered. */
 static bool writes_default(const struct rest_call *c)
 {
     if (c->route == ROUTE_CONFIG)

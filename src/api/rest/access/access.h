@@ -68,9 +68,8 @@ struct access_request {
     bool keeps_disabled;
     bool disabled; /* true to disable the service account */
     bool rotates;  /* true if the account's other API keys expire after grace_s */
-    /* A service account is stored as two objects: an account record and a user. The server sets
-     * this field when the Raft proposal for the record also updates the user. The user then needs
-     * no proposal of its own. */
+    /* True if the Raft proposal that writes a service account's record also updates the account's
+     * user. Older cluster versions need a second proposal for the user. */
     bool user_done;
     int64_t ttl_s;   /* lifetime of the new API key; 0 if it never expires */
     int64_t grace_s; /* how long the old API keys stay valid after a rotation */
@@ -96,8 +95,8 @@ const char *access_revocation_warning(const struct access_request *a, const stru
 /* Sets a->goal, the role's desired state after an ACCESS_ROLE_REVOKE. Returns true if that goal
  * depends on the role's current permissions, so that it must be planned again if they change. */
 bool access_plan_revocation(struct access_request *a, const struct auth *auth, struct arena *arena);
-/* Makes the update `g`, which only adds permissions, fail if the role is deleted before the update
- * is applied. Otherwise the update would recreate the role. */
+/* Makes the role update `g` conditional on the role still existing. `g` only adds permissions, and
+ * would otherwise recreate a role that was deleted concurrently. */
 void access_require_existing_role(struct auth_goal *g);
 
 /* The cookie that holds the web UI's login token. */

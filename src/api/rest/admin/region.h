@@ -125,9 +125,9 @@ struct span session_encode_consistency_tokens(const struct session_tokens *s, st
 bool rest_route_accesses_home_region_data(const struct rest_call *c);
 /* True if the route accesses plain key-value keys (/v1/keys). c->request then holds those keys. */
 bool rest_is_raw_kv_request(const struct rest_call *c);
-/* True if the member must catch up with the leader before it checks this write's version
- * precondition. That is so for a key that several regions can write. The version of such a key
- * includes a hash of its value, which the member computes from its own state. */
+/* True if the write has a version precondition on a key that several regions can write. Such a
+ * version includes a hash of the value, and the member checks it against its own state. So the
+ * member must first catch up with the leader. */
 bool rest_conditional_write_needs_read_index(const struct rest_call *c);
 /* True if the request writes nothing but flags whose new definitions are switched off. */
 bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *arena);
@@ -136,10 +136,12 @@ bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *a
 bool rest_should_shed_request_in_degraded_region(struct rest_call *c);
 /* True if the request changes state. POSTs that only evaluate or validate do not. */
 bool rest_request_modifies_state(const struct rest_call *c, const struct http_request *http);
-/* Revision numbers differ between regions, and a client's ?revision= is compared with local ones.
- * So if `a`, a response from the home region, describes a draft, this translates its fields
- * "revision" and "published_revision" to this region's numbers. If this region does not have that
- * version of the draft, "revision" becomes 0, which is not accepted as ?revision=. */
+/* Translates a draft's "revision" and "published_revision" in `a`, a response from the home region,
+ * to this region's revision numbers. A client may send the revision back as ?revision=, which is
+ * compared with local numbers. Responses without a draft are left unchanged.
+ *
+ * If this region lacks that version of the draft, "revision" becomes 0, which ?revision=
+ * rejects. */
 void rest_translate_draft_revision_to_local_region(const struct rest_call *c, const struct kv *kv,
                                                    struct arena *arena, struct http_answer *a);
 /* Prepares a request for forwarding to the home region. Revision numbers differ between regions, so

@@ -18,8 +18,8 @@ struct search_query {
     struct span text;  /* empty matches everything */
     struct span scope; /* the environment or namespace; empty for all */
     enum search_kind first, last;
-    /* The paging cursor: where the previous page ended, within the first result kind to search.
-     * Empty for the first page. */
+    /* Where the previous page ended; empty for the first page. Results are listed kind by kind
+     * (configs, flags, ...), and this position applies only to the first kind on this page. */
     struct span after;
     bool unhealthy; /* only services with an instance that is critical or has a warning */
     int64_t limit;

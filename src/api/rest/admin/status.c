@@ -44,8 +44,8 @@ enum err rest_parse_cluster_change_request(const struct http_request *http, stru
     struct query q;
     enum err e = rest_parse_query(http, arena, c, &q, detail);
     c->request.type = REQUEST_MEMBER_CANCEL;
-    /* This route does not support ?dry_run. Reject it here, because the request bypasses the
-     * validation step (rest_check) that rejects unsupported dry runs of other writes. */
+    /* This route does not support ?dry_run. For other writes the validation step (rest_check)
+     * rejects an unsupported dry run, but this request skips that step. */
     if (e == ERR_OK && c->dry_run)
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "this route has no dry_run; use confman member cancel --dry-run");

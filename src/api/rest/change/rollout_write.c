@@ -69,9 +69,9 @@ static void values_write(struct jsonw *w, const struct rollout *r, const struct 
         value_write(w, "to", kv_value(v), v->type);
 }
 
-/* For a config that the rollout creates, writes the value that its environment would otherwise
- * inherit, if the caller may read it. If the rollout has ended, this is the inherited value as of
- * the rollout's start. */
+/* Writes the field "inherited" for a config that the rollout creates. It is the value from a parent
+ * environment that the new config overrides. For an ended rollout, it is read as of the rollout's
+ * start. The field is omitted if the caller may not read the value. */
 static void inherited_write(struct jsonw *w, const struct rest_call *call, const struct rollout *r,
                             const struct rollout_change *c, const struct kv *kv,
                             struct arena *arena)

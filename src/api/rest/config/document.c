@@ -101,9 +101,8 @@ struct writer {
     struct arena *arena;
     struct buf *out;
     size_t budget;
-    /* The configs, sorted so that nested keys follow their parent. In the output JSON tree, the
-     * node for the value of sorted[i] has `mark` set to i + 1. Nodes inside a value have `mark`
-     * 0. */
+    /* The configs, sorted so that "db/host" follows "db". The JSON tree refers back to this array:
+     * the root node of sorted[i]'s value has `mark` i + 1, and its child nodes have 0. */
     struct document_config *sorted;
     size_t values; /* number of JSON values in all parsed configs */
     /* For flat formats: maps the hash of each written name to the config that produced it. */
@@ -237,9 +236,9 @@ static struct jdoc build_field(struct writer *w, struct folder f, const struct j
     return build_object(w, f, jdoc_is(base, JDOC_OBJECT) ? base : NULL);
 }
 
-/* Builds the JSON object for a folder. It starts with the fields of `base`, if any; the folder's
- * configs replace or add fields. The object has no index of field names, so it can be encoded but
- * not searched. */
+/* Builds one JSON object from the configs in `f`, which share a key prefix. It copies the fields of
+ * `base`, if any, and the configs then replace or add fields. The object has no index of field
+ * names, so it can be encoded but not searched. */
 static struct jdoc build_object(struct writer *w, struct folder f, const struct jdoc *base)
 {
     struct jdoc object = { .type = JDOC_OBJECT, .mark = base ? base->mark : 0 };

@@ -47,9 +47,9 @@ enum err config_item_resolve_references(struct resolve_context *r, struct config
     r->revealed = false;
     enum err e = resolve(r, item->mark.key, item->environment, item->value, item->type, &value);
     item->secret = r->revealed;
-    /* The template hash covers the configs' text before secrets are substituted. Compute it even if
-     * a secret could not be read, so that a client can tell whether its configs have changed or
-     * only the secret is unavailable. */
+    /* Compute the template hash, a hash of the config text before secrets are substituted, even if
+     * a secret could not be read. If the hash is unchanged, the client knows that the secret is
+     * unavailable but the configs are the same. */
     bool only_secret_failed = e != ERR_OK && r->needs_secret &&
                               resolve_complete_template_hash(r, item->mark.key, item->environment,
                                                              item->value, item->type);
@@ -178,9 +178,8 @@ static size_t max_encoded_size(const struct config_item *i)
            (escaped ? ESCAPED_BYTES : 1) * i->value.len;
 }
 
-/* Prepares a response for encoding on a network thread, by copying into the arena those of its
- * strings that are not in the store. The environment name is the same for all items, and is copied
- * once. */
+/* Prepares a response for encoding on a network thread. Strings that do not point into the store
+ * are copied into the arena. All configs share one copy of the environment name. */
 static void detach(struct config_items *x, struct arena *arena)
 {
     struct span environment = x->n ? arena_copy(arena, x->items[0].environment) : SPAN_NONE;

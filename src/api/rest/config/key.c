@@ -54,11 +54,12 @@ bool rest_conditional_write_needs_read_index(const struct rest_call *c)
            has_many_writers(c, c->key);
 }
 
-/* Checks a version precondition on a key that several regions can write. Such a version includes a
- * hash of the value, so the store cannot compare it.
- *
- * The transaction compares mod_revision instead. If the version matches, it expects the current
- * mod_revision, to catch a concurrent write. Otherwise it expects INT64_MAX, so that it fails. */
+/* Plans a version precondition for a key that several regions can write. Such a version includes a
+ * hash of the value, which a transaction cannot compare. So the version is checked here, and
+ * replaced by a compare on mod_revision:
+ * - If the version matches, the compare expects the current mod_revision, to catch concurrent
+ *   writes.
+ * - Otherwise the compare expects INT64_MAX, so that the transaction fails. */
 enum err rest_plan_key(struct rest_call *c, const struct kv *kv, struct arena *arena,
                        const char **detail)
 {

@@ -207,8 +207,8 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
     return revealed;
 }
 
-/* Removes a config inherited from a parent environment if a child environment overrides it, and the
- * caller may not read the overriding config. */
+/* Removes inherited configs that are overridden in a child environment. They get onto the page when
+ * the caller may read the inherited value but not the overriding one. */
 static void drop_overridden(const struct rest_call *call, const struct kv *kv,
                             const struct rollout_view *view, struct alloc *alloc,
                             struct config_items *page)

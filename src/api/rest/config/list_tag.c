@@ -14,8 +14,8 @@ static uint64_t hash_text(const char *text, uint64_t seed)
     return text ? hash_bytes(span_text(text), seed) : seed;
 }
 
-/* Hashes one config. Its author, creation time and change log are left out, because its revision
- * and time already determine them. */
+/* Hashes one config for an ETag. The author, creation time and change log are left out, because the
+ * hashed revision and update time already identify the write. */
 static uint64_t hash_item(const struct config_item *i, const struct config_list_tags *tags,
                           uint64_t seed)
 {
@@ -60,8 +60,8 @@ static struct config_list_tag *slot_of(const struct rest_call *call, uint64_t ke
 void config_list_cache_put_etag(const struct rest_call *call, uint64_t cache_key,
                                 const struct config_items *page, uint64_t etag)
 {
-    /* Do not cache a page with secrets, unresolved references or a page token. Those can change
-     * while the cache key stays the same. A value from an external provider counts as a secret. */
+    /* Do not cache a page with secrets, values from an external provider, unresolved references or
+     * a page token. Such a page can change while its cache key stays the same. */
     bool cacheable = cache_key && !page->next_page_token.len;
     for (size_t i = 0; i < page->n && cacheable; i++)
         cacheable = !page->items[i].secret && !page->items[i].unresolved;
@@ -86,10 +86,9 @@ void config_list_cache_put_body(const struct rest_call *call, uint64_t cache_key
     struct span text = answer->body;
     if (answer->status != 200 || answer->deferred || text.len > CONFIG_LIST_BODY_BYTES)
         return;
-    /* Cut off the value of the field "revision" before caching the body, because it changes with
-     * every write. That value follows the body's last colon, because "revision" is the last field
-     * of every cached page. (Pages that end with a page token or a note about filtering are not
-     * cached.) */
+    /* Cache the body only up to its last colon. This cuts off the value of "revision", which
+     * changes with every write. "revision" is always the last field here, because pages that end
+     * with "next_page_token" or "filtered" are not cached. */
     while (text.data[text.len - 1] != ':')
         text.len--;
     struct config_list_body *body = body_of(call, cache_key);

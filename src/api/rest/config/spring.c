@@ -15,11 +15,11 @@
 
 #define SHARED "application"
 #define BASE "default"
-/* The key of a helper config that `import spring` stores for each application, to preserve the
- * precedence of YAML documents.
+/* The key of a helper config that `import spring` stores for each application.
  *
- * One application.yml can hold several documents, some limited to certain profiles. The helper
- * config maps each property to the number of the document that set it. Properties from per-profile
+ * One application.yml can hold several YAML documents, separated by "---", and some may apply only
+ * to certain profiles. Their order decides which value wins. To preserve it, the helper config maps
+ * each property to the position of the YAML document that set it. Properties from per-profile
  * files, such as application-prod.yml, are not listed. */
 #define NUMBERS "@on-profile"
 
@@ -44,7 +44,8 @@ struct spring_ask {
      * ancestors. owners[i] is the profile for which environments[i] is read. */
     struct span *environments, *owners;
     size_t n_environments;
-    /* The requested profiles whose environment has the parent "default", or no parent. */
+    /* The requested Spring profiles that inherit directly from the environment "default", or from
+     * no environment. */
     struct span flat[PROFILES_MAX];
     size_t n_flat;
 };
@@ -219,8 +220,9 @@ static struct kv_range range_of(const struct rest_call *c, struct span environme
 }
 
 /* Gives an environment the lowest precedence, by adding or moving it to the end of a->environments.
- * If the profiles "a" and "b" share a parent, that parent thus ends up below both. A value that "a"
- * only inherits then cannot override a value that "b" sets itself. */
+ *
+ * Moving matters if the profiles "a" and "b" share a parent. The order must be a, b, parent. With
+ * a, parent, b, the parent's values would override those of "b". */
 static void place_last(struct spring_ask *a, struct span environment, struct span owner)
 {
     size_t n = 0;
@@ -248,10 +250,11 @@ static bool may_read_base(const struct rest_call *c, struct arena *arena)
     return true;
 }
 
-/* Lists the environments to read for the requested Spring profiles, highest precedence first. Each
- * profile contributes its own environment and that environment's ancestors. If some profile is not
- * a declared environment, "default" is added last, provided that the caller may read it. "default"
- * holds the properties that Spring applies to all profiles. */
+/* Lists the environments to read, highest precedence first. Each requested Spring profile
+ * contributes the environment of the same name, and that environment's ancestors.
+ *
+ * Spring applies the properties of "default" to all profiles, but an undeclared environment has no
+ * ancestors. So if a profile is undeclared, "default" is added last, if the caller may read it. */
 static enum err order_environments(struct rest_call *c, const struct kv *kv, struct arena *arena)
 {
     struct spring_ask *a = c->spring;
@@ -310,13 +313,12 @@ enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena
 struct part {
     enum part_kind {
         PART_MAIN, /* The properties that are not restricted by a Spring on-profile condition. */
-        /* The properties of one document in a multi-document Spring file, where an on-profile
-         * condition limits that document to certain profiles. */
+        /* The properties of one YAML document that applies only to certain profiles (Spring's
+         * on-profile condition). */
         PART_CONDITIONAL,
-        /* A second copy of properties that are set both for all profiles and for a specific
-         * profile. It holds the values for all profiles. It is listed at the position of their YAML
-         * document, so that the later document wins, as in Spring. See "conditional documents"
-         * below. */
+        /* The default values of the properties that a profile-specific YAML document also sets.
+         * They are sent a second time, in file order, because in Spring a later YAML document
+         * overrides an earlier one. See "conditional documents" below. */
         PART_COPY,
     } kind;
     size_t source;
@@ -346,8 +348,8 @@ struct source_reader {
     /* Bytes processed to select configs and resolve references. They count against
      * SPRING_BYTES_MAX, together with the output. */
     size_t work;
-    /* A low estimate of the response size so far. It stops the copying of configs once the response
-     * is certain to be too large. */
+    /* A lower bound on the response size so far. Once it exceeds the size limit, no more configs
+     * are copied. */
     size_t output;
     enum err err; /* any error fails the whole response */
     const char *detail;
@@ -422,13 +424,13 @@ static bool is_object(const struct kv_version *v)
     return v->type == KV_JSON && span_starts(json, SPAN("{"));
 }
 
-/* True if the config `v` is overridden and must be omitted from the response. Like Spring's server,
- * confman sends most overridden values, and lets the client choose. It omits two kinds:
+/* True if the config `v` must be omitted because another property source overrides it. Most
+ * overridden values are sent anyway, as Spring's server does. Two kinds are omitted:
  * - A value with references. Resolving it could fail the request or needlessly reveal a secret.
- * - A JSON object from a parent environment. The client would merge it with the overriding object.
- *   The object at the key "APPLICATION/" is still sent, as its fields are independent properties.
+ * - A JSON object from a parent environment, which the client would merge with the overriding one.
  *
- * Duplicated properties (PART_COPY) override nothing here, because the client may discard them. */
+ * The JSON object at the key "APPLICATION/" is always sent, because its fields are independent
+ * properties. A PART_COPY source never counts as overriding, because the client may discard it. */
 static bool is_left_out(struct source_reader *x, size_t source, const struct kv_version *v)
 {
     const struct spring_ask *a = x->call->spring;
@@ -450,8 +452,9 @@ static bool is_left_out(struct source_reader *x, size_t source, const struct kv_
     return false;
 }
 
-/* True if the config `v` belongs to the property source that is being read. Always true for the
- * JSON object at the key "APPLICATION/", whose fields are filtered later, one by one. */
+/* True if the config `v` belongs to the Spring property source that is being read. A JSON object at
+ * the application's root key, such as "shop/", always does. Each of its fields is a separate
+ * property, and is filtered later. */
 static bool is_in_part(struct source_reader *x, const struct kv_version *v)
 {
     struct span key = relative_key(x, x->part->source, v);
@@ -473,9 +476,9 @@ static struct spring_config *copy_config(struct source_reader *x, const struct k
     c->value = value.data == kv_value(v).data ? arena_copy(x->arena, value) : value;
     c->type = v->type;
     x->response->encoder.input_bytes += c->key.len + value.len;
-    /* Add the config to the estimated response size, but avoid counting it twice. Outside
-     * PART_MAIN, the JSON object at the key "APPLICATION/" is already counted in x->work, which
-     * shares the same limit. */
+    /* Add the config's size to the response estimate. x->output and x->work share one limit, so
+     * skip what x->work already counts: the JSON object at the application's root key, in any
+     * source but PART_MAIN. */
     if (c->key.len || x->part->kind == PART_MAIN || !is_object(v))
         x->output += c->key.len + value.len;
     if (x->response->format != SPRING_SOURCES)
@@ -515,13 +518,13 @@ static void read_configs(struct source_reader *x, const struct part *part,
     }
 }
 
-/* Returns a property source's name, such as "confman:shop-prod". Only a name that contains
- * "-PROFILE" overrides the Spring client's local application-PROFILE.properties.
- *
- * The client makes two requests: for the profile "default", and then for its active profiles. In
- * the second response, the sources of "default" get the suffix " (inherited)". With an unchanged
- * name, the client would keep the source from the first response, whose references were resolved
- * without the active profiles. */
+/* Returns a property source's name, such as "confman:shop-prod". Spring's client relies on names in
+ * two ways:
+ * - A source overrides the local application-PROFILE.properties only if its name has "-PROFILE".
+ * - The client requests the profile "default" first, and then its active profiles. If both
+ *   responses have a source of the same name, it keeps the first. But that source's references were
+ *   resolved without the active profiles. So the second response adds " (inherited)" to the names
+ *   of the "default" sources. */
 static struct span source_name(const struct spring_ask *a, size_t source, struct arena *arena)
 {
     struct span application = application_of(a, source);
@@ -583,8 +586,8 @@ static bool outranks(const struct part *p, const struct part *q)
     return p->document != q->document ? p->document > q->document : p->source < q->source;
 }
 
-/* Inserts `p`, the property source for one document of a multi-document Spring file, into x->parts.
- * Such sources are at the end of that list, sorted by precedence. Returns false if `p` is already
+/* Inserts `p`, the property source for one YAML document, into x->parts. The sources for YAML
+ * documents follow all PART_MAIN sources, in order of precedence. Returns false if `p` is already
  * there. */
 static bool insert_document(struct source_reader *x, struct part p)
 {
@@ -633,12 +636,12 @@ static bool read_numbers(struct source_reader *x, size_t source, struct span jso
     return json_is_object(x->numbers[source]);
 }
 
-/* Adds a property source for each document of an imported multi-document Spring file, as listed in
- * the helper config "@on-profile". These environments are skipped:
- * - those with a lower precedence than "default";
- * - those with a parent other than "default", whose values would override the documents.
+/* Adds a property source for each YAML document of an imported Spring file. The helper config
+ * "@on-profile" lists those documents. `base` is the index of the first range of the environment
+ * "default" in x->found.
  *
- * `base` is the index in x->found at which the environment "default" starts. */
+ * An environment is skipped if it ranks below "default". It is also skipped if it has a parent
+ * other than "default", because that parent's values would override the added sources. */
 static void add_documents(struct source_reader *x, size_t base)
 {
     const struct spring_ask *a = x->call->spring;

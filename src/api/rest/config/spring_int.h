@@ -30,12 +30,11 @@ enum { SPRING_BYTES_MAX = 64 << 20 };
 struct spring_filter {
     /* Maps each property name to the number of the document that set it; may be NULL. */
     json_t *numbers;
-    /* The names of the properties that are set by a profile-specific document of a multi-document
-     * Spring file. The filter accepts a property if it is in this set and came from the document
-     * numbered `document`.
-     *
-     * If the set is NULL, the filter instead accepts the properties without a positive document
-     * number. */
+    /* The set of property names that any profile-specific YAML document sets. It selects one of two
+     * modes:
+     * - If not NULL, the filter accepts the names in this set whose number in `numbers` is
+     *   `document`.
+     * - If NULL, the filter accepts the names that have no positive number in `numbers`. */
     json_t *contested;
     json_int_t document;
 };
@@ -49,8 +48,9 @@ struct spring_config {
 
 struct spring_source {
     struct span name;
-    /* Selects which fields of the JSON config "APPLICATION/" belong to this property source. The
-     * filter owns a reference to each of its json_t objects. */
+    /* A JSON config at an application's root key, such as "shop/", holds many properties. This
+     * filter selects those that belong to this property source. It owns a reference to each of its
+     * json_t objects. */
     struct spring_filter filter;
     struct spring_config *configs;
 };

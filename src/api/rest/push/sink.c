@@ -58,9 +58,8 @@ static struct kv_range count_range(struct span prefix, struct arena *arena)
                               .count_only = true };
 }
 
-/* Parses a request for the change feed, and builds a store request that counts the keys under each
- * requested prefix. That store request serves to check the caller's permissions and to obtain a
- * read index. */
+/* Parses a request for the change feed. Also builds a count-only read of each requested prefix, so
+ * that the pipeline checks the caller's permissions and waits for a read index. */
 enum err rest_parse_feed_request(const struct http_request *http, struct arena *arena,
                                  struct rest_call *c, const char **detail)
 {

@@ -84,8 +84,8 @@ static bool is_on_page(struct response_writer *t, struct span key)
 
 /* Called after each list item is written. Sets t->too_large if the response exceeds its size limit.
  *
- * A page is written with one surplus item, which is dropped later and must not count. It could be
- * the largest item, so the size of the largest is subtracted. */
+ * A paginated list is written with one extra item, which is dropped later and must not count toward
+ * the limit. Any item could be the extra one, so the largest item's size is subtracted. */
 static void check_size(struct response_writer *t)
 {
     size_t bytes = t->w.out->len;
@@ -512,9 +512,10 @@ static void copy_instances(struct response_writer *t, const struct catalog_servi
 }
 
 /* True if the service lookup has so many instances that it should be encoded on a worker thread.
- * The worker needs copies of the instances, which include whole registration records and can be
- * much larger than their JSON in the response. Returns false if the copies would take more than
- * half of the response size limit, so that their size cannot cause the request to be refused. */
+ *
+ * The worker needs a copy of each registration record, which can be much larger than the instance's
+ * JSON in the response. Large copies could get the request refused. So the result is false if they
+ * would take more than half of the response size limit. */
 static bool is_large_lookup(const struct response_writer *t)
 {
     const struct catalog_service *s =
