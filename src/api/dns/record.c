@@ -209,8 +209,9 @@ static struct dns_ref uncompressed_name(struct span name)
     return (struct dns_ref){ span_of(name.data, name.len - 1), 0 };
 }
 
-/* Writes the domain's SOA record. Unless the query asks for that record, it goes into the authority
- * section, as an empty answer requires (RFC 2308 2.1). Its negative caching TTL is 0. */
+/* Writes the domain's SOA record, with a negative caching TTL of 0. It goes into the answer section
+ * if the query asks for it. Otherwise it goes into the authority section, where a response without
+ * answers must have it (RFC 2308 2.1). */
 void dns_zone_put_soa(const struct dns_lookup *l)
 {
     struct dns_ref owner = domain_of(l);

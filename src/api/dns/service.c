@@ -71,10 +71,11 @@ static uint32_t clear_seen(struct dns_zone *z, uint32_t n)
     return slots;
 }
 
-/* Looks `address` up in the hash set of addresses that the response already contains. Returns NULL
- * if it is there, and otherwise the free slot for it. A slot holds the offset of an address in the
- * response, where the preceding byte is its length. Probing always ends, because at most half of
- * the slots are used. */
+/* Returns NULL if the response already contains `address`. Otherwise returns a free slot for it in
+ * the hash set `seen`. There always is one, because the set is at most half full.
+ *
+ * Each used slot holds the offset of an address in the response. The byte before that offset is the
+ * address's length. */
 static uint16_t *find_free_slot(struct dns_lookup *l, uint32_t slots, struct span address)
 {
     uint16_t *seen = l->zone->seen;
@@ -191,7 +192,7 @@ static void put_addresses(struct dns_lookup *l, struct walk *w,
         if (fits && *count < end && find_tagged_address(l, i, t.address, &tagged))
             fits = put_new_address(l, slots, &tagged);
     }
-    /* An additional RRset is sent completely or not at all (RFC 2181 9). */
+    /* In the additional section, send all of a name's addresses or none (RFC 2181 9). */
     if (!fits && a->section == DNS_ADDITIONALS)
         dns_truncate_last_records(a, len, (uint16_t)(*count - before));
     if (any)
@@ -216,9 +217,9 @@ static size_t put_srv(struct dns_lookup *l, const struct catalog_instance *i, st
     return place;
 }
 
-/* Adds the addresses of SRV targets that are host names in the served domains. `targets` holds the
- * offsets of those names in the response. Each name is uncompressed, and is the last field of its
- * record. */
+/* Adds address records for the SRV targets that lie in this server's own domains. `targets` holds
+ * the offsets of the target host names in the response. The names must be uncompressed, because
+ * each one's length is derived from the length of its SRV record. */
 static void put_target_addresses(const struct dns_lookup *l, const size_t *targets, size_t n)
 {
     const uint8_t *data = l->answer->data;
@@ -377,10 +378,10 @@ static bool has_instance(const struct catalog_service *s, struct span tag,
     return false;
 }
 
-/* Finds the service, failing over to other regions if necessary. In order of preference, it comes
- * from:
- * - the nearest region that has an instance with the tag and a status no worse than `worst`;
- * - a region where such an instance exists but is unhealthy, which avoids NXDOMAIN;
+/* Finds the service, failing over to other regions if necessary. The regions are preferred in this
+ * order:
+ * - the nearest one that has an instance with the tag and a status no worse than `worst`;
+ * - one that has only unhealthy instances with the tag, which avoids NXDOMAIN;
  * - the queried region.
  *
  * Returns NULL if none of these has the service. */

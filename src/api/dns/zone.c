@@ -175,9 +175,9 @@ static bool is_other_region(const struct dns_zone_view *v, struct span name)
     return v->is_other_region && v->is_other_region(v->context, name);
 }
 
-/* True if this member may lack the catalog of the region that DNS label `i` names. A keyword such
- * as "service" is not taken for a region. The exception is a keyword that equals the configured
- * datacenter, which `alias` indicates. */
+/* True if DNS label `i` could name a region whose catalog this member does not have. A keyword such
+ * as "service" counts as a region name only if `alias` is set, meaning that the local datacenter is
+ * configured with that name. */
 static bool lacks_catalog(const struct dns_lookup *l, size_t i, bool is_mirrored, bool alias)
 {
     return l->view->regions_loading || (!is_mirrored && (alias || !kind_of(l, i)));

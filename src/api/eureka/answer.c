@@ -262,9 +262,9 @@ static void add_owner(struct response_writer *t, const struct catalog_instance *
 {
     uint64_t hash = hash_bytes(vip, 0);
     struct vip_owner *first = map_get(&t->owners, hash);
-    /* Add nothing if the service is already an owner of this VIP address, or is not allowed to use
-     * it. A service's instances are visited one after another, so an existing entry for the service
-     * would be at the head of the list. */
+    /* Skip a service that is already listed as an owner of this VIP address, or may not use it.
+     * Only the head of the list can be a duplicate, because instances are visited service by
+     * service. */
     if ((first && first->service == i->service && span_equal(first->vip, vip)) ||
         !t->view->may_join(t->view->context, i, vip))
         return;
@@ -302,12 +302,12 @@ static void find_owners(struct response_writer *t)
     arena_close(&scratch);
 }
 
-/* True if instance `i` is not allowed to use the VIP address: the address belongs to another
- * service, and the user who registered `i` has no permission to register that service.
+/* True if instance `i` may not use the VIP address because it belongs to another service. The use
+ * is allowed if the user who registered `i` may also register that other service.
  *
- * An address belongs to the service of the same name, and also to its owners (see struct
- * vip_owner). Finding the owners requires reading every registration. That is too costly for a
- * request for a single application, which therefore checks only the name. */
+ * The address "pay" belongs to the service "pay", and to any service that lists it with permission
+ * (struct vip_owner). Finding the latter requires reading every registration, so a request for a
+ * single application skips them. */
 static bool is_foreign_vip(struct response_writer *t, const struct catalog_instance *i,
                            struct span vip)
 {
@@ -337,9 +337,11 @@ static bool is_lookup_by_vip(const struct eureka_call *c)
     return c->op == EUREKA_VIP || c->op == EUREKA_SVIP;
 }
 
-/* Returns `list`, an instance's VIP addresses, without those that belong to another service. A
- * check at registration is not enough, because the other service may be registered later. The list
- * of all applications is filtered too, because Java clients resolve VIP addresses from it. */
+/* Returns `list`, an instance's VIP addresses, without those that belong to another service. This
+ * cannot be settled when the instance registers, because the other service may register later.
+ *
+ * Even the list of all applications needs this filter, because Java clients resolve VIP addresses
+ * from that list. */
 static struct span without_foreign_vips(struct response_writer *t, const struct catalog_instance *i,
                                         struct span list)
 {
@@ -362,8 +364,9 @@ static struct span without_foreign_vips(struct response_writer *t, const struct 
     return list;
 }
 
-/* `text` is the JSON that follows a field's name, and has no escapes. Returns true if the field is
- * certainly a list without foreign VIP addresses. */
+/* True if a JSON field lists only VIP addresses that instance `i` may use. `text` is raw JSON
+ * without escapes, starting at the colon after the field's name. Returns false if no string follows
+ * the colon directly. */
 static bool field_has_allowed_vips(struct response_writer *t, const struct catalog_instance *i,
                                    struct span text)
 {
@@ -376,9 +379,11 @@ static bool field_has_allowed_vips(struct response_writer *t, const struct catal
     return true;
 }
 
-/* Returns false only if the instance has no foreign VIP address. This is much faster than parsing
- * the record. It checks every field that could hold such addresses, at any depth: "vipAddress",
- * "secureVipAddress", and the name, which is the address of an instance from another API. */
+/* True if the instance might list a VIP address that belongs to another service; false if it
+ * certainly does not. It searches the record's raw JSON, which is much faster than parsing it.
+ *
+ * It examines every field named "vipAddress" or "secureVipAddress". It also examines "name",
+ * because an instance registered through another API has its service name as its VIP address. */
 static bool might_have_foreign_vip(struct response_writer *t, const struct catalog_instance *i)
 {
     struct span rest = kv_value(i->record), name = SPAN("{\"name\""), suffix = SPAN("ipAddress\"");
@@ -588,9 +593,9 @@ static void write_deleted(struct response_writer *t, struct eureka_info *info)
     end_app(t);
 }
 
-/* Reports a deleted instance whose last record has been compacted away, using only its store key.
- * The key does not show which ID Eureka clients know, so the deletion is written once for each
- * possible ID. Clients ignore unknown IDs. */
+/* Reports a deleted instance of which only the store key is left, because its record was compacted.
+ * Up to three Eureka instance IDs map to the same store key, so a deletion is written for each.
+ * Clients ignore the IDs that they do not know. */
 static void write_deleted_from_key(struct response_writer *t, const struct catalog_key_parts *p)
 {
     struct catalog_record plain = { .name = p->service };
@@ -661,10 +666,11 @@ static bool may_read(const struct response_writer *t, const struct catalog_servi
                              s->key);
 }
 
-/* Writes versions__delta. For a delta it is a hash of the content, because py_eureka_client skips a
- * delta whose version and apps__hashcode equal those of its previous response, which may have come
- * from another member. The hash is never 1, the version of a full list, and it fits the 32-bit
- * integer into which some clients parse it. */
+/* Writes Eureka's field versions__delta: 1 for a full list, and a hash of the content for a delta.
+ * The hash is never 1, and fits the 32-bit integer into which some clients parse it.
+ *
+ * Different deltas need different versions, even if they come from different members.
+ * py_eureka_client skips a delta whose version and apps__hashcode are unchanged. */
 static void write_version(struct response_writer *t)
 {
     uint64_t version = 1;

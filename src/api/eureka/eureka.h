@@ -129,16 +129,18 @@ struct span eureka_instance_id(const struct eureka_info *info);
 /* Returns the status that the instance's client reported, ignoring overrides and checks. */
 enum eureka_status eureka_status_reported_by_instance(const struct catalog_instance *i,
                                                       struct arena *arena);
-/* True if the instance's stored record has Eureka's status override UP. Another override, set
- * later, may be the one in effect. */
+/* True if the instance's registration record says that its Eureka status was overridden to UP. The
+ * effective status can still differ, because a later override takes precedence. */
 bool eureka_stored_status_override_is_up(const struct catalog_instance *i, struct arena *arena);
 /* Computes the instance's effective status. Returns false if Eureka clients should no longer see
  * it, as after an eviction. */
 bool eureka_get_effective_status(const struct catalog_instance *i, struct arena *arena,
                                  enum eureka_status *out);
-/* Compares the stored registration `r` with `last_dirty_ms`, the time at which the client last
- * changed its data (Eureka's lastDirtyTimestamp). Returns false if the client's data is newer. Sets
- * *check_id to the ID of the heartbeat check, allocated in the arena, or to an empty span. */
+/* True unless the client has changed its data since it sent the stored registration `r`.
+ * `last_dirty_ms` is the time of the client's last change (Eureka's lastDirtyTimestamp).
+ *
+ * Also sets *check_id to the ID of the heartbeat check, allocated in the arena, or to an empty
+ * span. */
 bool eureka_registration_is_up_to_date(const struct catalog_record *r, int64_t last_dirty_ms,
                                        struct arena *arena, struct span *check_id);
 /* Sets *out to the instance's record with the request's metadata merged in. Returns an error
@@ -179,20 +181,20 @@ struct eureka_view {
     const struct kv *kv;
     struct span agent; /* the caller's IP address */
     int64_t since;     /* for delta requests: report the changes after this revision */
-    /* True if the caller is allowed to read the service, whose name is escaped as in keys. If the
-     * callback is NULL, everything is allowed. */
+    /* True if the caller is allowed to read the service. `service` is the escaped name that is used
+     * in store keys. If the callback is NULL, everything is allowed. */
     bool (*may_read)(void *context, struct span ns, struct span service);
     /* Authorizes an instance to use another service's name as a VIP address. True if the user who
-     * registered instance `i` may also register `service`, which is escaped as in keys. If the
+     * registered instance `i` may also register `service`, an escaped name from a store key. If the
      * callback is NULL, all VIP addresses are allowed. */
     bool (*may_join)(void *context, const struct catalog_instance *i, struct span service);
     /* Called with the size of the response as it grows. Returning false leaves the response
      * incomplete. May be NULL. */
     bool (*charge)(void *context, size_t bytes);
     void *context;
-    /* If not NULL, only the start of a large list of applications is encoded at once. The remaining
-     * instances are copied into the arena and linked here, for
-     * eureka_finish_application_list to encode. */
+    /* If not NULL, a large list of applications is encoded only in part. This struct receives
+     * copies of the remaining instances, allocated in the arena. The caller encodes them later with
+     * eureka_finish_application_list. */
     struct eureka_remainder *remainder;
 };
 

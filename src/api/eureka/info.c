@@ -345,9 +345,10 @@ static bool has_status_check(const struct catalog_record *r)
     return false;
 }
 
-/* Returns the status that Eureka clients see. The highest precedence goes to a status such as DOWN
- * or STARTING that the instance itself reported (Eureka's DownOrStartingRule). Next comes an
- * override (OverrideExistsRule), and last the health status in the catalog. */
+/* Returns the status that Eureka clients see. It is the first of these that applies:
+ * - a status such as DOWN or STARTING that the instance reported (Eureka's DownOrStartingRule);
+ * - a status override (OverrideExistsRule);
+ * - the instance's health in the catalog. */
 static enum eureka_status status_of(const struct eureka_instance_snapshot *i,
                                     const struct catalog_record *r)
 {

@@ -26,8 +26,8 @@ struct mcp_call {
     const char *error_if_empty;
     bool writes;
     bool modern;      /* the client uses the newest protocol revision */
-    /* If the tool call is part of a JSON-RPC batch, the start of the batch's response, such as
-     * "[RESPONSE,RESPONSE,". The tool's response is appended to it. */
+    /* For a tool call in a JSON-RPC batch: the responses to the batch's other messages, as an
+     * unfinished array such as "[RESPONSE,RESPONSE,". The tool's response is appended to it. */
     struct span batch;
 };
 

@@ -211,12 +211,12 @@ static json_t *read_value(struct field_parser *r, const struct field *f, json_t 
     return text ? read_scalar(r, f, text) : fail(r, NULL, "expected a single value without NUL");
 }
 
-/* Stores a request parameter in `out`. `name` may be a deprecated alias, but the value is stored
- * under the field's current name.
+/* Stores a request parameter in `out` under the field's current name, even if `name` is a
+ * deprecated alias. If the request uses both names, a non-empty value wins.
  *
- * If the request uses both names, a non-empty value wins. The exception is a role's token_* fields,
- * where the current name always wins, as in Vault. This lets a client clear such a field in a role
- * that it has read and writes back. */
+ * For a role's token_* fields the current name wins even if its value is empty, as in Vault. A
+ * client can thus read a role, clear token_policies, and write the role back with the alias still
+ * set. */
 static void set_field(json_t *out, const struct field *f, const char *name, json_t *value,
                       json_t *parameters)
 {

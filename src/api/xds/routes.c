@@ -101,10 +101,12 @@ static struct span action(struct xds_builder *m, const struct xds_service *v,
                retries, LIST(more));
 }
 
-/* Builds a service's virtual host. `more` holds its domains, and any routes that precede the
- * service's own. The header XDS_UNREACHED, which tells Envoy that a retry is safe, is stripped from
- * responses. Otherwise an application could copy the header into its own response, and its callers
- * would retry a request that it has already processed. */
+/* Builds a service's virtual host. `more` holds its encoded domains, and any extra routes to match
+ * first.
+ *
+ * The virtual host strips the response header XDS_UNREACHED, which tells Envoy that a retry is
+ * safe. If an application received that header, it could copy it into its own response. Its callers
+ * would then retry a request that it has already processed. */
 static struct span virtual_host(struct xds_builder *m, struct mesh_name name, struct span more)
 {
     struct arena *a = m->arena;

@@ -173,8 +173,8 @@ static void on_ack_or_nack(struct xds_session *s, const struct xds_request *r)
         bool was = e->rejected;
         if (e->in_flight || all)
             e->rejected = r->rejects && (named ? reason_mentions(reason, e) : e->in_flight || was);
-        /* Resend `e` if the client NACKed its response because of another resource. The client may
-         * have dropped the whole response. */
+        /* The client rejected (NACKed) the response that contained `e`, but blamed another
+         * resource. Resend `e`, because the client may have dropped the whole response. */
         if (e->in_flight && r->rejects && !e->rejected && !all)
             e->owed = w->dirty = true;
         s->xds->facts += was || e->rejected;

@@ -38,7 +38,7 @@ void xds_load_traffic_config(const struct kv *kv, struct mesh_name service, stru
 {
     struct span key = mesh_format_name(MESH_TRAFFIC, service, arena);
     struct mesh_name named;
-    /* The newest version is nearly always valid, and is then parsed only once. */
+    /* Fast path: parse the newest version directly, because it is nearly always valid. */
     const struct kv_version *v = kv_get(kv, ARENA_JOIN(arena, SPAN(MESH_CONFIGS), key), 0);
     bool valid = v && kv_value(v).len <= MESH_CONFIG_MAX &&
                  mesh_parse_config_key(key, &named) == MESH_IS_TRAFFIC &&

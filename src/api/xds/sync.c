@@ -107,11 +107,11 @@ struct response {
     bool news;
 };
 
-/* Determines which clusters or listeners a wildcard subscription covers. If `keep` is set, this
- * includes obsolete clusters that the client still has, because its current routes may use them.
+/* Determines which Envoy clusters or listeners a wildcard subscription covers. If `keep` is set, it
+ * also covers the client's obsolete clusters, which the client's current routes may still use.
  *
- * A state-of-the-world (non-delta) client does not list its clusters when it reconnects, so they
- * are inferred from the endpoints that it subscribes to. */
+ * A reconnecting state-of-the-world (non-delta) client does not say which clusters it has. It is
+ * assumed to have one for each endpoints resource that it subscribes to. */
 static void expand_wildcard(struct xds_builder *m, bool keep)
 {
     struct xds_session *s = m->session;
@@ -248,7 +248,8 @@ static void respond(struct xds_builder *m, enum xds_type type, bool keep)
         s->uses.items[i]->types &= (uint8_t)~bit;
     if (xds_type_requires_full_state(type))
         expand_wildcard(m, keep);
-    /* Building a resource takes many times its size, so that memory is reused for the next one. */
+    /* Reuse one scratch arena for all resources, because building a resource needs many times more
+     * memory than the result. */
     struct arena scratch;
     arena_open(&scratch, r.arena->alloc);
     m->arena = &scratch;

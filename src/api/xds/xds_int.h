@@ -101,7 +101,8 @@ struct xds_session_resource {
     bool subscribed, implied;
     bool owed; /* true if the resource must be sent even if it is unchanged */
     bool in_flight, rejected;
-    /* Temporary mark: the resource is in the list of subscribed names that is being processed. */
+    /* A temporary mark, used while subscriptions are updated: true if the new list of names
+     * includes this resource. */
     bool listed;
 };
 
