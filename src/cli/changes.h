@@ -26,9 +26,9 @@ json_t *cli_send_batch_request(const struct options *o, const char *method, long
 int cli_poll_batch_until_finished(const struct options *o, json_t **batch);
 void cli_print_batch_result(const struct options *o, const json_t *batch);
 
-/* Warns if the flag that was just written stays off because of a local override in this region. The
- * response to the write cannot report that, because it comes from the home region, which does not
- * know this region's overrides. */
+/* Warns if the flag that was just written stays off because this region has a flag override. This
+ * takes a separate request, because the write was answered by the home region, which does not know
+ * this region's overrides. */
 void cli_warn_if_flag_overridden_in_region(const struct options *o, const char *environment,
                                            const char *name);
 /* Warns about each flag in `changes` that a local override keeps switched off in this region.
