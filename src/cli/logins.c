@@ -35,9 +35,8 @@ static int read_sessions(struct user_file *f, bool to_change, struct arena *aren
     return status;
 }
 
-/* Returns the stored login token for a list of endpoints. First looks up the newest token of each
- * endpoint, and returns it if they all agree. Otherwise returns the token that was stored under the
- * whole list, or NULL. */
+/* Returns the stored login token for a list of endpoints, or NULL. If all endpoints have the same
+ * newest token, returns that token. Otherwise looks for a line with exactly this list. */
 static const char *find_token(const struct session_line *lines, const char *endpoints, bool tls)
 {
     char one[TCP_ADDRESS_MAX];

@@ -340,9 +340,9 @@ static int add_argument(struct options *o, const char *word)
     return EXIT_DONE;
 }
 
-/* Warns that a word which looks like an option, such as --dry-run, was parsed as a value, so the
- * option has no effect. For compatibility this is not an error. `of` is the option whose value the
- * word became, or NULL if there is none. */
+/* Warns that `word` was parsed as a value although it looks like an option, as in `--user
+ * --json`. For compatibility this is not an error. `of` is the option that took the value (here
+ * --user), or NULL for a positional argument. */
 static void warn_of_option_as_value(const struct options *o, const char *word,
                                     const struct cli_option *of)
 {

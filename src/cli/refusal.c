@@ -96,9 +96,9 @@ static int public_length(const struct options *o, const char *argument)
     return n < ARGUMENT_SHOWN_MAX ? (int)n : ARGUMENT_SHOWN_MAX;
 }
 
-/* True if the argument is known to be a user name with a colon, such as "service:ci", rather than
- * NAME:PASSWORD. Error messages show only "service". They always hide the text after a colon,
- * because it could be the password in NAME:PASSWORD. */
+/* True if error messages will cut off part of a user name, such as ":ci" in "service:ci". They hide
+ * all text after a colon, in case the argument is NAME:PASSWORD. False if this command can take
+ * NAME:PASSWORD. */
 static bool is_cut_name(const struct options *o, const char *argument)
 {
     return strcmp(o->of->name, "user") == 0 && strchr(argument, ':') &&
@@ -112,9 +112,8 @@ void cli_describe_failed_command(const struct options *o, struct buf *out)
     buf_format(out, "%s%s%.*s", o->of->name, n ? " " : "", n, o->verb->usage);
     const char *word = "";
     for (int i = 0; i < o->n_args; i++) {
-        /* Keep using the placeholder "[REGION...]" for all remaining arguments, so that the message
-         * shows every region. With only some of the regions, it would describe a different
-         * command. */
+        /* Find the argument's placeholder in the usage string. "[REGION...]" stands for all
+         * remaining arguments, so that the error message lists every region that the user gave. */
         if (strcmp(word, "[REGION...]") != 0)
             word = verb_get_usage_suffix(o->verb, i);
         if (is_identifier(word))

@@ -14,8 +14,8 @@ enum {
     /* The most keys to delete per request. This is half of a transaction's limit, because other
      * clients may add keys to the range after we have read it. */
     DELETE_STEP_KEYS = 5000,
-    /* The smallest number of keys to read per request. It is 2 because the last key that is read is
-     * not deleted; it only marks where the next request starts. */
+    /* The fewest keys to read per request: one to delete, and one that marks where the next request
+     * starts. */
     DELETE_STEP_KEYS_MIN = 2,
 };
 

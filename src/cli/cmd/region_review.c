@@ -158,10 +158,11 @@ static int resolve_conflict(const struct options *o, const json_t *c, bool resto
     return status;
 }
 
-/* Restores the losing write of the conflict `c`, and returns true on success. One key can have
- * several conflicts, so `outcomes` records the last result for each key. If the key's previous
- * restore succeeded, this write may overwrite the value that was restored. If it failed, this write
- * is skipped. */
+/* Restores the losing write of the conflict `c`. Returns true on success.
+ *
+ * One key can have several conflicts, so `outcomes` records whether each key's last restore
+ * succeeded. After a success, `c` may overwrite the restored value. After a failure, `c` is
+ * skipped. */
 static bool restore_write(const struct options *o, const json_t *c, json_t *outcomes,
                           bool *incomplete)
 {
@@ -215,9 +216,10 @@ static void order_deletions_last(json_t *conflicts)
     json_decref(deletions);
 }
 
-/* Handles a secret that was deleted and then written again, if all these writes became conflicts.
- * Restoring the deletion would erase the secret's new versions. So the deletion is marked
- * "recreated" and moved to the end of the list, to be discarded after the writes are restored. */
+/* Keeps a restore from deleting a secret that was later written again. The list can hold a secret's
+ * deletion followed by newer writes of that secret. Restoring the deletion would erase the new
+ * versions. So this marks the deletion as "recreated" and moves it to the end of the list. There it
+ * is discarded, once the writes are restored. */
 static void defer_removals_of_recreated_secrets(json_t *conflicts)
 {
     json_t *written = json_object();
@@ -251,9 +253,9 @@ static void move_to_front(json_t *conflicts, const char *prefix, bool exact)
     }
 }
 
-/* Adds conflicts that are missing from the list for all regions, by fetching the connected region's
- * own list. The list for all regions hides a conflict while the key's current value equals the
- * losing value. If left unresolved, it would reappear when the key changes. */
+/* Fetches the connected region's own conflicts, and adds those that `found` lacks. `found` comes
+ * from a query of all regions, which hides a conflict while the key holds the losing value. A
+ * hidden conflict must still be resolved, or it would reappear when the key changes. */
 static int add_hidden_conflicts(const struct options *o, json_t *found, bool *incomplete)
 {
     json_t *local = json_array(), *ids = json_object();

@@ -66,9 +66,9 @@ static enum outcome_of_write write_object(struct directory_command *r, struct pl
         cli_error(EXIT_REFUSED, "%s was changed by someone else", label_of(r, c));
         return WRITE_REFUSED;
     }
-    /* Undo the creation of a Vault policy by deleting its store key directly. Deleting through the
-     * Vault API would save the policy's restrictions, to keep them in force. That would overwrite
-     * the saved restrictions of an earlier deleted policy with the same name. */
+    /* To undo the creation of a Vault policy, delete its store key directly. A deletion through
+     * Vault's API also saves the policy's ACL restrictions, so that they stay in force. If an older
+     * policy with this name was once deleted, its saved restrictions would be overwritten. */
     if (undo && c->kind == KIND(POLICY) && !to.len) {
         int deleted = directory_delete_raw_key(r, c->kind, c->name);
         c->written = deleted != EXIT_DONE;

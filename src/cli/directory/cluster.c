@@ -155,9 +155,9 @@ static void add(struct directory_command *r, struct directory_objects *out, stru
 
 /* ---- kinds of object that are read directly from their store keys ---- */
 
-/* These kinds of object are read through etcd's API. That API refuses a range that the caller
- * cannot read completely, so it never returns a partial list. Unlike the REST lists, it also finds
- * the flags of an environment that has no configs. */
+/* The functions below read objects through etcd's API. That API never returns a partial list: it
+ * refuses a range that the caller cannot read completely. It also finds the flags of an environment
+ * that has no configs, which the REST lists miss. */
 
 static void add_stored(struct directory_command *r, const struct object_kind *kind,
                        const struct pb_key_value *kv, struct directory_objects *out)

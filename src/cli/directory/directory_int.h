@@ -188,7 +188,7 @@ struct directory_command {
     struct directory_objects others;
     struct directory_objects
         schemas; /* All of the cluster's schemas; read only if the apply has several steps. */
-    /* The directory's objects (owned or defined by it) that an active rollout is changing. */
+    /* The objects that an active rollout is changing, if the directory owns or defines them. */
     VEC(struct object_in_rollout) rolling;
     /* The path of a file, field or folder in the directory that is empty, or NULL. It may be empty
      * by accident, so a plan with deletions is then refused. */
@@ -423,7 +423,8 @@ int directory_check_references_still_resolve(struct directory_command *r,
 
 /* ---- plan.c ---- */
 
-/* True if the stored object differs from the desired one. Either may be NULL. */
+/* True if an apply must write or delete the object. `stored` or `desired` is NULL if the cluster or
+ * the directory lacks it. Only owned objects are deleted, and never permanent ones. */
 bool directory_objects_differ(const struct directory_command *r,
                               const struct managed_object *stored,
                               const struct managed_object *desired);

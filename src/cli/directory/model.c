@@ -49,12 +49,11 @@ static bool defines_objects_in(const struct directory_command *r, struct span na
     return false;
 }
 
-/* Warns if an environment's parent is not declared. That is valid, but may be a typo that leaves
- * the environment with nothing to inherit. "default" and parents that have configs are often
- * undeclared, and get no warning.
+/* Warns if an environment's parent is not declared, because the name may be a typo. There is no
+ * warning for "default" or for a parent that has configs, which are often undeclared.
  *
- * Offline, we warn only if "owns" in confman.yaml covers the parent. An apply would then try to
- * delete the parent, as it does with any owned object that is not declared. */
+ * Without a server connection, it warns only if confman.yaml lists the parent under "owns". An
+ * apply would try to delete that parent, because the directory owns it but does not declare it. */
 static void check_parent(struct model *m, const struct managed_object *x, struct span parent)
 {
     struct directory_command *r = m->run;

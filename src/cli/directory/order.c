@@ -55,9 +55,9 @@ struct watch {
     struct watch *next_of_change, *next_of_value;
 };
 
-/* Which validation errors a value is allowed to have between two steps of an apply, from strict to
- * lax. The changes are ordered with the strictest tolerance first, and the next one is tried only
- * if no change can be scheduled. */
+/* Which validation errors a value may have between two steps of an apply, from strict to lax.
+ * Ordering starts with TOLERATE_NOTHING. It relaxes the tolerance by one level only if no remaining
+ * change can be scheduled. */
 enum tolerance { TOLERATE_NOTHING, TOLERATE_VARIANTS, TOLERATE_ABSENCE, TOLERATE_ALL };
 
 struct orderer {
@@ -103,9 +103,8 @@ static struct simulation_result evaluate(struct orderer *o, struct tracked *t,
     return e;
 }
 
-/* Rates the validation errors `e` that the config or flag `t` would have between two steps of the
- * apply. Returns the strictest tolerance that allows them. Errors that `t` already had count only
- * if the current transaction writes `t`. */
+/* Returns the strictest tolerance level that accepts the validation errors `e` of the config or
+ * flag `t`. If the current transaction writes `t`, all errors count. Otherwise only new ones do. */
 static enum tolerance tolerance_for(const struct tracked *t, struct simulation_result e)
 {
     bool written = e.source && e.source->after && e.source->simulated && !e.source->ordered;
@@ -134,10 +133,11 @@ static void join_group(struct orderer *o, struct planned_change *c, struct load 
     plan_simulation_set_change_applied(&o->state, c, true);
 }
 
-/* Adds further planned changes to the transaction being assembled (o->group) until it leaves the
- * config or flag `t` valid. Returns false if `t` stays invalid or the transaction becomes too
- * large. Gives up early if `t` needs a change that has already failed to be scheduled in this
- * pass. */
+/* Tries to make the config or flag `t` valid by adding planned changes to the current transaction
+ * (o->group). Returns false if:
+ * - `t` needs another change, but `may_grow` is false;
+ * - `t` needs a change that this pass has already failed to schedule; or
+ * - the transaction becomes too large. */
 static bool repair_value(struct orderer *o, struct tracked *t, bool may_grow, struct load *load)
 {
     for (struct planned_change *c; (c = find_needed(o, t)) != NULL;) {
@@ -150,11 +150,10 @@ static bool repair_value(struct orderer *o, struct tracked *t, bool may_grow, st
     return true;
 }
 
-/* True if all configs and flags that the change `c` affects stay valid. If `may_grow` is set, tries
- * to fix invalid ones by adding other planned changes to the same transaction.
+/* True if the change `c` leaves all affected configs and flags (c->watches) valid. If `may_grow` is
+ * set, first tries to fix invalid values by adding other planned changes to the transaction.
  *
- * c->watches lists the affected values. Invalid ones are moved to its front, so that the next
- * attempt to schedule `c` fails early. */
+ * Moves invalid values to the front of c->watches, so that a later attempt checks them first. */
 static bool repair_values(struct orderer *o, struct planned_change *c, bool may_grow,
                           struct load *load)
 {
@@ -288,10 +287,9 @@ static int compare_phases(const void *left, const void *right)
     return a->kind != b->kind ? (int)(a->kind - b->kind) : span_compare(a->name, b->name);
 }
 
-/* Returns how many changes from the start of `rest` fit into one transaction. The size limit counts
- * both the changes and the keys that the server reads to resolve their references. Changes that
- * must share a transaction are never separated. The result includes at least one such group, even
- * if that group is too large. */
+/* Returns how many changes from the start of `rest` fit into one transaction. Keys that the server
+ * reads to resolve references count toward the limit. A group of changes that must be applied
+ * together is never split. The first group is always included, even if it is too large. */
 static size_t count_fitting(const struct directory_command *r, struct plan_step rest)
 {
     struct load load = { 0 };

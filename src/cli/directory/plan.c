@@ -304,9 +304,9 @@ static bool may_need_earlier_steps(const struct directory_command *r)
            r->http_status == 422;
 }
 
-/* Repeats a failed dry run of `step`, with only the config changes that do not depend on earlier
- * steps of the plan. Those steps are not applied yet, which may have caused the failure. If
- * `strictly` is set, a change is also left out if it affects the same value as another change.
+/* Retries a failed dry run of `step` with fewer changes. The dry run may have failed only because
+ * the plan's earlier steps are not applied yet. So this sends only the config changes that need no
+ * earlier step. `strictly` also omits changes that affect the same value as another change.
  *
  * Deletions are sent with force=true. Otherwise a reference to a deleted config would fail the
  * request before the server checks the guards. */

@@ -50,9 +50,11 @@ static ptrdiff_t find_including(const struct permissions *all, const struct auth
     return has && (has->right == p->right || has->right == AUTH_READ_WRITE) ? has - all->items : -1;
 }
 
-/* True if `grant` is useful for describing a role whose permissions are `all`. The role must have
- * every permission of the grant, and at least one of them must not be covered by an earlier grant.
- * Marks the newly covered permissions in all->granted. */
+/* Decides whether to list `grant` in a role's normal form. `all` holds the role's permissions.
+ * Returns true if both conditions hold:
+ * - The role has every permission that the grant gives.
+ * - The grant exactly matches a permission that no earlier grant has matched.
+ * Marks the matched permissions in all->granted. */
 static bool use_grant(struct permissions *all, struct span grant)
 {
     struct directory_error defect = { 0 };
@@ -73,8 +75,9 @@ static bool use_grant(struct permissions *all, struct span grant)
     return is_new;
 }
 
-/* Writes a JSON grant with the verbs that the role's permissions allow on `rest`, or nothing if
- * they allow none. `rest` is "ENVIRONMENT/PREFIX" or "NAMESPACE/PREFIX". */
+/* Writes a role's grant for one scope as JSON. The scope, `rest`, is "ENVIRONMENT/PREFIX" or
+ * "NAMESPACE/PREFIX". The grant lists the verbs that the role allows there, except for those that
+ * earlier grants cover. Writes nothing if no verb remains. */
 static void write_grant(struct jsonw *w, struct permissions *all, const struct place *place,
                         struct span rest, struct arena *arena)
 {

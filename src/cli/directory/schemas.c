@@ -101,9 +101,11 @@ static bool stays_as_stored(const struct directory_command *r, const struct mana
            !directory_manages_object(r, x->kind, x->name);
 }
 
-/* Reads the stored configs that the schema `name` covers. Returns false if some could not be read.
- * `survey` is the server's response to a dry run of writing the schema. If the user cannot list
- * environments, this reads only the environments that the errors in `survey` name. */
+/* Reads the stored configs to which the schema `name` applies. Returns false if some may be
+ * missing.
+ *
+ * If the user cannot list environments, only environments with known violations are read. Their
+ * names come from `survey`, the server's response to a dry run of writing the schema. */
 static bool read_covered(struct directory_command *r, struct span name, const struct jdoc *survey,
                          struct directory_objects *out)
 {

@@ -197,9 +197,9 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
     return span_text(name);
 }
 
-/* Reports the Consul ACL rules `node "NAME" write` that would have no effect, and so are not
- * imported. This affects names that confman maps to an IP address, such as a member's name. Such a
- * node is stored under its address, or as NAME-agent if it runs an agent, but never as NAME. */
+/* Reports a Consul rule `node "NAME" write` as skipped if confman maps NAME to an IP address, as it
+ * does for a member's name. The rule would match nothing: confman stores that node under its
+ * address, or as NAME-agent if it runs an agent. */
 static void omit_rules_on_addresses(struct migration *m, const struct consul_acl *a)
 {
     struct catalog_address ip;

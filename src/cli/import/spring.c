@@ -258,9 +258,9 @@ static void remove_overridden(json_t *properties, json_t *indexed, const char *n
         json_object_clear(indexed);
 }
 
-/* Call when the property `name` is set for all applications of a Spring profile. It takes
- * precedence over what each application has set so far, so this removes the overridden values from
- * every application. */
+/* Removes from every application the values that the property `name` overrides. Call it when `name`
+ * is set for all applications of a Spring profile, because the new value takes precedence over the
+ * earlier ones. */
 static void remove_from_all(json_t *applications, json_t *holders, const char *name)
 {
     const char *application;
@@ -301,7 +301,8 @@ static void add_document(struct repository *r, const char *profile, const char *
 
 /* ---- documents ---- */
 
-/* Records in r->numbers the number of the document that set each property. A higher number wins.
+/* Stores the document's precedence number in r->numbers, for each property that it sets. If two
+ * documents set a property, the higher number wins.
  * - An application's documents are normally numbered from 1.
  * - Documents in a profile's own file, such as shop-dev.yml, get 0.
  * - Documents for the profile "default" get -1, so that they override no other profile.
@@ -326,9 +327,9 @@ static void record_number(struct repository *r, const char *profile, const struc
                                      root_len(name), json_true());
         json_object_setn_new_nocheck(object_at(r->conditional, ANY), name, root_len(name),
                                      json_true());
-        /* Make sure that the application exists in the profile "default", even without properties.
-         * Its config "@on-profile" will be stored there. That config tells the server that some of
-         * the application's properties apply only to certain profiles. */
+        /* Create the application in the profile "default", even if it has no properties there. The
+         * import will store the config "@on-profile" there, to tell the server that the application
+         * has profile-specific properties. */
         object_at(object_at(r->values, BASE), f->application);
     }
 }
@@ -603,13 +604,12 @@ static void add_configs(struct import_session *h, const char *profile, const cha
     json_decref(slashed);
 }
 
-/* Adds the config "@on-profile", which maps property names to the number of the document that set
- * them. A Spring file can hold several documents, and their order decides which value wins. Only
- * properties for which the order matters are listed.
+/* Adds the config "@on-profile", which preserves the order of the documents in a Spring file. That
+ * order decides which value wins if several documents set a property. The config maps each such
+ * property to the number of its document.
  *
- * The config's presence in the environment "default" also tells the /spring routes that the
- * application has profile-specific documents. For that purpose it is written even if it is
- * empty. */
+ * If the application has profile-specific documents, the environment "default" always gets this
+ * config, even an empty one. The /spring routes detect those documents by its presence. */
 static void add_numbers(struct repository *r, const char *profile, const char *application,
                         json_t *own)
 {

@@ -287,9 +287,9 @@ static int read_source(struct import_state *m)
     return EXIT_DONE;
 }
 
-/* Refuses to mirror a source that has probably lost its data: it has none of the values imported
- * earlier, and few new ones. Testing for an empty source would not be enough, because one write to
- * the source after the loss would make it non-empty again. */
+/* Refuses the import if the source has probably lost its data: all previously imported values are
+ * gone, and there are few new ones. A test for an empty source would miss the loss as soon as
+ * someone wrote a new value. */
 static int check_deletions(const struct import_state *m)
 {
     int64_t kept = -m->added;
