@@ -299,9 +299,9 @@ static void place_instance(struct catalog *c, struct catalog_instance *i, struct
     catalog_list_add(hidden ? &s->hidden : &s->instances, c->alloc, i, catalog_compare_by_agent);
 }
 
-/* Raises the revision of the service `s` to at least the revision of `node`, one of its hosts. A
- * change to a host must raise the revisions of all its services. But a rebuild of the index may
- * load the host first, so each service has to catch up when it is loaded. */
+/* Raises the revision of the service `s` to at least that of its host `node`. Normally a change to
+ * a host raises the revisions of its services at once. That misses the services that an index
+ * rebuild loads after the host. */
 static void inherit_node_revisions(struct catalog *c, struct catalog_service *s,
                                    const struct catalog_instance *node)
 {
@@ -342,9 +342,8 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
     i->has_only_service_name = has_only_service_name(s, r);
     bool was_hidden = !fresh && i->hidden;
     place_instance(c, i, s, fresh, h.hidden);
-    /* A hash of all service names and tags is used to wake blocking queries on the list of
-     * services. Invalidate this service's part of the hash only if that part may change, because
-     * recomputing it visits all of the service's instances. */
+    /* Invalidate the service's part of the service list hash only if its tags or its visibility may
+     * have changed. Recomputing that part is costly, because it visits every instance. */
     if (fresh ? h.hidden || !catalog_list_neighbor_has_same_tags(i)
               : !had_record || !same_tags || h.hidden != was_hidden)
         catalog_invalidate_service_list_hash(c, s);

@@ -234,8 +234,8 @@ struct catalog_service {
     struct catalog_list hidden;
     struct catalog_list by_id; /* visible and hidden instances, by ID and agent */
     int64_t revision;
-    /* Prevents waking this service's blocking queries twice for one batch of store changes. It is
-     * the sequence number (catalog.turn) of the last batch that changed the service. */
+    /* The sequence number (catalog.turn) of the last batch of store changes that affected this
+     * service. It keeps one batch from waking the service's blocking queries twice. */
     uint64_t touched;
     uint32_t n_tombstones; /* number of recently deregistered instances */
     /* Each namespace stores a hash of its list of services, and a change of that hash wakes
@@ -409,8 +409,8 @@ struct catalog_check_timer {
     uint32_t place; /* 1-based position in the timer heap; 0 if not scheduled */
     uint32_t hash;  /* hash of the check's ID */
     uint32_t state; /* digest of the check's stored result */
-    /* `output` is the hash of the check's stored output. `since` holds the low bits of the time of
-     * its last status change. */
+    /* `output` is a hash of the check's stored output. `since` is the time of the check's last
+     * status change, truncated to 32 bits. */
     uint32_t output, since;
     /* Token bucket that limits writes which change only this check's output, stored as the time at
      * which the bucket will be full again. */
@@ -467,8 +467,8 @@ enum {
 struct catalog_prober {
     uint64_t id;
     bool asks;
-    /* The IP address under which services on the member's own host are registered. Its kind is
-     * CATALOG_HOST_NAME if the address is unknown. */
+    /* The IP address that services on the member's own host are registered under. If it is unknown,
+     * address.host is CATALOG_HOST_NAME. */
     struct catalog_address address;
 };
 struct catalog_probers {

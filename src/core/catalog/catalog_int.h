@@ -86,8 +86,8 @@ struct catalog_ns {
     /* The highest revision of any instance's key in this namespace, or `floor` if that is
      * higher. */
     int64_t newest;
-    /* The revision that queries for a nonexistent service report. It is the revision at which an
-     * instance was last deregistered or hidden. */
+    /* The revision at which an instance was last deregistered or hidden. A query for a service
+     * without visible instances reports this revision. */
     int64_t missing;
     int64_t floor;   /* lowest revision that queries report; see CATALOG_FLOOR_SUFFIX */
     int64_t list;    /* revision of the key that holds the service list hash */
@@ -153,8 +153,8 @@ struct catalog {
     /* Maps the hash of a namespace, agent and ID to its newest tombstone. */
     struct map last_tombstones;
     struct catalog_heap dues[2]; /* [0]: TTL timers; [1]: probe timers */
-    /* now_ms is the current monotonic time, as set by the caller. A check that has never had a
-     * heartbeat counts its TTL from floor_ms. */
+    /* now_ms is the current monotonic time, as set by the caller. floor_ms is the time at which the
+     * TTL starts for a check that has never had a heartbeat. */
     int64_t now_ms, floor_ms;
     int64_t expiring_ms; /* when this member began to expire checks as the leader */
     /* Token bucket that limits, for the whole cluster, writes which change only a check's output.
@@ -204,8 +204,8 @@ struct span catalog_find_newest_tombstone_key(const struct catalog *c,
 /* overlay.c */
 void catalog_overlay_open(struct catalog *c);
 void catalog_overlay_close(struct catalog *c);
-/* Suffix of the key CATALOG_LISTS + namespace + "/floor", whose value is empty. Queries for the
- * namespace's services and nodes never report a revision below this key's revision. */
+/* Each namespace can have an empty key CATALOG_LISTS + namespace + "/floor". The revision of that
+ * key is the lowest revision that queries on the namespace's services and nodes report. */
 #define CATALOG_FLOOR_SUFFIX "/floor"
 /* Returns the revision that queries on the service report. The name must already be escaped. */
 int64_t catalog_service_revision_by_escaped_name(const struct catalog_ns *ns,

@@ -38,19 +38,18 @@ static bool is_critical_too_long(const struct catalog_instance *i, const struct 
                                  int64_t now)
 {
     int64_t since = status_since_ms(i, c);
-    /* Never expire a check without a timestamp, as in a record restored from an etcd-format backup.
-     * It is unknown how long such a check has been critical. */
+    /* A check that was restored from an etcd-format backup has no timestamp. It never expires,
+     * because we do not know how long it has been critical. */
     return c->status == CATALOG_CRITICAL && since && now - since >= critical_limit_ms(c);
 }
 
-/* Returns how long to postpone an automatic deregistration: CATALOG_POSTPONE_MS or 0.
+/* Returns how long to postpone an automatic deregistration: CATALOG_POSTPONE_MS or 0. `contact_ms`
+ * is how long the leader has been in contact with all members. `t` is the check's timer, or NULL.
  *
- * A partitioned member accepts registrations and heartbeats that the leader does not see. So the
- * leader postpones until its contact with all members (contact_ms) has lasted long enough for:
- * - a reconnected member to commit its provisional writes, and then
- * - one TTL or probe interval of the check to pass. This time is capped, because an agent's checks
- *   have a practically infinite TTL.
- * `t` is the check's timer, and may be NULL. */
+ * During a partition, the leader misses the registrations and heartbeats that other members accept.
+ * After reconnecting, it therefore waits for their provisional writes to be merged, and then for
+ * one TTL or probe interval. The TTL is capped, because an agent's checks have a practically
+ * infinite one. */
 static int64_t postponement_ms(const struct catalog_check_timer *t, int64_t contact_ms)
 {
     enum { MERGE_MS = 60 * 1000, TTL_MS_MAX = 3600 * 1000 };

@@ -443,8 +443,9 @@ static uint32_t index_after(const struct catalog_agent *a, const struct catalog_
     return low;
 }
 
-/* Visits the agent's instances that sort after the key `behind`. If that key is NULL, starts with
- * the agent's own record. Sets *last to the last instance visited. */
+/* Visits the agent's instances, resuming after the key `behind`. If `behind` is NULL, visits the
+ * agent's own record first and then starts at the first instance. Sets *last to the last instance
+ * visited. */
 static void visit_agent(struct visit *v, const struct catalog_agent *a,
                         const struct catalog_key_parts *behind,
                         const struct catalog_instance **last)

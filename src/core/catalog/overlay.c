@@ -6,14 +6,14 @@
 #include "base/format.h"
 #include "core/catalog/catalog_int.h"
 
-/* Tracks the X-Consul-Index of a service or namespace that has provisional writes. The field
- * `shadows` counts its uncommitted values. */
+/* The blocking index of a service or namespace that has provisional writes. `shadows` is the number
+ * of values that those writes have in the overlay. */
 struct mark {
     size_t shadows;
     uint64_t index;   /* the blocking-query index when the uncommitted values last changed */
     int64_t revision; /* the namespace's newest revision at the last uncommitted write */
-    /* How many uncommitted values have been removed since one was last written, up to REMOVALS_MAX.
-     * It is added to the blocking-query index, so that a removal raises the index too. */
+    /* Counts the provisional values removed since the last provisional write, up to REMOVALS_MAX.
+     * The count is added to the blocking index, so that each removal raises the index. */
     uint8_t removals;
 };
 
@@ -211,11 +211,12 @@ static void set_floor(struct catalog *c, struct span ns, struct span service, ui
 }
 
 /* Raises the blocking indexes of the key's service and namespace after a provisional write is added
- * or removed. `more` is the change in the number of uncommitted values.
+ * or removed. `more` is the change in the number of provisional values.
  *
- * A provisional write has no revision. It gets an index between those of the current and the next
- * revision, so that a later commit has a higher one. Each member starts at a different offset in
- * this gap, so that members with different provisional writes do not report the same index. */
+ * Consecutive revisions have a gap between their blocking indexes. A provisional write has no
+ * revision, so it takes an index from the gap after the current revision. The next commit then has
+ * a higher index. Each member starts at its own offset in the gap, so that members with different
+ * provisional writes report different indexes. */
 static void mark(struct catalog *c, struct span key, int more)
 {
     struct catalog_key_parts p;
@@ -229,9 +230,9 @@ static void mark(struct catalog *c, struct span key, int more)
     if (more >= 0 && c->overlay.index < lowest)
         c->overlay.index = lowest;
     c->overlay.index++;
-    /* Update the namespace's X-Consul-Index (i = 0), and then the service's. While a host's own
-     * checks or maintenance mode are uncommitted, service queries report the namespace's index.
-     * Save that index in `highest`, so that they never report a lower one afterwards. */
+    /* Update the blocking index of the namespace (i = 0), and then of the service (i = 1).
+     * `highest` saves the namespace's index, so that service queries never fall below it later.
+     * They use the namespace's index while a host's own checks or maintenance are provisional. */
     uint64_t highest = 0;
     for (int i = 0; i < 2; i++) {
         struct mark *m = map_get(&c->overlay.marks, keys[i]);
@@ -279,12 +280,12 @@ static uint64_t index_of_uncommitted_writes(const struct catalog *c, struct span
     return mark_index(m, service.len ? catalog_service_revision(c, ns, service) : in->newest);
 }
 
-/* Returns the lowest X-Consul-Index that a response at this revision may report: the saved minimum
- * f->index, plus 1 for each revision since it was saved.
+/* Returns the lowest blocking index that a response at `revision` may report: the saved minimum
+ * f->index, plus 1 for each later revision.
  *
- * The addition ensures that every commit raises the index and wakes blocking queries. It matters
- * after more than 255 provisional writes. Each of them raises f->index, which then exceeds the
- * normal index (revision * 256) of the next commits. */
+ * More than 255 provisional writes can push f->index above the normal index (revision * 256) of the
+ * next commits. Without the added 1, those commits would not raise the index, and blocking queries
+ * would miss them. */
 static uint64_t floor_index(const struct index_floor *f, int64_t revision)
 {
     return f->index + (uint64_t)(revision > f->revision ? revision - f->revision : 0);
@@ -316,11 +317,11 @@ static bool floor_is_ahead(const struct index_floor *f, int64_t revision)
     return floor_index(f, revision) > (uint64_t)revision << INDEX_SHIFT;
 }
 
-/* Returns a lower bound for the revision that a blocking query reports. `service` selects the
- * queries:
- * - a service name: queries on that service;
- * - empty: queries on any single service;
- * - ALL_SERVICES: queries on the whole namespace, except for the list of services. */
+/* Returns the lowest revision that a group of blocking queries can report. The group depends on
+ * `service`:
+ * - a service name: the queries on that service;
+ * - empty: all per-service queries;
+ * - ALL_SERVICES: the namespace-wide queries, except for the list of services. */
 static int64_t lowest_revision(const struct catalog_ns *in, struct span service)
 {
     if (span_equal(service, ALL_SERVICES))
@@ -364,9 +365,9 @@ void catalog_build_txn_to_sync_blocking_query_indexes(struct catalog *c, struct 
         if (floor_is_ahead(f, lowest_revision(in, service)))
             lagging = in;
     }
-    /* Write the namespace's "/floor" key. Queries never report a revision below that key's, so this
-     * raises the namespace's blocking-query indexes on all members. Each call handles one
-     * namespace; later calls handle the others. */
+    /* Raise the namespace's blocking indexes on all members by writing its "/floor" key. The key's
+     * new revision becomes the minimum that queries report. Each call does this for at most one
+     * namespace. */
     if (lagging)
         catalog_add_blocking_index_bump_to_txn(lagging->name, out);
     if (!out->n_ops && !c->overlay.marks.n) {

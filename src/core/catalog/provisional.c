@@ -106,8 +106,8 @@ void provisional_writes_remove_write(struct provisional *p,
 static uint64_t slot_of(const struct catalog_write *w)
 {
     uint64_t kind = (uint64_t)w->op * 2 + w->replace;
-    /* A provisional write replaces an earlier one with the same hash. So two registrations that
-     * affect checks or maintenance differently must get different hashes. */
+    /* Include the registration's effect on checks and maintenance in the hash. A provisional write
+     * replaces an earlier one with the same hash, which is wrong if their effects differ. */
     if (w->op == CATALOG_REGISTER)
         kind += (uint64_t)(w->anew ? 2 + (w->text.len > 0) : w->replace && w->on) << 8;
     uint64_t slot =
@@ -171,10 +171,11 @@ bool provisional_write_removes_check(const struct provisional_entry *e, uint32_t
                                          : e->replaces_checks && !names_check(e, check);
 }
 
-/* True if the provisional write `old` creates a health check, rather than redefining one that the
- * same client has created since the check was last removed. Such a write must be kept even if a
- * later one redefines the check. It sets the check's initial status, and status updates in between
- * need the check to exist. */
+/* True if the provisional write `old` is its client's first definition of some health check. Only
+ * writes after the check's last removal are considered.
+ *
+ * A later definition must not replace the first one. The first sets the check's initial status, and
+ * status updates between the two need the check to exist. */
 static bool creates_check(const struct provisional_instance_writes *g,
                           const struct provisional_entry *old)
 {
@@ -193,14 +194,13 @@ static bool creates_check(const struct provisional_instance_writes *g,
     return false;
 }
 
-/* True if the provisional client write `old` can be dropped because the newer write `e` replaces
- * it. `old` must be kept in these cases:
- * - `old` was also proposed to Raft (its stamp is set), and that proposal may still commit.
- * - The current merge includes `old` but not `e`. If `old` were dropped, the instance of a client
- *   that keeps writing might never be merged.
- * - The two writes differ in caller or service, so the merge might authorize `old` and refuse `e`.
- * - `e` is a registration that names its service, and `old` does not name one. Only a registration
- *   that names no service can take over an instance ID from another service. */
+/* True if the newer provisional write `e` may replace the client write `old`. It may not if:
+ * - `old` was also proposed to Raft (its stamp is set). That proposal may still commit.
+ * - The current merge includes `old` but not `e`. A client that keeps writing could otherwise
+ *   postpone its merge forever.
+ * - The writes differ in caller or service. The merge might authorize `old` and refuse `e`.
+ * - `e` registers by service name and ID, while `old` gave only the ID. Only `old` can then take
+ *   the ID over from another service. */
 static bool may_replace(const struct provisional *p, const struct provisional_entry *old,
                         const struct provisional_entry *e)
 {
@@ -211,11 +211,12 @@ static bool may_replace(const struct provisional *p, const struct provisional_en
 }
 
 /* Removes the instance's older provisional writes that the write at index `at` makes unnecessary.
- * Two registrations are kept:
- * - The client's first registration, because its later writes need the instance to exist.
- * - The last registration by instance ID alone, if the new write deregisters by service name. That
- *   registration may have moved the ID from service A to B. Without it, deregistering from B would
- *   leave A's instance in place. */
+ *
+ * The client's first registration is kept, because its later writes need the instance to exist.
+ *
+ * A deregistration that names a service keeps the last registration that gave only an instance ID.
+ * Suppose that this registration moved the ID from service A to B, and the client then deregistered
+ * from B. Dropping the registration would leave the instance registered in A. */
 static void supersede(struct provisional *p, struct provisional_instance_writes *g, size_t at)
 {
     const struct provisional_entry *e = g->entries.items[at];

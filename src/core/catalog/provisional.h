@@ -136,20 +136,19 @@ void provisional_writes_record_health_check_edit_time(struct provisional *p,
                                                       const struct catalog_write *w,
                                                       const struct catalog_key_parts *key_parts,
                                                       int64_t accepted_ms);
-/* Limits the next merge to the provisional writes that exist now. Call it before requesting the
- * merge's read index, so that the read index is newer than all these writes. When the merge
- * authorizes a write again, it then sees every revocation that preceded the write. */
+/* Selects the provisional writes for the next merge: all that exist now. Call it before requesting
+ * the merge's read index. The merge checks each write's permissions again, and this order makes it
+ * see every permission that was revoked before the write. */
 void provisional_writes_select_pending_for_commit(struct provisional *p);
-/* Starts committing the next batch of provisional writes. A conflict with a committed write is won
- * by the later write, so we need the committed writes' ages. This appends a request for those ages
- * to `peer_request`, to be sent to the other members. */
+/* Starts merging the next batch of provisional writes. Appends a request to `peer_request`, which
+ * the caller sends to the other members. It asks how long ago the conflicting committed writes were
+ * accepted, because the later write wins a conflict. */
 void provisional_writes_begin_merge_batch(struct provisional *p, struct buf *peer_request);
 void provisional_writes_encode_accept_time_reply(const struct provisional *p, struct span request,
                                                  struct buf *out);
-/* Processes another member's response to the request from
- * provisional_writes_begin_merge_batch, which says how long ago each conflicting write was
- * accepted. `response_age_ms` is the time that has passed since that member computed the
- * response. */
+/* Records another member's report of how long ago each conflicting write was accepted. We request
+ * these reports at the start of a merge batch. `response_age_ms` is the time since the member
+ * computed its report. */
 void provisional_writes_on_accept_time_reply(struct provisional *p, struct span response,
                                              int64_t response_age_ms);
 

@@ -1,18 +1,16 @@
-/* Tracks when each committed service registry write was accepted from its client. If it conflicts
- * with a write that was accepted without a quorum (a provisional write), the one accepted later
- * wins.
+/* Tracks when each committed registry write was accepted from its client. These times decide
+ * conflicts with provisional writes: the write that was accepted later wins.
  *
- * Only the member that accepted a write knows the exact time. The others estimate it when they
- * apply the write, as the current time minus the delay stored in the value (late_ms). The estimate
- * can be too late, because a proposal may commit long after it was made.
+ * Only the member that accepted a write knows the exact time. The other members estimate it as the
+ * time at which they apply the write, minus its commit delay (late_ms). The estimate can be too
+ * late, because a proposal may commit long after it was made.
  *
- * A write that changes nothing creates no new version of its key. The member that accepted it
- * advances the existing version's time instead. */
+ * A write that changes nothing creates no new version of its key. The accepting member then records
+ * the write's time for the existing version. */
 #include "base/take.h"
 #include "core/catalog/provisional_int.h"
 
-/* An offset added to times before they are stored as pointer values in a map, so that no value is
- * NULL. */
+/* Times are stored in a map as pointer values. This offset is added so that none is NULL. */
 #define BIAS (INT64_C(1) << 56)
 
 static uint64_t version_id(struct span key, int64_t revision)
@@ -72,10 +70,11 @@ void provisional_write_mark_committed(struct provisional *p, const struct provis
     }
     VEC_PUSH(&p->merged, p->alloc, e->id);
     note_arrival(p, e->id, (struct provisional_write_time){ p->now.clock_ms, false });
-    /* Record the time of a check update, so that it wins against older provisional updates. The
-     * store may not have that time, because an update that repeats the current status writes
-     * nothing. We record it only now, because the merge could have refused the update. Only the
-     * member that accepted the update does this, because no other knows the exact time. */
+    /* Remember when this check update was accepted, so that it wins against older provisional
+     * updates. The store cannot always tell, because repeating a status writes nothing.
+     *
+     * This must wait until the commit, because the merge could refuse the update. Only the
+     * accepting member does it, because the others lack the exact time. */
     if (e->op == CATALOG_CHECK_UPDATE && e->accepted_here)
         record_update_time(p, e);
 }
@@ -88,9 +87,9 @@ bool provisional_write_is_committed(const struct provisional *p, const struct pr
 /* ---- the times of client requests, including those that change nothing and so leave no write
  * ---- */
 
-/* Client actions whose times are recorded, to resolve conflicts with provisional writes. The values
- * up to CATALOG_CRITICAL mean that a client reported that status for a check. The constants here
- * mean that it defined a check, replaced all checks, or replaced the maintenance setting. */
+/* Kinds of client action whose times are recorded, to resolve conflicts with provisional writes. A
+ * status report uses its enum catalog_status value as its kind, so these constants start after
+ * CATALOG_CRITICAL. */
 enum { CHECK_DEFINED = CATALOG_CRITICAL + 1, CHECKS_REPLACED, MAINTENANCE_REPLACED };
 
 static uint64_t event_id(const struct catalog_key_parts *at, struct span id, int event)
@@ -133,12 +132,13 @@ void provisional_writes_record_health_check_edit_time(struct provisional *p,
         note_arrival(p, event_id(key_parts, key_parts->id, MAINTENANCE_REPLACED), a);
 }
 
-/* Lists the later client actions that would cancel the provisional write `b`. For example, defining
- * a check again cancels its removal. Stores their IDs in `out` and returns their number.
+/* Lists the client actions that cancel the provisional write `b` if they happen after it. For
+ * example, defining a check again cancels its removal. Stores the actions' IDs in `out` and returns
+ * their number.
  *
- * Set `registered` if a provisional registration will be committed before `b`. If `b` adds a check,
- * a later definition of that check then does not cancel `b`. The registration may remove the later
- * definition, so that without `b` the check would be lost. */
+ * Set `registered` if the merge commits a provisional registration before `b`. That registration
+ * may remove existing checks. A `b` that adds a check is then still needed, even if the check was
+ * defined again later. */
 static size_t list_overrides(const struct provisional_write *b, bool registered, uint64_t out[2])
 {
     const struct catalog_write *w = &b->write;
@@ -309,10 +309,10 @@ bool instance_versions_differ_only_in_health_checks(struct provisional *p,
     return same;
 }
 
-/* Handles a Raft proposal that commits late, as the key version `v`. When the proposal got no
- * quorum in time, its write was accepted provisionally. This removes that provisional copy, if
- * there is one. Later provisional writes to the key are marked as based on `v`, so that they do not
- * conflict with it. */
+/* Removes the provisional copy of a write that has now committed as the key version `v`. A copy
+ * exists if the write's Raft proposal timed out, and the write was then accepted provisionally.
+ * Later provisional writes to the key are marked as having seen `v`, so that they do not conflict
+ * with it. */
 static void match_own_proposal(struct provisional *p, struct provisional_instance_writes *g,
                                const struct kv_version *v, struct provisional_write_time *a)
 {

@@ -137,10 +137,9 @@ provisional_writes_resolve_committed_service(struct provisional *p,
     return key_parts;
 }
 
-/* Called when the catalog record `before` was deleted. Returns true if the deletion was a
- * deregistration, and so cancels the provisional write `e`. This is always true for a service
- * instance. A host's record is also deleted automatically when its last check or its maintenance
- * mode is removed. That cleanup must not cancel unrelated writes. */
+/* True if the record `before` was deleted by a deregistration, which cancels the provisional write
+ * `e`. False if it was deleted by automatic cleanup, which must not cancel unrelated writes.
+ * Cleanup affects only a host's own record, when its last check or its maintenance is removed. */
 static bool is_deregistration(const struct provisional_entry *e, const struct catalog_key_parts *at,
                               const struct catalog_record *before)
 {
@@ -161,17 +160,17 @@ provisional_writes_read_committed_history(struct provisional *p, const struct pr
                               &(struct catalog_health){ .hidden = false });
     h.health_changed = health && health->mod_revision != e->seen;
     for (int n = 0; n < HISTORY_MAX && v && v->mod_revision > e->seen; n++, v = before) {
-        /* Step back to the previous version, following a change of service name. An instance that
-         * moved from "web" to "api" has history under two keys, and `own` is the tombstone under
-         * "web".
-         * - If `v` has the tombstone's revision, it is the move. Continue before the tombstone.
-         * - If `v` is the first version under "api" and is newer, continue at the tombstone. */
+        /* Find the version before `v`, even if the instance has changed its service name. After a
+         * move from "web" to "api", its history is split over two keys. `own` is the tombstone that
+         * ends the history under "web".
+         * - If `v` and `own` have the same revision, continue with the version before `own`.
+         * - If `v` is newer than `own` and has no previous version, continue with `own`. */
         before = previous_version(p, own && own->mod_revision == v->mod_revision ? own : v);
         if (!before && own && own->mod_revision < v->mod_revision)
             before = own;
-        /* If `e` is a registration, stop at the newest version that changed more than health
-         * checks. `e` has already won its conflict with that version. So that version and all
-         * earlier ones count as older than `e`, whatever their timestamps say. */
+        /* For a provisional registration `e`, stop at the last committed write that changed more
+         * than health checks. `e` has already won against that write, so the rest of the history
+         * counts as older than `e`, regardless of timestamps. */
         if (e->op == CATALOG_REGISTER &&
             !instance_versions_differ_only_in_health_checks(p, before, v))
             break;

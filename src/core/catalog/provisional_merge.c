@@ -23,9 +23,9 @@ static bool was_written_later(const struct provisional *p, struct span key,
                                       : at_ms > e->accepted_ms;
 }
 
-/* True if `e` is a provisional registration, and all writes to `key` that were committed after `e`
- * only edited health checks. Such edits make the stored registration look newer than `e`, but must
- * not cause `e` to be dropped. */
+/* True if `e` is a provisional registration, and `key` has had only health check edits since `e`
+ * was accepted. Those edits rewrite the stored registration, but must not win a conflict against
+ * `e`. */
 static bool has_only_later_check_edits(struct provisional *p, struct span key,
                                        const struct provisional_entry *e)
 {
@@ -46,9 +46,9 @@ static int64_t last_activity_ms(const struct provisional_instance_writes *g)
     return last;
 }
 
-/* Decides whether to commit a provisional registration, whose instance may have died since. It is
- * committed if the instance was active recently. Otherwise it waits for a heartbeat, and is dropped
- * if none comes. A new client write to the instance counts as a heartbeat, and so ends the wait. */
+/* Decides the fate of a provisional registration whose instance may have died in the meantime. If
+ * the instance was active recently, the registration wins. Otherwise the registration waits for a
+ * heartbeat or another client write, and loses if neither arrives in time. */
 static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
                                                const struct provisional_instance_writes *g,
                                                const struct provisional_entry *e)
@@ -64,11 +64,11 @@ static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
     return over ? PROVISIONAL_LOSES : PROVISIONAL_WAITS;
 }
 
-/* Decides whether the provisional write `e` overwrites the committed version of `key`, is dropped,
- * or must wait. The write that was accepted later wins.
+/* Resolves a conflict between the provisional write `e` and the committed version of `key`. The
+ * write that was accepted later wins. Returns whether `e` wins, loses or must wait.
  *
- * Sets *sure if `e` certainly loses. A loss can be uncertain because the committed write's time is
- * only an estimate until another member reports it. */
+ * Sets *sure if `e` loses by the recorded acceptance time of the committed write. Any other loss is
+ * uncertain, because another member may still report that time. */
 static enum provisional_fate compete(struct provisional *p,
                                      const struct provisional_instance_writes *g,
                                      const struct provisional_entry *e, struct span key, bool *sure)
@@ -98,8 +98,8 @@ static bool is_check_edit(const struct provisional_entry *e)
     return e->op == CATALOG_CHECK_ADD || e->op == CATALOG_CHECK_REMOVE;
 }
 
-/* True if a provisional write before `e` in the list `g` defined health checks but lost a conflict.
- * Only registrations and added checks count as definitions. */
+/* True if one of the instance's provisional writes before `e` has lost a conflict, and that write
+ * was a registration or added a check. */
 static bool follows_lost_definition(const struct provisional_instance_writes *g,
                                     const struct provisional_entry *e)
 {
@@ -142,8 +142,8 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
     return h.health_changed && c && c->since_ms > provisional_write_accepted_at_unix_ms(p, e);
 }
 
-/* True if a provisional check update is younger than both its check's TTL and one hour. An update
- * older than the TTL is obsolete, because either a heartbeat has replaced it or the check has
+/* True if a provisional check update is still current. Its age must be below the check's TTL, and
+ * below one hour. After the TTL, either a heartbeat has replaced the update or the check has
  * expired. */
 static bool is_within_ttl(struct provisional *p, const struct provisional_instance_writes *g,
                           const struct provisional_entry *e, const struct provisional_write *b)
@@ -173,12 +173,12 @@ static bool survives_registration(struct provisional *p, const struct provisiona
     return c && (b->write.status == c->initial || b->write.status == CATALOG_CRITICAL);
 }
 
-/* True if `e` is a provisional update of a check's status that must be dropped, because:
- * - a later update reported a different status, or
- * - `e` is too old, or
- * - the instance's stored statuses have changed, and a registration after `e` may have reset the
- *   status (with exceptions, see survives_registration).
- * is_outdated handles removed checks and other conflicts. */
+/* True if `e` is a provisional update of a check's status that must be dropped. The reasons are:
+ * - A later update reported a different status.
+ * - `e` is too old.
+ * - A later registration may have reset the status, and the stored statuses have changed. `e` is
+ *   still kept if it reports "critical" or the check's initial status.
+ * Removed checks and other conflicts are not examined here. */
 static bool is_stale_update(struct provisional *p, const struct provisional_instance_writes *g,
                             const struct provisional_entry *e, const struct provisional_write *b,
                             bool registered)
@@ -342,9 +342,9 @@ static void apply_to_overlay(struct provisional *p, struct provisional_instance_
     }
 }
 
-/* Writes `key` for the provisional write `e`, which has won its conflicts with committed writes.
- * The key is written even if its value stays the same. Other members may hold older provisional
- * writes to it, and those are dropped only if their merge finds a newer committed write. */
+/* Writes `key` for the winning provisional write `e`, even if the value stays the same. Other
+ * members may hold older provisional writes to this key. They drop those writes only if they see a
+ * newer version in the store. */
 static void rewrite_winner(struct provisional *p, struct provisional_instance_writes *g,
                            const struct catalog_write_context *x, const struct provisional_entry *e,
                            struct span key)
@@ -369,11 +369,11 @@ static bool is_final_removal(const struct provisional_instance_writes *g,
     return e->op == CATALOG_DEREGISTER;
 }
 
-/* Keeps `t`, the transaction that commits the provisional write `e`, from overwriting newer data.
- * Only the main key of `e` has been checked for conflicts, but `t` can write others:
- * - If the instance's maintenance key is newer than `e`, that write is removed from `t`.
- * - If the instance ID has a newer write under another service name, returns false. The caller must
- *   then drop `e`. */
+/* Keeps the transaction `t` of the provisional write `e` from overwriting newer data. Conflict
+ * resolution has checked only one key, but `t` can write several.
+ * - If the maintenance mode was set after `e`, removes the maintenance write from `t`.
+ * - If the instance ID was written after `e` under another service name, returns false. The caller
+ *   must then drop `e`. */
 static bool keep_later_writes(const struct provisional *p,
                               const struct provisional_instance_writes *g,
                               const struct provisional_entry *e,
@@ -493,9 +493,9 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
     }
 }
 
-/* Called when the provisional write `e` moves an instance to another service name. If the
- * instance's maintenance mode was set after `e`, copies it to the new name. The normal conflict
- * check misses this case, because the mode is stored under the old name (`committed`). */
+/* Preserves an instance's maintenance mode when the provisional write `e` changes its service name.
+ * A mode that was set after `e` is stored under the old name (`committed`), where conflict
+ * resolution does not look. This copies the mode to the new name. */
 static void restore_later_maintenance(struct provisional *p, struct provisional_instance_writes *g,
                                       const struct provisional_entry *e, struct provisional_write b,
                                       const struct catalog_key_parts *committed)
@@ -510,10 +510,9 @@ static void restore_later_maintenance(struct provisional *p, struct provisional_
     apply(p, g, &step, &b, true);
 }
 
-/* Ends the instance's maintenance mode on behalf of the provisional write `e`, although `e` has
- * lost to a newer write. This applies to a deregistration and to a registration with `replace`.
- * Either would have ended the maintenance if it had committed in time. Maintenance that began after
- * `e` is kept. */
+/* Applies one side effect of a provisional write `e` that has lost its conflict: ending the
+ * instance's maintenance mode. Only a deregistration or a registration with `replace` has that
+ * effect. Maintenance that began after `e` is kept. */
 static void end_earlier_maintenance(struct provisional *p, struct provisional_instance_writes *g,
                                     const struct provisional_entry *e, struct provisional_write b)
 {
@@ -642,9 +641,9 @@ static bool write_shadow(const struct provisional *p, const struct catalog_overl
     return true;
 }
 
-/* True if another member may still commit its copy of the provisional write `e`, which this member
- * is dropping. For a check update, members disagree in only one case: a member that has restarted
- * drops updates that are at least an hour old, while the others may keep them. */
+/* True if another member may still commit the provisional write `e`, which this member is dropping.
+ * For a check update, that is possible only if this member has restarted and `e` is at least an
+ * hour old. Members that have not restarted may keep such an update. */
 static bool may_win_elsewhere(const struct provisional *p, const struct provisional_entry *e)
 {
     if (e->op == CATALOG_CHECK_UPDATE)
@@ -724,11 +723,11 @@ static void drop_refused_entry(struct provisional *p, struct provisional_instanc
 enum merge_step { MERGE_PLANNED, MERGE_POSTPONED, MERGE_DROPPED_ENTRY };
 
 /* Removes the instance's oldest provisional writes if another member has already committed them.
- * Merging them again could reapply only some of them, because our times for them are inexact.
+ * They must not be merged twice: our timestamps for them are inexact, so some could win again while
+ * others lose.
  *
- * This takes two calls. The first only marks the writes. The second, in the next batch of merges,
- * removes them. By then a new read index guarantees that we have applied the other member's
- * commit. */
+ * The first call only marks the writes, and the call in the next merge batch removes them. That
+ * batch waits for a read index, so we have applied the other member's commit by then. */
 static enum merge_step drop_merged_copies(struct provisional *p,
                                           struct provisional_instance_writes *g)
 {
@@ -757,17 +756,17 @@ static enum merge_step plan_batch_entries(struct provisional *p,
         return MERGE_POSTPONED;
     if (provisional_write_is_committed(p, g->entries.items[0]))
         return drop_merged_copies(p, g);
-    /* If the instance has changed in the store since this batch began, another member may have just
-     * committed the same provisional writes. Leave the instance for the next batch, which first
-     * gets fresh information from the other members. Never do so twice in a row, or a busy instance
-     * would never be merged. */
+    /* Postpone the instance to the next merge batch if its keys have changed during this one.
+     * Another member may have just committed the same provisional writes, and the next batch starts
+     * by asking the other members. Never postpone twice in a row, or a busy instance would never be
+     * merged. */
     g->postponed = g->changed && !g->postponed;
     if (g->postponed)
         return MERGE_POSTPONED;
     g->changed = false;
-    /* This transaction commits only the instance's first `covered` writes, so remove the rest from
-     * the list while it is built. Those later writes still prove that the instance is alive, so
-     * first save the time of its last activity. */
+    /* Temporarily shorten the list to the `covered` writes that this transaction commits. Save the
+     * time of the instance's last activity first, because the omitted writes also prove that the
+     * instance is alive. */
     if (covered < all)
         g->alive_ms = last_activity_ms(g);
     g->entries.n = covered;

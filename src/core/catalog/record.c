@@ -465,7 +465,7 @@ void catalog_encode_record(const struct catalog_record *r, struct buf *out)
     buf_u8(out, '}');
 }
 
-/* True if the check has no results beyond its initial status. */
+/* True if the check is still in its initial state, with no output or result recorded. */
 static bool is_initial(const struct catalog_check *c)
 {
     return c->status == c->initial && !c->output.len && !c->since_ms && !c->failed && !c->passed &&

@@ -63,8 +63,8 @@ static void write_instance(const struct catalog_instance *i, struct arena *scrat
 {
     struct catalog_record r, host;
     catalog_read_instance_record(i, scratch, &r);
-    /* If the instance has no address of its own, publish it with its node's address. Regions on
-     * older releases ignore published nodes, and could not look the address up. */
+    /* Fill in a missing instance address from the node. Regions on older releases cannot do that
+     * themselves, because they ignore the node records that we publish. */
     if (!r.address.len && i->agent->named) {
         catalog_read_agent_record(i->agent, scratch, &host);
         r.address = host.address;
@@ -124,9 +124,9 @@ static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uin
             if (i->record && !nodes) {
                 write_instance(i, &scratch, &pieces[at]);
             } else if (i->record && last[at] != i->agent) {
-                /* Write each node only once into each of the published store keys (`pieces`).
-                 * Comparing with the last node written to that key is enough, because the instances
-                 * are sorted by node. */
+                /* Add the instance's node to the store key that publishes the instance, unless it
+                 * is already there. Instances are sorted by node, so only the key's last node can
+                 * be a duplicate. */
                 write_node(i->agent, &scratch, &pieces[at]);
                 last[at] = i->agent;
             }
