@@ -146,8 +146,8 @@ int64_t batch_find_concurrent_overlapping_batch_id(const struct change_set *c, c
     struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);
     size_t n = c->dry_run ? 0 : batch_list(kv, 0, 2 * BATCHES_KEPT, arena, all);
     for (const struct batch *b = all; b < all + n; b++) {
-        /* Ignore a running batch that this request wants to undo. The undo will be refused anyway,
-         * so it should not wait for the batch. */
+        /* If `c` undoes `b`, do not wait for `b` to finish. Undoing a running batch is refused
+         * anyway. */
         bool runs = b->state == BATCH_RUNNING && b->id != c->undoes;
         bool ended = b->state >= BATCH_DONE && b->head->mod_revision > since_revision;
         if ((runs || ended) && (span_starts(scope, b->scope) || span_starts(b->scope, scope)))
@@ -431,10 +431,10 @@ bool batch_for_each_key_written_by_step(const struct kv_version *completed_step,
 
 /* ---- finding the step that writes a key ---- */
 
-/* A node of the search tree that finds which batch step writes a given key. A batch's changes are
- * sorted by key, so the lookup is a binary search over the step numbers. Each node caches one step
- * that a search has read. If step N is not stored, its node holds the next stored step. Nodes are
- * loaded on first use, so a lookup reads only a few steps. */
+/* One cached step of a batch, as a node of a binary search tree. The tree finds the step that
+ * writes a given key, which works because a batch's changes are sorted by key. Nodes are loaded on
+ * first use, so a lookup reads only a few steps. The node for a missing step holds the next stored
+ * step. */
 struct step_node {
     struct span changes;   /* the step's encoded changes */
     struct span first_key; /* the first key in `changes`; empty if there is no such step */
@@ -548,9 +548,9 @@ bool batch_key_value_is_same_as_at_revision(const struct kv *kv, struct span key
 int64_t batch_base_revision(const struct batch *b)
 {
     int64_t created = kv_create_revision(b->head);
-    /* Fall back to the batch's creation revision if validated_revision is unset or higher. It can
-     * be higher after the home region has moved, because it is then a revision of the old home
-     * region. */
+    /* Use the batch's creation revision if validated_revision is unset or exceeds it. After the
+     * home region has moved, validated_revision can be too high, because it refers to the old home
+     * region's store. */
     return !b->validated_revision || b->validated_revision > created ? created
                                                                      : b->validated_revision;
 }
@@ -610,9 +610,9 @@ void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
     *q = (struct batch_quota_check){ .limits = limit_copy_prefixes(m->limit, arena->alloc),
                                      .revision = kv_revision(m->kv),
                                      .id = b->id };
-    /* Count the batch's metadata key and the fence key toward the predicted usage. The quotas are
-     * not checked until the batch's first step is added. That catches any excess, because usage
-     * only grows while the batch is being stored. */
+    /* Add the batch's metadata key and the fence key to the predicted usage. No quota check is
+     * needed yet. Storing the first step only adds usage, so that step's check detects any
+     * excess. */
     batch_build_txn_to_store_metadata(b, arena, &txn);
     if (m->level >= MACHINE_LEVEL_GUARDS)
         config_txn_force_concurrent_writes_to_retry(&txn, arena);

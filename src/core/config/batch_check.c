@@ -3,9 +3,9 @@
  * written. Each step is therefore validated against the batch's final state. */
 #include "core/config/check_int.h"
 
-/* The most compares that a batch step gets to detect concurrent writes to the keys that its values
- * refer to. Each key needs one, and keys beyond this limit are not checked. A compare on a whole
- * range is not used, because steady writes in the range would make the step fail forever. */
+/* Limit on the referenced keys that a batch step protects against concurrent writes, with one
+ * compare each. Further keys are not protected. A single compare on a range would cover them all,
+ * but steady writes in that range would make the step fail forever. */
 enum { TARGET_COMPARES_MAX = 80 };
 
 /* Adds compares to a batch's step, so that it fails if a concurrent write changes a key that its
@@ -98,7 +98,7 @@ bool batch_config_may_have_changed_concurrently(const struct impact *m,
 struct completed_step {
     const struct kv *kv;
     int64_t revision;
-    size_t kept, lost; /* keys that still have the step's result, and keys that do not */
+    size_t kept, lost; /* numbers of keys that still have, or no longer have, the step's value */
 };
 
 static void count_key(void *context, struct span key, bool deleted)
@@ -109,15 +109,15 @@ static void count_key(void *context, struct span key, bool deleted)
                     ? !now
                     : now && batch_key_value_is_same_as_at_revision(step->kv, key, step->revision);
     step->lost += !kept;
-    /* Count a key as kept only if this step of the batch really changed its value. An undo skips
-     * unchanged keys, so they cannot show whether the step was undone. */
+    /* Leave a key out of step->kept if this batch step did not change its value. That key looks the
+     * same whether or not the step was undone. */
     step->kept +=
         kept && !batch_key_value_is_same_as_at_revision(step->kv, key, step->revision - 1);
 }
 
-/* First looks for a running batch that undoes `b`. A small undo is one transaction and not a batch,
- * so this then checks whether the keys of `b` have been reverted. The keys of its first step are
- * enough, because every undo starts with them. */
+/* True if a running batch is undoing `b`, or if the keys of `b` have been reverted. The keys must
+ * be examined because a small undo is a single transaction, and leaves no batch record. Only the
+ * keys of the first step are read, because every undo starts there. */
 bool batch_was_undone(const struct batch *b, const struct kv *kv, struct arena *arena)
 {
     struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);

@@ -1,7 +1,8 @@
-/* Verifies the result of a batch (a large import or rollback) after its last step. Other clients'
- * writes are validated without the batch's pending steps. Such a write and the batch can therefore
- * each be valid alone, and still break a config together. Only a config with references can depend
- * on both.
+/* Verifies the result of a batch (a large import or rollback) after its last step.
+ *
+ * While a batch runs, other clients' writes are validated without its pending steps. A config with
+ * references can depend on both a batch key and a key that another client wrote. The two writes can
+ * then break that config together, although each was valid alone.
  *
  * The verification needs no snapshot, because any later write is itself validated against the
  * batch's complete result. */
@@ -22,10 +23,11 @@ struct verifier {
     const char *why;
 };
 
-/* One config, resolved in one environment. Resolving it reads several keys:
- * - by_batch: the batch wrote one of these keys.
- * - by_others: another client changed one of them.
- * - hidden: the batch's author is not allowed to read one of them. */
+/* The result of resolving one config in one environment. The booleans describe the keys that were
+ * read to resolve it:
+ * - by_batch: the batch wrote at least one of them.
+ * - by_others: another client changed at least one.
+ * - hidden: the batch's author is not allowed to read at least one. */
 struct reading {
     struct verifier *v;
     struct span environment, name;
@@ -122,8 +124,10 @@ static void verify_config(struct verifier *v, struct span key, struct span envir
     if (!span_equal(r.source, key) || !r.by_batch || !r.by_others ||
         (e == ERR_OK && !violates_schema(&r)))
         return;
-    /* As in an ordinary transaction, two errors are tolerated in a config that the batch did not
-     * write: it was already invalid, or it refers to a key that was deleted with force=true. */
+    /* Tolerate an invalid config that the batch did not write, in the same two cases as an ordinary
+     * transaction:
+     * - The config was already invalid.
+     * - It refers to a key that was deleted with force=true. */
     struct span own = config_build_store_key(v->arena, environment, name);
     bool written = span_equal(own, key) && batch_get_revision_that_wrote_key(v->writes, key);
     if (!written && ((e == ERR_REFERENCE_UNKNOWN && !v->batch->without_force) ||

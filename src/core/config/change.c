@@ -69,9 +69,8 @@ struct kv_op change_log_build_put_op(struct span key, struct span message, struc
     return (struct kv_op){ .type = KV_OP_PUT, .put = log };
 }
 
-/* Looks up the change log message of a version. The message's key is built in a buffer of
- * KEYS_BUFFER_BYTES, which is enough for every config and flag. A longer key cannot have a change
- * log. */
+/* Returns the change log message of the key version `v`, or an empty span. A key that is too long
+ * for the buffer has no message, because every config and flag key fits. */
 struct span change_log_get_message_for_key_version(const struct kv *kv, const struct kv_version *v)
 {
     uint8_t room[KEYS_BUFFER_BYTES];
@@ -164,9 +163,9 @@ void change_set_record_unchanged_key(struct change_set *c, struct span key)
         c->unchanged_key_rollout = r->id;
 }
 
-/* True if the key is within the scope of this rollback, or of this import in "replace" mode, so
- * that the change set decides whether the key exists. Keys that the import must not delete are
- * excluded. */
+/* True if this rollback or import decides whether `key` exists. A rollback does so for the keys and
+ * prefixes that it names. An import does so only in "replace" mode, for the keys under its prefix
+ * that are not protected from deletion. */
 static bool covers_key(const struct change_set *c, struct span key, struct arena *arena)
 {
     for (size_t i = 0; i < c->n_keys; i++)
@@ -184,17 +183,18 @@ static bool covers_key(const struct change_set *c, struct span key, struct arena
 
 int64_t change_set_find_rollout_touching_noop_key(const struct change_set *c, struct arena *arena)
 {
-    /* A dry run with now=true would end the rollouts of the keys that it changes. They are still
-     * running only because nothing was written, so do not report them. */
+    /* Report no rollout for a dry run with now=true. The real write would end the rollouts of the
+     * keys that it changes. */
     if (!c->world || !c->world->rollouts || (c->dry_run && c->n && c->consent->now))
         return 0;
     const struct rollout_set *active = rollout_active_set_excluding_ended(c->world->rollouts);
     for (size_t i = 0; i < active->n; i++) {
         const struct rollout *r = active->items[i];
         bool found = r->id == c->unchanged_key_rollout;
-        /* c->unchanged_key_rollout covers only the keys that were read to plan the change set.
-         * Check the others here: keys that the rollout creates, which are not stored yet, and the
-         * unchanged keys of a rollback that is proposed as a draft. */
+        /* Planning the change set finds only rollouts on the keys that it reads. Check the two
+         * kinds of key that it misses:
+         * - keys that the rollout creates, which are not stored yet;
+         * - unchanged keys of a rollback that is proposed as a draft. */
         for (size_t k = 0; k < r->plan.n_changes && !found; k++)
             found = (!r->plan.changes[k].version || c->consent->as_draft) &&
                     covers_key(c, r->plan.changes[k].key, arena);
@@ -209,8 +209,8 @@ int64_t change_set_find_rollout_touching_noop_key(const struct change_set *c, st
 enum rewrite {
     REWRITE_NEVER,
     REWRITE_FOR_ROLLOUTS, /* write an unchanged value if doing so ends the key's rollout */
-    /* Also rewrite a flag that is already off if a scheduled draft would switch it on. The flag's
-     * new revision makes the draft fail with a conflict, so the flag stays off. Imports do not use
+    /* Also write a flag that is already off, to stop a scheduled draft from switching it on. The
+     * write gives the flag a new revision, so the draft fails with a conflict. Imports do not use
      * this mode, because a periodic import would make every such draft fail. */
     REWRITE_FOR_DRAFTS,
 };

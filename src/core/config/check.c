@@ -317,9 +317,9 @@ static bool violates(struct validator *c, const struct schema *schema, enum impa
 
 /* True if the config `v` already violated the schema before the transaction.
  *
- * If v's environment gets a new parent, it may inherit the config for the first time, and so has no
- * old value. We then check the old value in two other environments: the one that defines the
- * config, and the new parent. A violation in either one counts. */
+ * `v` may have no old value, as when its environment inherits it from a new parent. We then resolve
+ * the inherited config twice: in the environment that defines it, and in the new parent. Returns
+ * true if either result violates the schema. */
 static bool was_invalid(struct validator *c, const struct impact_value *v,
                         const struct schema *schema)
 {
@@ -441,9 +441,9 @@ static const struct rollout_set *other_rollouts(struct validator *c)
                 config_lookup_after_txn(c->kv, c->impact.txn, NULL, x->key, 0, &written, &value);
             ends = ends || (written && (puts || kv_get(c->kv, x->key, 0)));
         }
-        /* Overwriting a rollout's key ends the rollout, so it need not be checked. The exception is
-         * a write of more than KV_OPS_MAX operations, which is split into several transactions. The
-         * rollout is still running while the first ones are applied. */
+        /* Leave out a rollout that this write ends, unless the write has more than KV_OPS_MAX
+         * operations. A write that large is split into several transactions, and the rollout is
+         * still running during the first ones. */
         if (!ends || c->impact.txn->n_success > KV_OPS_MAX)
             others->items[others->n++] = all->items[i];
     }
@@ -458,9 +458,9 @@ static bool find_review_guard(struct guard_iterator *w)
     return false;
 }
 
-/* Called if a write would change the value `v` as seen by the clients that the running rollout `r`
- * has reached. Refuses the write if a guard requires approvals or a rollout for `v`. The error
- * names no key, because the caller may lack permission to view the rollout. */
+/* Refuses the write if a guard requires approvals or a rollout for `v`. Called for each value `v`
+ * that the write would change for the clients of the running rollout `r`. The error names no key,
+ * because the caller may lack permission to view the rollout. */
 static void on_staged_reader(void *context, const struct rollout *r, struct impact *staged,
                              const struct impact_value *v)
 {
@@ -517,10 +517,10 @@ static void on_staged_config(void *context, const struct staged_config *x)
     arena_reset(c->scratch);
 }
 
-/* Checks that the write does not let a running rollout bypass a guard. Guards checked the rollout
- * only against the values stored at its start. A later write could give the rollout's clients an
- * unchecked value in two ways: by making a guarded value depend on a key that is being rolled out,
- * or by changing a value that the rollout's new values depend on. */
+/* Refuses a write that, combined with a running rollout, would bypass a guard. Guards check a
+ * rollout only when it starts. A later write can give the rollout's clients an unchecked value if:
+ * - it makes a guarded value depend on a key that is being rolled out, or
+ * - it changes a value that the rollout's staged values depend on. */
 static void check_new_rollouts(struct validator *c, size_t from, size_t to)
 {
     struct impact all = { .world = c->world,
@@ -620,8 +620,9 @@ static void report_reach(struct validator *c)
 
 /* ---- transactions ---- */
 
-/* True if the write needs a compare that fails when a rollout starts first. A transaction that has
- * no space for one is accepted without it, and then ends such a rollout. */
+/* True if the transaction should get a compare that detects a concurrently started rollout. False
+ * if the transaction has no room for another compare. The write then succeeds, and ends any new
+ * rollout of its keys. */
 static bool must_detect_rollout_start(const struct validator *c, size_t n_compares)
 {
     return c->world->guards_11 && c->conflicts_with_rollouts && n_compares < KV_OPS_MAX;
@@ -726,8 +727,8 @@ static void check_environment(struct validator *c, struct span key, bool deletes
     /* These changes to an environment need no check:
      * - A batch step, because the whole batch was validated in advance.
      * - A forced deletion.
-     * - A deletion by a full rollback, even if the environment has children. A parent needs no
-     *   record, and may have had none at the target revision. */
+     * - A deletion by a full rollback. The environment's children stay valid, because a parent
+     *   needs no stored record. It may have had none at the rollback's target revision. */
     if (c->consent->batch_step || (deletes && (c->consent->forced || c->consent->restores_all)))
         return;
     enum err e = deletes ? environment_check_deletion_leaves_no_orphans(c->world, c->kv, txn, key,

@@ -14,7 +14,7 @@ struct validator {
     uint64_t steps; /* schema validation steps used so far */
     enum err err;   /* the first error */
     bool ignores_rollouts, changes_environments;
-    bool conflicts_with_rollouts; /* true if a rollout of a written key could refuse the write */
+    bool conflicts_with_rollouts; /* true if the write must fail during a rollout of its keys */
     bool schemas, guards; /* true if any schemas or guards exist */
     struct guard_counts deleted;
     struct resolve_context resolving;

@@ -24,8 +24,8 @@ struct links;
 struct mesh_name;
 
 enum {
-    /* Length limits in bytes. They equal the widths of the columns key, environment and updated_by
-     * in the SQL table to which configs can be copied. */
+    /* Length limits in bytes. They match the columns key, environment and updated_by of the SQL
+     * table to which a sink copies configs. */
     CONFIG_KEY_MAX = 256,
     ENVIRONMENT_NAME_MAX = 50,
     CONFIG_AUTHOR_MAX = 100,
@@ -124,9 +124,10 @@ struct config_callbacks {
     /* NULL if the cluster version does not support rollouts yet. */
     const struct rollout_index *rollouts;
     bool reporters; /* true if the cluster version allows the field "reporters" in a rollout plan */
-    /* True from cluster version 11 on. Guards can then have the fields "flags" and "refuse_raw",
-     * and a change can be of the kind "environment". Writes also compare the key "confman/fence",
-     * to detect references that are added concurrently (fence.c). */
+    /* True from cluster version 11 on, which adds:
+     * - the guard fields "flags" and "refuse_raw";
+     * - changes of the kind "environment";
+     * - compares on the fence key, which detect concurrently added references (fence.c). */
     bool guards_11;
     /* True if a draft's approval can store a digest of the values that the draft depends on. */
     bool approval_digests;
@@ -276,9 +277,9 @@ struct resolve_context {
     /* True to compute template_hash, the hash of the configs' unresolved texts, even if secrets are
      * not decrypted. */
     bool hashes_templates;
-    /* Optional list of environments to search for a referenced config, in place of the usual chain
-     * of parents. It applies to references that name no environment. To use it, pass the same span
-     * as chain[0] and as resolve()'s `environment`; their pointers are compared. */
+    /* Optional replacement for the environment's chain of parents. A reference that names no
+     * environment is looked up in these environments. The list is used only if chain[0] has the
+     * same data pointer as the `environment` argument of resolve(). */
     const struct span *chain;
     size_t levels;
     /* Optional; called for each reference to a secret that is left unresolved. */
@@ -404,8 +405,8 @@ struct change_set {
     size_t so_before;
     struct span log; /* the change log message; empty if none was given */
     bool dry_run;
-    /* True if the request allows partial success. The server still applies all changes or none; the
-     * only effect is that the response has an (always empty) list of unapplied changes. */
+    /* True if the request asks to allow partial success. This only adds an empty list of unapplied
+     * changes to the response. The server still applies all changes or none. */
     bool partial;
     /* True if changes that exceed one transaction may be split into several (a batch). */
     bool gathers;
@@ -488,9 +489,9 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv,
 /* Looks up the current versions, drops changes that have no effect, and sorts by key. Records an
  * error for a version mismatch and for a duplicate key. */
 void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct arena *arena);
-/* Returns the ID of an active rollout on a key that the request covered but did not write, or 0.
- * For example, the key may already have had the requested value. Call this after the write, because
- * the write may have ended the rollout. */
+/* Returns the ID of an active rollout on one of the request's unchanged keys, or 0. A key is
+ * unchanged if, for example, it already had the requested value. Call this after the commit, which
+ * may have ended the rollout. */
 int64_t change_set_find_rollout_touching_noop_key(const struct change_set *c, struct arena *arena);
 /* True if the changes are too many or too large for one transaction. */
 bool change_set_exceeds_one_txn(const struct change_set *c);
@@ -601,8 +602,8 @@ struct batch {
     int64_t changes, unchanged;
     int64_t removed; /* deletions among the changes; 0 if an earlier release wrote the record */
     int64_t undoes;  /* id of the earlier batch that this batch undoes, or 0 */
-    /* True if the batch may not bypass required rollouts, because its request lacked now=true.
-     * Always false in batches stored before cluster version 11. */
+    /* True if the batch's request lacked now=true, so the batch must obey guards that require a
+     * rollout. Always false in batches stored before cluster version 11. */
     bool without_now;
     /* True if the batch may not delete referenced keys, because its request lacked force=true.
      * Always false in batches that an earlier release stored. */
@@ -635,9 +636,8 @@ int64_t batch_find_concurrent_overlapping_batch_id(const struct change_set *c, c
  * `since_revision`, or is writing them now. Always false for a dry run. */
 bool batch_overlaps_concurrent_bulk_write(const struct change_set *c, const struct kv *kv,
                                           int64_t since_revision, struct arena *arena);
-/* Adds a compare that fails if the key "confman/fence" is written before the transaction is
- * applied. Imports, rollbacks and writes that change dependencies between configs put that key, so
- * that concurrent writes can detect them (fence.c). */
+/* Makes the transaction fail if an import, a rollback or a change of dependencies between configs
+ * commits first. All of those write the fence key, so this adds a compare on that key (fence.c). */
 void config_txn_require_no_import_or_reference_change(const struct kv *kv, struct kv_txn *txn,
                                                       struct arena *arena);
 /* Adds a put of the key "confman/fence" to the transaction of an import, rollback or undo.
@@ -652,9 +652,9 @@ struct span batch_state_name(enum batch_state state);
  * metadata is still b->head, or is absent if b->head is NULL. */
 void batch_build_txn_to_store_metadata(const struct batch *b, struct arena *arena,
                                        struct kv_txn *out);
-/* Builds the transaction that stores a new batch's metadata. The caller has checked that no other
- * batch covers the same keys. To keep that check valid, the transaction fails if another batch
- * starts or changes its state first. */
+/* Builds the transaction that stores a new batch's metadata. The transaction fails if another batch
+ * starts or changes its state first, because the caller's check for overlapping batches would then
+ * be out of date. */
 void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct arena *arena,
                               struct kv_txn *out);
 /* Builds the transaction that stores a batch's next step, with as many of the changes in `items` as
@@ -884,15 +884,16 @@ struct draft {
     const struct kv_version *record;    /* the key that holds the draft's changes */
     const struct kv_version *state_key; /* the draft's "/state" key; NULL while the draft is open */
     struct span title, log, environment, why;
-    /* For each change, the "<version>@<time>" that its key had when the draft was proposed. Used
-     * instead of revisions for keys replicated between regions. May be NULL. */
+    /* A JSON array with one "<version>@<time>" per change: the state of the changed key when the
+     * draft was proposed. Keys that are replicated between regions are compared by this text
+     * instead of by revision. May be NULL. */
     const struct jdoc *marks;
     const struct jdoc *changes, *base;
     const struct jdoc *earlier_authors; /* the authors of its earlier edits; may be NULL */
     enum draft_state state;
     int64_t at_ms; /* scheduled publication time */
-    /* The draft's edit number at the time when it was scheduled or its rollout began. It is 0 if an
-     * older release performed that action. */
+    /* The draft's edit number when the draft was scheduled or its rollout began. It is 0 if an
+     * older release scheduled the draft or started the rollout. */
     int64_t scheduled_edit;
     int64_t rollout;            /* the ID of the rollout named in the draft's "/state" key, or 0 */
     struct draft_event *events; /* filled in by draft_load_events */
