@@ -142,9 +142,8 @@ bool ca_is_serial_revoked(const struct ca_state *a, struct span serial)
 bool ca_revoke_serial(struct ca_state *a, struct span serial, int64_t now_s, bool evict_if_full)
 {
     size_t kept = 0;
-    /* Drop an expired certificate's serial number only when the list is full and the space is
-     * needed. Our clock could be wrong, and dropping the number would then undo the revocation of a
-     * certificate that has not really expired. */
+    /* Keep an expired certificate on the revocation list until its slot is needed. If our clock is
+     * wrong, the certificate has not really expired, and removing it would make it valid. */
     evict_if_full =
         evict_if_full && a->n_revoked == AUTHORITY_REVOKED_MAX && !ca_is_serial_revoked(a, serial);
     for (size_t i = 0; i < a->n_revoked; i++)

@@ -198,9 +198,9 @@ struct ca_serial_list ca_list_revoked_serials(const struct ca_state *a,
 void ca_prune_obsolete_issuers_and_serials(const struct ca_state *ca,
                                            struct ca_region_record *regional);
 /* Updates this region's progress in a CA rotation, from the shared state `ca` and the other
- * regions' records. Each rotation step first waits for older certificates to expire. It is done
- * once this region's sidecars have also received the change. Returns true if the wait is over but
- * the step is not yet marked as done. */
+ * regions' records. A rotation step has two waits: older certificates must expire, and then this
+ * region's sidecars must receive the change. Returns true if the first wait is over and the step is
+ * not yet marked as done. */
 bool ca_update_local_region_rotation_state(const struct ca_state *ca,
                                            struct ca_region_records *regions, int64_t now_s);
 /* True if a rotation is waiting for this region. */

@@ -14,9 +14,9 @@ static uint32_t pick_by_weight(const struct balance_table *t, uint64_t random)
     return (uint32_t)random < t->slots[at].threshold ? at : t->slots[at].other;
 }
 
-/* True if target b should take the call instead of a: even with this extra call, b would have no
- * more calls per unit of weight than a. If both are idle, a keeps the call, so idle targets are
- * picked exactly by weight. */
+/* True if target `b` should get the call instead of `a`. Compares their calls in flight per unit of
+ * weight, with the new call added to `b`. If both are idle, `a` wins, so idle targets are picked
+ * exactly by weight. */
 static bool is_less_loaded(const struct balance_slot *b, const struct balance_slot *a)
 {
     return (uint64_t)(calls_of(b) + 1) * a->share <= (uint64_t)calls_of(a) * b->share;

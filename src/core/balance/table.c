@@ -37,9 +37,9 @@ static struct zones zone_multipliers(struct balance_target *const *targets, size
     uint64_t part = well * SPILL_TENTHS * SHARE_ONE / (10 * (known > well ? known : well));
     if (part >= SHARE_ONE)
         return (struct zones){ SHARE_ONE, 0 };
-    /* `part` is the fraction of calls for the caller's zone, and `home` and `away` are the total
-     * weights inside and outside it. The multipliers are part / home and (1 - part) / away, scaled
-     * so that the larger is 1. */
+    /* Compute weight multipliers that send the fraction `part` of all calls to the caller's zone.
+     * That zone has the total weight `home`, and gets part / home. The other zones have the total
+     * weight `away`, and get (1 - part) / away. Both are scaled so that the larger is 1. */
     double h = (double)part * (double)away, a = (double)(SHARE_ONE - part) * (double)home;
     uint64_t less = (uint64_t)((h < a ? h / a : a / h) * SHARE_ONE);
     less = less ? less : 1;
