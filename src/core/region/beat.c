@@ -157,8 +157,8 @@ bool sync_peer_chain_hash_differs_from_local(const struct region_sync *sync, uin
 }
 
 /* True if a peer's copy of replication record `number` from the writer `origin` needs to be
- * compared with ours, but we no longer have the cumulative hash up to that record. A record that
- * all regions have confirmed needs no comparison. */
+ * compared with ours, but we no longer have the chain hash up to that record. A record that all
+ * regions have confirmed needs no comparison. */
 static bool record_is_unverified(const struct region_sync *y, uint32_t group, uint64_t origin,
                                  uint64_t number)
 {
@@ -168,11 +168,11 @@ static bool record_is_unverified(const struct region_sync *y, uint32_t group, ui
            !sync_lookup_chain_hash(y, group, origin, number, &chain);
 }
 
-/* True if a peer region and we may have different records under the same sequence numbers of the
- * writer `origin`. `tail` is the peer's last sequence number and chain hash, which is compared with
- * ours.
+/* True if a peer's records of the writer `origin` may differ from our copies. `tail` holds the
+ * sequence number and chain hash of the peer's last record, and is compared with our chain hash for
+ * that record.
  *
- * If we are the writer and no longer have that hash, assume a fork. Our disk may have been rolled
+ * If we wrote the record but no longer have its hash, assume a fork. Our disk may have been rolled
  * back, and no other region could detect that (see BRANCH_UNKNOWN in renew.c). */
 static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_t origin,
                             struct history_position tail)
@@ -394,12 +394,11 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
 
 /* ---- the stable vector: records that every region has ---- */
 
-/* True if we cannot verify that a peer region has applied the same replication records as we have.
- * That happens if its version vector `theirs` stops at an older record, for which we no longer have
- * the cumulative hash.
+/* True if we cannot verify that a peer's records are identical to ours. That happens if the peer is
+ * behind us, and we no longer have the chain hash at its position in the version vector `theirs`.
  *
- * The peer's progress must then be ignored when we compute which records all regions have, because
- * anti-entropy assumes that those records are identical everywhere. */
+ * Such a position must not advance the stable vector, because anti-entropy assumes that stable
+ * records are identical in all regions. */
 static bool has_unverified_position(const struct region_sync *y, uint32_t group,
                                     const struct version_vector *theirs)
 {
@@ -470,10 +469,10 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
         all = all && g->counted_epoch == t->epoch;
         lower_to(v, y->alloc, &g->counted);
     }
-    /* After a forced move of the home, keep each revocation marker until the home region has
-     * enforced it. We may become the home before then, and would need the marker. If all markers
-     * are enforced, do not hold any tombstones back, because there may be no home region to wait
-     * for. */
+    /* After a forced move of the home, limit `v` to the revocations that the home region has
+     * enforced. That keeps the other revocation markers from being dropped; we would need them if
+     * we became the home. Skip the limit if all markers are enforced, because there may be no home
+     * region to raise it. */
     if (group == AUTH_GROUP && !revocation_is_enforced_by_local_region(*y->state) &&
         regions_get_key_version_range_index((*y->state)->table, REGION_OWN_RULE) &&
         !version_vector_dominates(&(*y->state)->groups[group].stable, v) &&

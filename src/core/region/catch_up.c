@@ -44,8 +44,8 @@ void region_sync_allow_catch_up_from_lagging_peer(struct region_sync *sync, stru
         sync->peers.items[i]->trusted = span_equal(region, name_of(&sync->peers.items[i]->name));
 }
 
-/* True if we lack records of a retired writer id, such as a removed region's. If a peer's version
- * vector `v` is given, that peer must also have all records of the id. */
+/* True if we lack records of a retired writer id, such as a removed region's. `v` is NULL or a
+ * peer's version vector. With `v`, a writer id counts only if the peer has all of its records. */
 static bool lacks_final_records(const struct region_state *s, uint32_t group,
                                 const struct version_vector *v)
 {
@@ -64,9 +64,9 @@ static bool is_usable_source(const struct region_sync *y, const struct sync_peer
     return sync_peer_has_same_region_table(y, p, group) && (g->source || p->trusted) && !g->forked;
 }
 
-/* True if `source` is too outdated to copy from, because it was restored from a backup like this
- * region. The sign is that we both lack a record that all regions once had, according to a recent
- * heartbeat. A third region then has newer data. */
+/* True if both `source` and this region were restored from backups, so that a third region has
+ * newer data to copy. We detect this from recent heartbeats: `source` and we lack a record that all
+ * regions once confirmed. */
 static bool is_outdated_source(const struct region_sync *y, const struct peer_group *source,
                                uint32_t group)
 {

@@ -86,9 +86,9 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
     return c->prefix.len && region_prefix_has_leases(s, c->prefix) ? ERR_REGION_LEASE : ERR_OK;
 }
 
-/* Keeps the change `c` from adding a region to a replication group that a prefix is just leaving.
- * The group's regions still serve reads of that prefix, but the added region would lack its keys.
- * Setting c->force makes the change use a different group. */
+/* Makes the change `c` use another replication group (c->force) if it would add a region to a group
+ * that a prefix is leaving. The regions of that group still serve reads of the prefix, and the
+ * added region would lack its keys. */
 static void protect_previous_groups(const struct region_state *s, struct region_change *c)
 {
     if (region_has_copy_recovery(s) &&
@@ -114,9 +114,9 @@ static enum err apply_table_change(struct execution *x, const struct regions_cal
         return ERR_REGION_PENDING; /* the region table changed after the proposal */
     if (c.kind == REGION_CHANGE_FOUND)
         c.prefix = REGION_OWN_RULE;
-    /* REGION_CHANGE_RENEW follows an event such as a restore, so this region's data may be
-     * outdated. This region may still be responsible for sending a prefix's existing keys to the
-     * other regions. Setting `force` hands that task to another region. */
+    /* This region is taking a new writer id, for example after a restore, so its data may be
+     * outdated. If it still has to resend a prefix's keys, `force` makes another region send them
+     * instead. */
     if (c.kind == REGION_CHANGE_RENEW)
         c.force = region_has_copy_recovery(x->s);
     protect_previous_groups(x->s, &c);
@@ -149,19 +149,19 @@ static enum err do_table(struct execution *x)
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
         region_reconfigure_replication_for_new_table(
             s, s->features.data_loss_recovery ? before : (struct state_before_table_change){ 0 });
-    /* A restored cluster pauses its replicated writes until it has a new writer id. Make sure that
-     * the recorded reason is "restored". The new table may have set it to "forked", if the backup
-     * predates our current writer id or our last rejoin. But a restored cluster has written
-     * nothing, so it cannot have forked. */
+    /* In a restored cluster, make sure that writes are paused with the reason "restored". Applying
+     * the new table may have set the reason to "forked", if the backup predates our current writer
+     * id or our last rejoin. That reason is wrong: a restored cluster has written nothing, so it
+     * cannot have forked. */
     if (s->table->restore_rules && (new_cluster || before.restored) &&
         s->table->renewing != REGION_END_RESTORED &&
         region_self_is_in_replication_group(s, AUTH_GROUP))
         region_pause_writes_to_replicated_keys(s->table, REGION_END_RESTORED, around.now_ms);
     if (cut != state_table(s)->cut) {
-        /* A prefix's sharing rule has changed. Every region must confirm such a change first, so if
-         * we do not remember confirming it, our disk was rolled back. Skip this check for a change
-         * that took effect as soon as we proposed it (REGION_DO_CHANGE). That happens only if we
-         * are the only region, and then no confirmation takes place. */
+        /* A prefix rule has changed. Every region must confirm such a change first, so if we do not
+         * remember confirming it, our disk was rolled back. Skip this check for a change that took
+         * effect as soon as we proposed it (REGION_DO_CHANGE). That happens only if we are the only
+         * region, and then no confirmation takes place. */
         if (x->c->kind != REGION_DO_CHANGE)
             region_pause_writes_if_disk_rolled_back(s, confirmed, x->now_ms);
         region_move_crdts_to_new_replication_group(s);
@@ -214,8 +214,8 @@ static enum err do_move(struct execution *x)
 static enum err do_drain(struct execution *x)
 {
     struct regions *r = x->s->table;
-    /* A region that has stopped all replicated writes must not resume just some of them while a
-     * table change is pending. The change may remove this region, which must then write nothing. */
+    /* Do not relax a full drain to a partial one while a change of the region table is pending. The
+     * change may remove this region, which must then write nothing. */
     bool may_be_leaving = r->drained == REGION_DRAIN_ALL && regions_proposed_table(r);
     if (!x->c->flag)
         r->drained = REGION_DRAIN_NONE;

@@ -13,8 +13,8 @@ enum region_command_kind {
     /* The commands from here to REGION_DO_RESTAMP are proposed by node/replication. The first three
      * also carry the cluster id and the seal key's fingerprint (`cluster`, `proof`). */
     /* Changes the region table. `bytes` is the change, encoded by region_change_encode. A change
-     * that activates a prefix's new replication settings (REGION_CHANGE_SWITCH) is conditional: the
-     * table's version must still equal the field `chain`. */
+     * that activates a new prefix rule (REGION_CHANGE_SWITCH) is conditional: the table's version
+     * must still equal the field `chain`. */
     REGION_DO_CHANGE = 1,
     /* Applies another region's gossip message about the region table. `bytes` is the message. If
      * `flag` is set, the sender's table wins after a split brain. `number` is a bit mask of the
@@ -25,7 +25,7 @@ enum region_command_kind {
      * carries. */
     REGION_DO_CLOCK,
     /* Applies the replication record `bytes` from another region. `group` is the replication group,
-     * `origin` the writer's id, and `chain` the cumulative hash of the writer's earlier records. */
+     * `origin` the writer's id, and `chain` the chain hash of the writer's earlier records. */
     REGION_DO_RECORD,
     /* Moves a prefix's home region. `bytes` is the move, encoded by region_home_move_encode. */
     REGION_DO_MOVE,
@@ -44,8 +44,8 @@ enum region_command_kind {
      * refused if the counter has changed since. */
     REGION_DO_STABLE,
     /* Replicates an existing key again, in a new replication record. `bytes` is the key, and
-     * `number` is its kind (enum region_space). If timestamps from a wrong clock are being
-     * corrected (REGION_DO_RESTAMP), `chain` is the key's new timestamp. */
+     * `number` is its kind (enum region_space). During a clock correction (REGION_DO_RESTAMP),
+     * `chain` is the key's new timestamp. */
     REGION_DO_REISSUE,
     /* Begins anti-entropy, which copies missing data of the replication group `group` from another
      * region. `chain` is the id of this run, or 0 to abort it. `bytes` says how far the other
@@ -68,7 +68,7 @@ enum region_command_kind {
     REGION_DO_REPAIR,
     /* Reports that a peer region's replication records from the writer `origin` in `group` differ
      * from ours. `number` is the sequence number of the last such record that the peer has. `flag`
-     * is true if the peer's cumulative hash of those records differs from ours. */
+     * is true if the peer's chain hash of those records differs from ours. */
     REGION_DO_FORKED,
     /* Switches this region to a new writer id, for example after a restore.
      * - `number`: the region table's change counter when the command was built.
@@ -79,22 +79,22 @@ enum region_command_kind {
      * - `chain`: the highest timestamp that remains valid.
      * - `origin`: corrected timestamps start above this one. It may be 0. */
     REGION_DO_ORIGIN,
-    /* Resumes replicated writes, which were paused while this region changed the id under which it
-     * numbers them, for example after a restore. `origin` is the new id. */
+    /* Resumes replicated writes, which were paused while this region changed its writer id, for
+     * example after a restore. `origin` is the new id. */
     REGION_DO_RESUME,
     REGION_DO_PURGE, /* Deletes a batch of shared keys after this region has left the federation. */
     /* Records the replication groups in which another region has authentication enabled. number: a
      * mask in which bit (id - 1) stands for a group. */
     REGION_DO_AUTH_GROUPS,
-    /* Deletes an entry that was not replicated again after its prefix's sharing rule changed
-     * (reshare.c). `bytes` is the entry's key, and `number` is its enum region_space. `flag` is
-     * true if the entry is an outdated value from a backup, in which case its deletion does not
-     * count as a conflict. */
+    /* Deletes an entry that was not replicated again after its prefix rule changed (reshare.c).
+     * `bytes` is the entry's key, and `number` is its enum region_space. `flag` is true if the
+     * entry is an outdated value from a backup, in which case its deletion does not count as a
+     * conflict. */
     REGION_DO_LEFTOVER,
-    /* Cancels the correction of timestamps from a wrong clock (REGION_DO_RESTAMP), and resumes
-     * writes. This is possible only before the region switches to a new writer id. `number` is the
-     * change counter of the region table's state (regions_get_gossip_sequence_number). The command
-     * is refused if that counter has changed since it was proposed. Added in cluster version 24. */
+    /* Cancels a clock correction (REGION_DO_RESTAMP), and resumes writes. This is possible only
+     * before the region switches to a new writer id. `number` is the change counter of the region
+     * table's state (regions_get_gossip_sequence_number). The command is refused if that counter
+     * has changed since it was proposed. Added in cluster version 24. */
     REGION_DO_CANCEL_RESTAMP,
     REGION_DO_KINDS
 };

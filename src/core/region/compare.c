@@ -339,10 +339,9 @@ static bool needs_command(const struct region_state *s, const struct comparison 
                       : !entry_is_in_vector(e, &s->groups[c->group].applied);
 }
 
-/* Call before anti-entropy merges the source region's entry `theirs`. If our latest write of the
- * key was discarded, `theirs` must compete with the key's previous value. So this proposes to
- * restore the previous value first, if it is newer than `theirs`. The merge then stores `theirs` as
- * a conflict, unless we had already seen it. */
+/* If our entry for the key was discarded, proposes to restore the value that it overwrote, provided
+ * that this value is newer than the source region's entry `theirs`. Call this before merging
+ * `theirs`. The merge then stores `theirs` as a conflict, unless we had already seen it. */
 static void restore_hidden_winner(struct region_sync *y, const struct region_entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -521,10 +520,10 @@ static bool visit_prune(void *context, const struct region_entry *e)
         keep_discarded_deletion(y, &next);
         region_entry_encode(&next, sync_get_scratch_buffer(y));
         c->entries++;
-        /* The source region has neither our value nor a tombstone for it. It may have deleted the
-         * value and dropped the tombstone, but only after all regions confirmed the value. If they
-         * have not, the source never had the value. The histories have then diverged unnoticed, so
-         * save the value as a conflict. */
+        /* The source region has neither our value nor a tombstone for it. If all regions had
+         * confirmed the value, the source may have deleted it and dropped the tombstone. Otherwise
+         * the source never had the value: the histories diverged unnoticed, so save the value as a
+         * conflict. */
         bool never_had = !e->fate && !entry_is_in_vector(e, &c->their_stable);
         propose_for(y, e, REGION_DO_ENTRY, never_had, buf_all(&y->bytes));
     }

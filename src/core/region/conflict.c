@@ -233,9 +233,9 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
         (lost->space == REGION_PART &&
          !crdt_describe_lost_write_as_json_op(s, &write, won, may_exist)))
         return;
-    /* The losing value is from before its prefix was shared. Other regions may lose their own local
-     * values of this key too. Give the value our writer id and its write time, so that each
-     * region's conflict gets a different id. */
+    /* The losing value was a local key before its prefix was shared. Each region may have such a
+     * value, and each needs its own conflict id. So identify the write by our writer id and its
+     * wall clock time. */
     if ((!why || !lost->hlc) && region_key_existed_before_prefix_was_shared(s, lost)) {
         why = "local";
         write.hlc = region_hlc(lost->time_ms);

@@ -19,8 +19,8 @@ enum {
 };
 
 /* Returns the name under which forced moves of the prefix's home are counted: `prefix` plus a NUL
- * byte. A prefix of the maximum length is returned unchanged, so its planned moves count as forced
- * too. */
+ * byte. If the NUL does not fit, returns `prefix` itself. All moves of such a prefix then count as
+ * forced. */
 static struct span marker_name(struct span prefix, uint8_t bytes[REGION_PREFIX_MAX])
 {
     if (prefix.len >= REGION_PREFIX_MAX)
@@ -77,9 +77,9 @@ static uint64_t rank_of(const struct region_table *t, struct span name)
     return rank % ERA_RANKS;
 }
 
-/* Returns the replication rule of the key's prefix if the key's version numbers jump to a new range
- * after a forced failover (era.h), and otherwise NULL. They jump if only the home region may write
- * the key and all regions support this feature. */
+/* Returns the key's prefix rule if the key's version numbers jump to a new range after a forced
+ * failover (era.h), and otherwise NULL. They jump if only the home region may write the key and all
+ * regions support this feature. */
 static const struct region_prefix_rule *rule_with_eras(const struct regions *r, struct span key)
 {
     const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, key);
@@ -144,8 +144,8 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
 /* If the prefix's home region may have lost writes, moves its key versions to an unused range
  * (era.h), so that the lost numbers are not reused.
  *
- * If the prefix already uses ranges, nothing needs to be recorded. The data loss has raised the
- * region table's version, by retiring a writer id, and a new table version selects a new range. */
+ * It is enough to turn ranges on for the prefix. The range depends on the region table's version,
+ * which already rose when the writer id that lost the writes was retired. */
 void key_version_range_advance_if_writes_may_be_lost(struct region_state *s,
                                                      const struct region_prefix_rule *rule,
                                                      struct span earlier_home, int64_t now_ms)
@@ -246,12 +246,11 @@ static bool note_version(void *context, struct span key, const struct kv_version
     return true;
 }
 
-/* Makes new versions of the prefix's keys start above every stored version. Otherwise the two homes
- * of a split brain could increment the same version and get the same number.
+/* Moves the prefix to a key version range above all its stored versions. Otherwise the two homes of
+ * a split brain could increment the same version and get the same number.
  *
- * The starting number grows with each move of the home (era.h), but the count of moves is lost
- * while a prefix has no home. So this records dummy moves until the starting number is high
- * enough. */
+ * The range rises with the count of home moves (era.h), which is lost while a prefix has no home.
+ * So this function records dummy moves until the range is high enough. */
 void key_version_range_advance_to_unused(struct region_state *s,
                                          const struct region_prefix_rule *rule, int64_t now_ms)
 {
@@ -292,9 +291,9 @@ void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, in
     }
 }
 
-/* True if the operator's latest forced move, `rival`, failed to take the prefix from this region
- * only because of an earlier tie-break. A tie-break is an extra takeover that this region records
- * while it is already the home. */
+/* True if `rival` is the operator's latest forced move, and only an automatic tie-break has kept it
+ * from winning. To break a tie between two homes, this region records a dummy move to itself. That
+ * raises its count of moves, which can then equal the count of `rival`. */
 static bool has_overtaken_forced_move(const struct regions *r, struct home_generation rival)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
@@ -328,13 +327,12 @@ static struct region_op build_tie_break(struct region_state *s, struct home_gene
     return takeover_of(r, move.prefix, rival.turn + 1, &s->out);
 }
 
-/* Breaks the tie if this region and another one became a prefix's home with the same generation
- * (count of home moves).
+/* Breaks the tie if this region and another one became a prefix's home with the same count of home
+ * moves. It records one more move, so that new writes win over the other home's delayed writes, and
+ * get version numbers from a higher range.
  *
- * During a tie, timestamps decide between the two homes' writes. A late write of the other home
- * could then replace ours and lower the key's version, so that we would use a version number twice.
- * Raising the generation prevents that. New writes then win over late ones, and get version numbers
- * from a higher range. */
+ * During a tie, timestamps decide. A delayed write could then replace ours and lower the key's
+ * version, and we would use a version number twice. */
 void region_resolve_concurrent_home_takeovers(struct region_state *s, int64_t now_ms)
 {
     const struct regions *r = s->table;

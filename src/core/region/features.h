@@ -65,10 +65,10 @@ struct region_features {
     bool failover;
     /* Enables the rules of cluster version 20.
      *
-     * - A home region's range of version numbers (era.h) survives every change of the prefix's
-     *   sharing rule, so that no number is used twice.
-     * - A lowered TTL of a Vault mount applies even if a second home region has moved the mount
-     *   to another path (mount_marker.h). */
+     * - A home region's range of version numbers (era.h) survives every change of the prefix rule,
+     *   so that no number is used twice.
+     * - A lowered TTL of a Vault mount applies even if a second home region has moved the mount to
+     *   another path (mount_marker.h). */
     bool unique_key_versions;
     /* Enables the rules of cluster version 21.
      *
@@ -87,11 +87,11 @@ struct region_features {
     bool denylists;
     /* Enables the rules of cluster version 23.
      *
-     * - After a prefix's sharing rule changes, one region replicates the prefix's keys again
-     *   (reshare.c). If that region and its fallback are both restored from backups, a third
-     *   region that has the keys can take over.
-     * - The progress of a timestamp correction (restamp.c) is kept in the replicated state, so
-     *   that a new leader can continue it. */
+     * - After a prefix rule changes, one region replicates the prefix's keys again (reshare.c). If
+     *   that region and its fallback are both restored from backups, a third region that has the
+     *   keys can take over.
+     * - The progress of a clock correction (restamp.c) is kept in the replicated state, so that a
+     *   new leader can continue it. */
     bool repeated_restores;
     /* Enables a rule of cluster version 24. A region whose clock was ahead gives its writes
      * corrected timestamps (restamp.c). A corrected write could override another region's write
@@ -119,14 +119,13 @@ struct region_features {
      * region that remains the home records one more takeover, so that its further writes win
      * over those of the other region. */
     bool breaks_home_ties;
-    /* Enables a rule for anti-entropy: an old deletion from the source region's history of a key
-     * does not replace our tombstone for that key. Without the rule, our deletion could lose to
-     * the source's value without being saved as a conflict. */
+    /* Makes anti-entropy keep our tombstone when the source region sends an old deletion from the
+     * key's history. Without the tombstone, our deletion could lose to the source's current value
+     * without being saved as a conflict. */
     bool skips_past_deletions;
-    /* Enables a rule for a home region that pauses its writes to correct timestamps from a wrong
-     * clock (restamp.c). During the pause it cannot remove access that has been revoked. If the
-     * correction completes, the anti-entropy run that follows removes that access. With this
-     * rule, the region also removes it if the correction is canceled. */
+    /* Makes a home region enforce pending revocations when its clock correction (restamp.c) is
+     * canceled. It cannot enforce them during the correction, because its writes are paused. After
+     * a completed correction, the anti-entropy run that follows enforces them. */
     bool revokes_after_cancel;
     /* Enables backups of received entries that lose to an entry from an unfinished anti-entropy
      * run. If the winner is later discarded, the loser is restored (hidden.c). */

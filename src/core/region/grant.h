@@ -57,9 +57,9 @@ void grants_for_each_added_or_revoked(const struct region_entry *before,
 bool grants_remove_revoked_from_entry(struct region_entry *e, const struct map *revoked,
                                       bool track_soft_deletes, struct arena *arena);
 
-/* Raises the update time of the secret `e` to e->time_ms. Call it after
- * grants_remove_revoked_from_entry has soft-deleted versions. They then count as deleted even on a
- * member whose clock has not reached their deletion time (see secret_deleted). */
+/* Raises the update time of the secret `e` to e->time_ms. Call it after a revocation has
+ * soft-deleted some of the secret's versions. The new update time makes them count as deleted even
+ * on a member whose clock is behind (see secret_deleted). */
 void secret_entry_advance_updated_timestamp(struct region_entry *e, struct arena *arena);
 
 /* Compares two concurrent writes of a secret. True if `kept` has the same settings as `loser`, and

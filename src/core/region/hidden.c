@@ -58,8 +58,9 @@ void anti_entropy_back_up_received_conflict_loser(struct region_state *s, uint32
         entry_is_in_vector(winner, &g->applied) || entry_is_in_vector(winner, &g->theirs) ||
         entry_is_in_vector(loser, &g->applied) || !entry_is_in_vector(loser, &g->theirs))
         return;
-    /* The source region sends its own backups of overwritten entries last, so we may already have
-     * saved an entry that is newer than `loser`. */
+    /* Keep the existing backup if it is at least as new as `loser`. Entries can arrive out of
+     * order, because the source region sends its current entries before its backups of overwritten
+     * ones. */
     if (region_decode_newest_overwritten_entry(hidden_by(s, winner), &g->theirs, &kept) &&
         region_entry_compare_write_order(s, loser, &kept) <= 0)
         return;

@@ -41,11 +41,11 @@ static struct entry_list entries_below(struct region_state *s, struct span prefi
     return list;
 }
 
-/* True if a deletion marker lists any version of the transit key in `value`. Archiving such a
- * version would not keep it usable.
+/* True if a deletion marker lists any version of the transit key in `value`. Such a version is
+ * unusable even if it is archived.
  *
- * If another region deletes and recreates a transit key, the marker always arrives before the new
- * key. Records arrive in write order, and anti-entropy copies in key order, where the marker comes
+ * If another region deletes and recreates the key, we always have the marker before the new key
+ * arrives. Records arrive in write order, and anti-entropy copies in key order, where markers sort
  * first. */
 static bool has_deleted_version(struct region_state *s, struct span ring_key, struct span value)
 {

@@ -207,11 +207,9 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
 /* Finds the value that `discarded_write` overwrote, so that it can be restored. Tries
  * anti-entropy's backups first (hidden.c), and then the key's MVCC history.
  *
- * The history may lack the discarded write, because deleting a deleted key stores no version. So
- * its newest version must have that write's time and author.
- *
- * An earlier deletion in the history is assumed not to be discarded, because the history does not
- * say which record it came from. */
+ * The history is used only if its newest version has the time and author of `discarded_write`. The
+ * write can be absent there, because deleting a deleted key stores no version. Earlier deletions in
+ * the history count as valid, because it does not show whether their records were discarded. */
 bool anti_entropy_find_value_before_discarded_write(const struct region_state *s,
                                                     const struct region_entry *discarded_write,
                                                     struct region_entry *overwritten_out)
@@ -233,9 +231,9 @@ bool anti_entropy_find_value_before_discarded_write(const struct region_state *s
 static void replace(struct region_state *s, uint32_t group, const struct region_entry *here,
                     const struct region_entry *theirs, bool conflict)
 {
-    /* Record no conflict if our entry `here` was replicated before the prefix's sharing rule last
-     * changed. Every region had `here` when the rule changed, so the other region's entry `theirs`
-     * is either the same write or a later one, and not a concurrent one. */
+    /* Record no conflict if our entry `here` was replicated before the prefix rule last changed.
+     * Every region had `here` when the rule changed, so the other region's entry `theirs` is either
+     * the same write or a later one, and not a concurrent one. */
     bool superseded = theirs->there && region_entry_predates_prefix_rule_change(s, here);
     anti_entropy_back_up_entry_before_overwrite(s, group, here, theirs);
     region_store_replicated_entry(s, group, theirs);
@@ -248,9 +246,9 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
         keyring_back_up_keys_destroyed_in_split_brain(s, here, theirs);
 }
 
-/* True if `theirs` is an old deletion from the source region's history of a key that we have
- * deleted too. We then keep our own tombstone. The source sends a newer value next, and if that
- * value wins, our tombstone is needed to record the conflict. */
+/* True if we have deleted the key, and `theirs` is only an old deletion from the source region's
+ * history of it. We must keep our own tombstone: the source sends a newer value next, and if that
+ * value wins, our deletion must be saved as a conflict. */
 static bool is_redundant_past_deletion(const struct region_state *s,
                                        const struct region_entry *here,
                                        const struct region_entry *theirs)
@@ -279,10 +277,11 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
     } else if (here.fate) {
         replace(s, group, &here, theirs, false);
     } else if (!here.there) {
-        /* We have neither a value nor a tombstone for the key. Store the source's write if it is
-         * new to us. If we have applied it before, the key was deleted afterwards, so skip it. But
-         * if we have discarded writes (`gave_up`), the deletion may be among them, so store the
-         * write anyway. */
+        /* We have neither a value nor a tombstone for the key. Store the source's write in two
+         * cases:
+         * - We have never applied it.
+         * - We have applied it, so the key was deleted later, but that deletion may have been
+         *   discarded (`gave_up`). */
         bool gave_up =
             g->voids && !theirs->past && version_vector_dominates(&g->theirs, &g->applied);
         if (!known_here || gave_up)
@@ -343,14 +342,13 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
 
 /* ---- repair ---- */
 
-/* True if a repair should replace our copy of a key with another region's copy, `remote`.
- *
- * Once we have applied the record that wrote `remote`, an older or missing copy is corrupt. A later
- * deletion cannot explain a missing copy, because we have dropped no tombstones since the other
- * region took its snapshot.
- *
- * If the timestamps are equal but the values differ, the greater value wins in all regions. The
- * other value is saved as a conflict. */
+/* True if a repair should replace our copy of a key with another region's copy, `remote`. We must
+ * have applied the record that wrote `remote`. Our copy is then wrong in these cases:
+ * - It is older than `remote`.
+ * - It is missing. A later deletion would have left a tombstone, because we have dropped none since
+ *   the other region took its snapshot.
+ * - It has the same timestamp but a smaller value. The greater value wins in all regions, and the
+ *   smaller one is saved as a conflict. */
 bool anti_entropy_entry_needs_repair(const struct region_state *s,
                                      const struct region_entry *remote)
 {

@@ -54,9 +54,9 @@ static bool wrote_unaware(const struct region_state *s, const struct region_reti
     return e->origin == before.origin && e->origin != s->table->origin && !before.restored;
 }
 
-/* If our disk was rolled back, discards each of our records that some region has not confirmed,
- * because it may have reused a sequence number. The sign of a rollback is that other regions have
- * more records of our former writer id, e->origin, than we do. */
+/* Handles a rollback of our disk, which shows when other regions have more records of our former
+ * writer id (e->origin) than we do. Discards our records that not all regions have confirmed,
+ * because they may have reused sequence numbers. */
 static void rewind_own_if_rolled_back(struct region_state *s, const struct region_retired_writer *e,
                                       uint64_t applied, struct state_before_table_change before)
 {
@@ -73,12 +73,11 @@ static void rewind_own_if_rolled_back(struct region_state *s, const struct regio
 
 /* Discards the records that the retired writer `e` wrote after its history forked.
  *
- * If the writer id is ours and we did not know that it was retired, our disk was rolled back a
- * second time. That rollback may reach back before the recorded fork. So we then keep only the
- * records that all regions have confirmed.
+ * If the id is ours and we have forgotten that it was retired, our disk was rolled back again,
+ * possibly to before the fork. We then keep only the records that all regions have confirmed.
  *
- * A restored region saves no conflicts for the discarded writes, because the other regions already
- * have the writes of both histories. */
+ * If we were restored from a backup, the discarded writes are not saved as conflicts, because the
+ * other regions already have them. */
 static void rewind_to_fork(struct region_state *s, const struct region_retired_writer *e,
                            struct state_before_table_change before)
 {
@@ -178,9 +177,8 @@ void region_handle_diverged_replication_log(struct region_state *s, const struct
             region_pause_writes_to_replicated_keys(s->table, REGION_END_FORKED, now_ms);
         return;
     }
-    /* c->origin is a retired writer id. Our copies of that writer's replication records differ from
-     * those that the regions agreed to keep, and the difference was not detected when the id was
-     * retired. Discard all of our copies. */
+    /* Discard all our records of the retired writer id c->origin. They differ from the records that
+     * the regions agreed to keep, which went unnoticed when the id was retired. */
     if (region_find_retired_writer_id(state_table(s), c->group, c->origin) &&
         c->chain == region_get_chain_hash_of_applied_records(s, c->group, c->origin) &&
         s->rows.n < ROWS_MAX / 2)

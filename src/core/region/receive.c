@@ -92,8 +92,8 @@ region_may_append_remote_record_to_raft_log(const struct region_state *s,
 /* True if the writer of `op` had already applied `here`, our entry for the key, so that the two
  * writes are not concurrent. The writer's version vector normally shows this.
  *
- * After a disk rollback, however, two records can have the sequence number of `here`. A vector from
- * before the recovery could mean either record, so the result is then false. */
+ * Returns false if the vector is ambiguous. A disk rollback may have given two records the sequence
+ * number of `here`, and a vector from before the recovery could refer to either. */
 static bool had_seen(const struct region_state *s, uint32_t group, const struct region_entry *op,
                      const struct region_record *r, const struct region_entry *here)
 {

@@ -200,7 +200,7 @@ struct version_vector region_client_visible_version_vector(const struct region_s
  * those records can be dropped. */
 const struct version_vector *region_get_fully_replicated_positions(const struct region_state *s,
                                                                    uint32_t group);
-/* Returns the cumulative hash of the writer's applied records, or 0 if none is applied. */
+/* Returns the chain hash of the writer's applied records, or 0 if none is applied. */
 uint64_t region_get_chain_hash_of_applied_records(const struct region_state *s, uint32_t group,
                                                   uint64_t writer_id);
 /* Returns the version vector that the writer `writer_id` had when it wrote the last of its records

@@ -39,10 +39,10 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
     if (!s->features.failover || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
         e->there != THERE_VALUE || keys_is_reserved(e->key))
         return false;
-    /* A key without a replication timestamp predates the sharing of its prefix. A key with a
-     * timestamp may be left from an earlier period in which the prefix was shared. Only the region
-     * that shares the prefix again (rule->founder) replicates such leftover keys. Other regions
-     * treat theirs as local keys. */
+    /* A key without a replication timestamp is local. A key with a timestamp may also be local, if
+     * its prefix was shared, then unshared, and is now shared again. Such a leftover key normally
+     * counts as local in every region except rule->founder, which shared the prefix again and
+     * replicates its own copy. */
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     return rule &&
            (!e->hlc || rule->type ||
@@ -57,7 +57,7 @@ bool region_entry_predates_prefix_rule_change(const struct region_state *s,
     return rule && e->hlc <= rule->since && !region_key_existed_before_prefix_was_shared(s, e);
 }
 
-/* ---- failures while a prefix's keys are being sent after a change of its sharing rule ---- */
+/* ---- failures while a prefix's keys are being sent after a change of its prefix rule ---- */
 
 static bool is_copy(const struct region_state *s, const struct region_prefix_rule *rule,
                     const struct region_entry *e)
@@ -80,10 +80,9 @@ bool region_conflict_loser_is_resent_duplicate(const struct region_state *s,
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, loser);
     if (is_copy(s, rule, loser))
         return winner->there && winner->hlc > loser->hlc;
-    /* `loser` may have been resent for the previous prefix rule, `was`. That happens if this region
-     * was removed while it was resending the keys, and the rule then changed again. The fallback
-     * region (was->heir) finished resending in our place. So `loser` is a duplicate, unless the
-     * fallback region has failed since. */
+    /* We may have been removed from the federation while resending keys for an earlier prefix rule,
+     * `was`. The fallback region (was->heir) then resent them in our place. If `loser` is one of
+     * those keys, it is a duplicate, unless the fallback region has failed since. */
     const struct region_table *former = &s->table->former.table;
     const struct region_prefix_rule *was =
         rule ? region_get_prefix_rule(former, rule->prefix) : NULL;
@@ -100,8 +99,8 @@ bool region_resent_entry_is_older_than_local(const struct region_state *s,
            resent->time_ms < local->time_ms;
 }
 
-/* After a prefix's sharing rule changes, one region sends the prefix's existing keys to the others.
- * Returns the writer id under which that region finished sending, or 0 if it has not finished. */
+/* After a prefix rule changes, one region sends the prefix's existing keys to the others. Returns
+ * the writer id under which that region finished sending, or 0 if it has not finished. */
 static uint64_t find_copier(const struct regions *r, const struct region_prefix_rule *rule)
 {
     const struct prefix_home *h = region_find_home_of_prefix(r, rule->prefix);
@@ -166,9 +165,9 @@ void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t la
             region_pause_writes_to_replicated_keys(s->table, REGION_END_FORKED, now_ms);
 }
 
-/* True if rule->founder, the region that resends the prefix's keys after a rule change, has newer
- * data than we do. We know that if we were restored or rolled back, and the founder has not failed
- * since. Any key of ours that the founder did not send must then have been deleted. */
+/* True if we were restored or rolled back, and rule->founder has not failed since, so that its data
+ * is newer than ours. The founder is the region that resends the prefix's keys after a rule change.
+ * If it did not send one of our keys, that key must have been deleted. */
 static bool founder_has_newer_keys(const struct region_state *s,
                                    const struct region_prefix_rule *rule)
 {
@@ -219,11 +218,11 @@ bool region_sync_encode_restored_backup_id(struct region_sync *sync, struct buf 
 
 /* True if the only failure since `backup` was taken is this region's restore from it.
  *
- * Suppose that a prefix was local in the backup and is shared now. Before the sharing began, this
- * region had to delete or replicate its keys under the prefix. If nothing else has failed, the
- * restored keys are therefore outdated, and can be replaced without a conflict.
+ * In that case, restored local keys below a prefix that is now shared can be replaced without a
+ * conflict. They are outdated, because this region had to delete or replicate them before the
+ * sharing began.
  *
- * Failures of other regions count only if the prefix rule has changed. The failed region may then
+ * Another region's failure counts only if the prefix rule has changed, because that region may then
  * have had the only copy of the keys. */
 static bool restore_is_only_failure(const struct region_state *s, struct backup_note backup,
                                     const struct region_prefix_rule *rule)
@@ -299,9 +298,8 @@ void region_move_crdts_to_new_replication_group(struct region_state *s)
                 regroup_item(s, x);
 }
 
-/* True once this region has finished switching to `rule`, the new rule for sharing a prefix between
- * regions. No more copies of the prefix's existing keys will arrive then. Any entry that still
- * dates from the previous rule can therefore be deleted. */
+/* True once this region has finished switching to the new prefix rule `rule`, so that no more
+ * resent entries will arrive. Entries that remain from the previous rule can then be deleted. */
 static bool is_settled(const struct region_state *s, const struct region_prefix_rule *rule)
 {
     if (s->table->renewing || regions_local_region_removal_reason(s->table))
@@ -347,9 +345,9 @@ void region_delete_leftover_key_after_sharing_change(struct region_state *s, uin
 
 /* ---- the leader ---- */
 
-/* True if all other regions of the replication group are ready for a pending change to how a key
- * prefix is shared. Each must have stopped writing the prefix, and must have every write in the
- * version vector `v`. We must also have applied all writes of each of those regions. */
+/* True if all other regions of the replication group are ready for a pending change of a prefix
+ * rule. Each must have stopped writing the prefix, and must have every write in the version vector
+ * `v`. We must also have applied all writes of each of those regions. */
 static bool peers_are_frozen(const struct region_sync *y, uint32_t group,
                              const struct version_vector *v)
 {
@@ -374,10 +372,10 @@ void region_activate_prefix_sharing_change_if_ready(struct region_sync *sync)
     if (region_is_catching_up(s, group) ||
         !peers_are_frozen(sync, group, &(struct version_vector){ 0 }))
         return;
-    /* Before the prefix's sharing rule changes, the other regions must have applied all replication
-     * records that we have. They might never catch up with our live version vector, because other
-     * prefixes in the replication group are still being written. So give them a fixed target: a
-     * copy of the vector, taken once per version of the region table. */
+    /* Before the prefix rule changes, the other regions must have applied all replication records
+     * that we have. They might never catch up with our live version vector, because other prefixes
+     * in the replication group are still being written. So give them a fixed target: a copy of the
+     * vector, taken once per version of the region table. */
     if (sync->frozen_epoch != t->epoch)
         version_vector_copy(&sync->frozen, sync->alloc, &s->groups[group].applied);
     sync->frozen_epoch = t->epoch;

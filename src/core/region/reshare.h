@@ -15,20 +15,19 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
 bool region_key_lacks_replication_metadata(const struct region_state *s,
                                            const struct region_entry *e);
 
-/* After a prefix's sharing rule changes, one region sends the prefix's keys to the others. Returns
- * true if the cluster can recover from a region's failure during that transfer, which needs cluster
- * version 22. */
+/* After a prefix rule changes, one region sends the prefix's keys to the others. Returns true if
+ * the cluster can recover from a region's failure during that transfer, which needs cluster version
+ * 22. */
 static inline bool region_has_copy_recovery(const struct region_state *s)
 {
     return s->features.denylists;
 }
-/* True if the key was resent after its prefix rule changed, but may not have arrived here yet. That
- * is the case if this region knows of the resending only through an anti-entropy run that has not
- * finished. Always false below cluster version 29. */
+/* True if the key may be missing here because anti-entropy is still copying its prefix, whose keys
+ * were resent after a change of the prefix rule. Always false below cluster version 29. */
 bool region_key_awaits_resync(const struct region_state *s, struct span key);
 /* True if the write `loser`, which lost to `winner`, need not be stored as a conflict. That is the
- * case if `loser` merely replicated an existing value again after a change of its prefix's sharing
- * rule, and the other regions already have that value or a newer one. */
+ * case if `loser` merely replicated an existing value again after a change of its prefix rule, and
+ * the other regions already have that value or a newer one. */
 bool region_conflict_loser_is_resent_duplicate(const struct region_state *s,
                                                const struct region_entry *loser,
                                                const struct region_entry *winner);
@@ -45,14 +44,14 @@ bool region_resent_entry_is_older_than_local(const struct region_state *s,
  *   say whether that was before or after the rule change. */
 bool region_prefix_data_may_be_from_backup(const struct region_state *s,
                                            const struct region_prefix_rule *rule);
-/* Every region must acknowledge a change to a prefix's replication settings. Returns the timestamp
- * of the last such change that this region has acknowledged, or UINT64_MAX if this region is not in
- * the region table. */
+/* Every region must acknowledge a change to a prefix rule. Returns the timestamp of the last such
+ * change that this region has acknowledged, or UINT64_MAX if this region is not in the region
+ * table. */
 uint64_t region_last_acked_prefix_rule_change_time(const struct region_state *s);
-/* Pauses writes to shared keys if the region table has a change of a sharing rule that this region
+/* Pauses writes to shared keys if the region table has a change of a prefix rule that this region
  * does not remember confirming, which means that its disk was rolled back. Call this when a new
- * table takes effect. `last_acked_time` is what region_last_acked_prefix_rule_change_time
- * returned under the previous table. */
+ * table takes effect. `last_acked_time` is what region_last_acked_prefix_rule_change_time returned
+ * under the previous table. */
 void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
                                              int64_t now_ms);
 

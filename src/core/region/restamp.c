@@ -80,8 +80,8 @@ static bool is_shared_with_a_peer(const struct region_sync *y, uint32_t group)
     return false;
 }
 
-/* True if `origin` is the id under which another region currently replicates its writes, and that
- * region is not catching up. A region that is catching up may have lost some of its own writes. */
+/* True if `origin` is another region's current writer id, and that region is not catching up. A
+ * region that is catching up may have lost some of its own writes. */
 static bool is_intact_writer(const struct region_sync *y, uint32_t group, uint64_t origin)
 {
     const struct region_table *t = state_table(*y->state);
@@ -90,13 +90,15 @@ static bool is_intact_writer(const struct region_sync *y, uint32_t group, uint64
     return p && !p->groups[group].comparing;
 }
 
-/* True if each record that we keep has been reported as applied in some region's heartbeat. The
- * highest timestamp in the heartbeats is then an upper bound for all valid timestamps, which a
- * clock correction needs.
+/* True if the highest timestamp in the peers' heartbeats is an upper bound for all valid
+ * timestamps, as a clock correction requires. That holds if, for every record that we keep, some
+ * heartbeat reports it as applied.
+ * - `endings` has the last of our own records that we keep in each replication group.
+ * - `fresh` means that every peer has sent a heartbeat since we stopped writing. The peers' own
+ *   records then need no check.
  *
- * `endings` has our last kept record in each replication group. Set `fresh` if every region has
- * sent a heartbeat since we stopped writing. Each sender's own writes then need no check. Groups
- * that only we store are skipped, because no other region can report or write their records. */
+ * Groups that only we store are skipped, because no other region can report or write their
+ * records. */
 static bool floor_is_complete(const struct region_sync *y,
                               const struct writer_final_position *endings, bool fresh)
 {
@@ -121,9 +123,9 @@ clock_correction_decide_next_step(struct region_sync *sync,
                                   const struct writer_final_position *last_record_by_group,
                                   uint64_t *valid_hlc)
 {
-    /* How long the correction of timestamps from a wrong clock waits for missing records of other
-     * regions. The wait must be limited, because some records can arrive only through anti-entropy,
-     * which does not run during the correction. */
+    /* How long a clock correction waits for missing records of other regions. The wait must be
+     * limited, because some records can arrive only through anti-entropy, which does not run during
+     * the correction. */
     enum { PATIENCE_MS = 10000 };
     const struct region_state *s = *sync->state;
     struct restamp *r = &sync->restamp;
@@ -200,9 +202,9 @@ bool clock_correction_propose_corrected_timestamps(struct region_sync *sync)
     bool any = r->queue.root != NULL;
     while (r->queue.root && sync->pending < REGION_SYNC_WINDOW / 2) {
         struct queued_write *w = (void *)tree_remove(&r->queue, tree_first(&r->queue));
-        /* r->hlc is the counter for corrected timestamps. If this leader does not know where it
-         * starts, use the current time. When the command is applied, a counter in the replicated
-         * state takes precedence, if there is one. */
+        /* Start r->hlc, the leader's counter for corrected timestamps, at the current time if it is
+         * unset. If the replicated state has its own counter, the state machine uses that one
+         * instead. */
         if (!r->hlc)
             r->hlc = region_next_hlc(*sync->state);
         r->hlc += w->hlc != r->replaced_hlc;

@@ -160,10 +160,10 @@ static json_t *repeat_bound(const struct change *c, json_t *current)
     return json_array_size(c->new) ? repeat_allowed(c, current) : json_incref(current);
 }
 
-/* Applies the change `c` to `current`, which is another version of a token role's list of allowed
- * policies. Only removals are applied, because an added policy would grant access. If no allowed
- * policy remains, "default" is added, because a role with an empty list would let tokens have any
- * of the caller's policies. */
+/* Removes from `current`, a token role's list of allowed policies, the policies that the concurrent
+ * edit `c` removed. The edit's additions are ignored, because they would grant access. If no
+ * allowed policy remains, adds "default", because an empty list would allow all of the caller's
+ * policies. */
 static json_t *repeat_policies(const struct change *c, json_t *current)
 {
     json_t *kept = without_removed(c, current);
@@ -533,12 +533,12 @@ static void find_denying_policies(const struct region_state *s, json_t *was, jso
     json_decref(old);
 }
 
-/* Blocks all logins of a Vault role or user (`record`) that lacks one of the policies in `names`.
- * These are policies with deny rules, which a concurrent write has added. Logins are blocked by
- * making token_bound_cidrs match no address. Returns true if the record changed.
+/* Blocks all logins of a Vault role or user (`record`) if it lacks a policy in `names`. A
+ * concurrent write added those policies, and they contain deny rules. To block logins,
+ * token_bound_cidrs is set to match no address. Returns true if the record changed.
  *
- * Adding the missing policy would be unsafe: it may also grant access, and the write that created
- * it may have been discarded. */
+ * Simply adding the policy would be unsafe. It may also grant access, and the write that created it
+ * may have been discarded. */
 static bool require_policies(json_t *record, json_t *names)
 {
     json_t *listed = set_of(json_object_get(record, "token_policies"));

@@ -328,11 +328,11 @@ static bool was_regranted(const struct region_state *s, const struct region_entr
     return regranted;
 }
 
-/* True if the region that wrote `e` certainly did not know of the revocation `marker` at the time.
+/* True if the region that wrote `e` certainly had not seen the revocation `marker`.
  *
- * `before` is an earlier version vector of this region, or NULL. If it covers `e` but not the
- * marker, then `e` arrived here first. Writes arrive in causal order, so the writer of `e` had not
- * seen the marker. */
+ * `before` is an earlier version vector of this region, or NULL. It can prove that `e` arrived here
+ * before the marker. Writes arrive in causal order, so the writer of `e` cannot have seen the
+ * marker in that case. */
 static bool was_unseen(const struct region_state *s, const struct region_entry *e,
                        const struct region_entry *marker, const struct version_vector *before)
 {
@@ -348,15 +348,14 @@ static bool was_unseen(const struct region_state *s, const struct region_entry *
                                region_writer_last_known_version_vector(s, AUTH_GROUP, e->origin));
 }
 
-/* True if the revocation `marker` must be enforced on `e`, because the writer of `e` may not have
- * known of it.
+/* True if the revocation `marker` must be enforced on `e`. There are two cases:
+ * - The writer of `e` certainly had not seen the revocation.
+ * - Another region than the revoker wrote `e`, and sent no REGRANTED marker to show that it
+ *   restored the access on purpose. Its version vector cannot show that, because the vector may be
+ *   newer than `e`, or cover writes that were still being copied.
  *
- * To restore revoked access on purpose, a region must send a REGRANTED marker. Its version vector
- * is not proof that it knew of the revocation: the vector may be newer than `e`, or cover writes
- * that were still being copied.
- *
- * No REGRANTED marker is required once all regions have the revocation. The writer may have dropped
- * the revocation by then, and would see no reason to send one. */
+ * The second case ends once all regions have the revocation. The writer may then have dropped
+ * `marker`, and would not know that a REGRANTED marker is needed. */
 static bool applies(const struct region_state *s, const struct region_entry *e,
                     const struct region_entry *marker, uint64_t grant,
                     const struct version_vector *before)
@@ -383,11 +382,9 @@ static void find_parent_markers(const struct region_state *s, const struct regio
 /* True if the key `e` belongs to a deleted Vault mount or AppRole, and its writer did not know of
  * the deletion. Sets *cause to the deletion's revocation marker.
  *
- * Returns false when in doubt. An older release may have recreated the mount without leaving a
- * marker, and a wrong guess would delete the new secrets.
- *
- * Only the record that wrote `e` shows what its writer knew. So a key that anti-entropy copied
- * early is not checked until its record arrives. */
+ * Returns false when in doubt, because a wrong guess would delete new secrets: an older release may
+ * have recreated the mount without leaving a marker. Also returns false until the record that wrote
+ * `e` is applied, because a copy from anti-entropy does not show what the writer knew. */
 static bool is_orphan(const struct region_state *s, const struct region_entry *e,
                       const struct version_vector *before, struct region_entry *cause)
 {
@@ -759,12 +756,12 @@ static bool has_grant(const struct region_state *s, struct acl_restriction_check
 }
 
 /* Stores a REGRANTED marker if another region's write `e` restores revoked access on purpose, so
- * that we do not revoke it again. The write is deliberate if its region had already seen the
- * revocation. That region normally sends the marker itself, but cannot if it has dropped the
- * revocation.
+ * that we do not revoke it again. The write is deliberate if its writer had seen the revocation.
+ * The writer normally sends the REGRANTED marker itself, but cannot if it has already dropped the
+ * revocation marker.
  *
- * Call this before applying that region's next record. The check needs the version vector that came
- * with `e`, and the next record overwrites it. */
+ * Call this before applying the writer's next record, which overwrites the version vector that
+ * shows what the writer had seen. */
 static void note_received_grants(struct region_state *s, const struct region_entry *e)
 {
     const struct version_vector *seen =
@@ -835,10 +832,9 @@ void revocation_remove_revoked_grants_after_write(struct region_state *s, uint64
 
 /* True if the revocation `marker` will be resent because its record was discarded.
  *
- * Recovery from a disk rollback also discards records that the other regions already have. Two
- * kinds of revocation in such records are not resent: disabling a Vault mount, and tightening a
- * Vault setting. The other regions may have reversed them since. Resending would tighten the
- * setting again, or delete the mount's new data. */
+ * A marker that disables a Vault mount or tightens a Vault setting is not resent if the other
+ * regions already have it, as they may after our disk rollback. They may have reversed the change
+ * since. Resending it would delete the mount's new data, or tighten the setting again. */
 bool revocation_is_waiting_to_be_replicated_again(const struct region_state *s, struct span marker)
 {
     struct region_entry e = region_find_replicated_entry_by_key(s, REGION_KEY, marker);

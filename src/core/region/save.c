@@ -1,7 +1,7 @@
 /* Saves and loads the replication state in a checkpoint (docs/internals/formats/disk.md). */
 #include "core/region/state_int.h"
 
-/* Saves the cumulative hashes for a consecutive range of this region's replication records. Writes
+/* Saves the chain hashes for a consecutive range of this region's replication records. Writes
  * nothing if the range is empty, as it always is below cluster version 17. */
 static void save_hash_run(size_t row, const struct hash_run *run, struct buf *out)
 {

@@ -93,10 +93,10 @@ static bool handle_chain(struct anti_entropy_server *x, struct decoder *in)
 /* True if another region must not copy this replication group from us yet, because it would get
  * only some of a prefix's keys and assume that it has all of them.
  *
- * After a prefix's sharing rule changes, one region (`founder`) sends all of the prefix's keys
- * again. Anti-entropy serves only the keys that have arrived since the change, so our copy is
- * partial until the founder has finished. The founder itself may always copy from us, because it
- * must catch up before it can send the keys. */
+ * After a prefix rule changes, one region (`founder`) sends all of the prefix's keys again.
+ * Anti-entropy serves only the keys that have arrived since the change, so our copy is partial
+ * until the founder has finished. The founder itself may always copy from us, because it must catch
+ * up before it can send the keys. */
 static bool would_serve_partial_copy(const struct anti_entropy_server *x, uint32_t group)
 {
     const struct region_state *s = *x->sync->state;
@@ -311,15 +311,13 @@ static bool peer_lacks_entry(struct anti_entropy_server *x, const struct region_
     return x->digests[comparison_bucket_index(hash, x->bits)] && !map_remove(&x->hashes, hash);
 }
 
-/* Sends a substitute for the discarded entry `e`. Normally that is the key without a value, which
- * tells the peer to keep its own entry.
+/* Sends a substitute for the discarded entry `e`:
+ * - Normally, the key without a value. The peer then keeps its own entry.
+ * - If `e` came from an unfinished anti-entropy run, our backup of the entry that `e` overwrote
+ *   (hidden.c). The peer adopts our version vector, so it will never receive that entry's record.
  *
- * If `e` came from an unfinished anti-entropy run, this sends our backup of the key's previous
- * entry (hidden.c). No record would deliver that entry to the peer, because the peer adopts our
- * version vector, which counts it as applied.
- *
- * Backups are read from the current state, not the snapshot. If `e` has been replaced since the
- * snapshot, its backup may be gone, and the peer must start over. */
+ * Backups are not part of the snapshot. If `e` has been replaced since the snapshot, its backup may
+ * be gone, and the peer must start over. */
 static void send_hidden_entry(struct anti_entropy_server *x, const struct region_entry *e)
 {
     const struct region_state *s = x->pin->state;
@@ -333,9 +331,9 @@ static void send_hidden_entry(struct anti_entropy_server *x, const struct region
     region_entry_encode(&sent, &x->body);
 }
 
-/* Sends our backup of an entry that an unfinished anti-entropy run has overwritten (hidden.c). Our
- * version vector covers the old entry, but not yet the new one. The peer adopts that vector, so it
- * too must be able to restore the old entry. */
+/* Sends our backup of an entry that an unfinished anti-entropy run has overwritten (hidden.c). The
+ * peer needs the backup in case the overwriting entry is discarded. No record would deliver the old
+ * entry again, because the peer adopts our version vector, which counts it as applied. */
 static void send_backup(struct anti_entropy_server *x, const struct region_entry *item)
 {
     const struct region_state *s = x->pin->state;

@@ -126,10 +126,10 @@ static void drop_hashes(struct region_state *s, struct hash_run *run, uint64_t l
     memmove(run->hashes.items, run->hashes.items + n, run->hashes.n * sizeof(uint64_t));
 }
 
-/* Saves the cumulative hash for one of this region's replication records. The hashes are kept until
- * all regions have confirmed the records. If there are too many, the oldest and the newest are
- * kept, and those in the middle are dropped. Only the hash at each peer's position is needed. A
- * peer that has long been cut off is near the oldest record, and the others are near the newest. */
+/* Saves the chain hash for one of this region's replication records. The hashes are kept until all
+ * regions have confirmed the records. If there are too many, the oldest and the newest are kept,
+ * and those in the middle are dropped. Only the hash at each peer's position is needed. A peer that
+ * has long been cut off is near the oldest record, and the others are near the newest. */
 void region_save_chain_hash_at_record(struct region_state *s, struct writer_state *writer,
                                       uint64_t record_number)
 {

@@ -6,8 +6,8 @@
 #include "core/region/features.h"
 #include "core/region/region.h"
 
-/* The prefix of confman's own keys. This prefix's sharing rule also governs the replication of
- * users and roles. */
+/* The prefix of confman's own keys. Its prefix rule also governs the replication of users and
+ * roles. */
 #define REGION_OWN_RULE SPAN("confman/")
 
 struct region_state *region_state_open(struct alloc *alloc, struct kv *kv, struct auth *auth,

@@ -33,14 +33,14 @@ enum fate {
     FATE_DROP, /* the entry is dropped here, and the region that wrote it will replicate it again */
     FATE_REVIEW,  /* the write is discarded, and saved in the conflict list for review */
     FATE_REISSUE, /* this region will replicate the entry again in a new record */
-    /* The key was written before its prefix was shared between regions, or before the prefix's
-     * sharing rule changed. It has yet to be replicated or removed according to the current rule
-     * (reshare.c). This value never appears in struct writer_state. */
+    /* The key was written before its prefix was shared between regions, or before the prefix rule
+     * changed. It has yet to be replicated or removed according to the current rule (reshare.c).
+     * This value never appears in struct writer_state. */
     FATE_UNSTAMPED,
 };
 
-/* The cumulative hash of a writer's history after each of a series of consecutive records, starting
- * with record number `first`. */
+/* The chain hash of a writer's history after each of a series of consecutive records, starting with
+ * record number `first`. */
 struct hash_run {
     VEC(uint64_t) hashes;
     uint64_t first;
@@ -55,12 +55,12 @@ struct hash_run {
  * This keeps old and new records with equal numbers distinct. */
 struct writer_state {
     uint64_t origin, chain;
-    /* The version vector of the records that this writer had seen. That includes unapplied records
-     * whose writes it had copied by anti-entropy.
+    /* The version vector of the records that this writer had seen, either by applying them or by
+     * copying their data through anti-entropy.
      *
-     * If `fate` is FATE_REISSUE, the vector instead covers our discarded records that other regions
-     * may already have. These become conflicts and are not resent, because repeating a write could
-     * bring back a deleted key. */
+     * If `fate` is FATE_REISSUE, the field has another meaning: it covers our discarded records
+     * that other regions may already have. Their writes become conflicts, because resending them
+     * could bring back a deleted key. */
     struct version_vector seen;
     struct history_position
         ahead;    /* anti-entropy has copied data up to this record, which may not be applied yet */
@@ -70,9 +70,9 @@ struct writer_state {
      * records created. Valid only if `fate` is 0, which means that none of these records were
      * discarded. */
     uint64_t forgotten;
-    /* Cumulative hashes of this region's own records that some region has not confirmed yet.
-     * Comparing them with peers' hashes reveals a disk rollback, even if the on-disk replication
-     * log is lost. Hashes are added to `oldest` until it is full, and then to `newest`. */
+    /* Chain hashes of this region's own records that some region has not confirmed yet. Comparing
+     * them with peers' hashes reveals a disk rollback, even if the on-disk replication log is lost.
+     * Hashes are added to `oldest` until it is full, and then to `newest`. */
     struct hash_run oldest, newest;
     uint32_t group;
     uint8_t fate;
@@ -185,16 +185,15 @@ struct writer_state *region_find_writer_replication_state(const struct region_st
 /* Returns the index of the writer's replication state in s->rows, adding a row if needed. */
 uint32_t region_find_or_add_writer_replication_state(struct region_state *s, uint32_t group,
                                                      uint64_t writer_id);
-/* Saves the current cumulative hash (writer->chain) as the hash for this region's record
+/* Saves the current chain hash (writer->chain) as the hash for this region's record
  * `record_number`, so that it can later be compared with other regions' copies. */
 void region_save_chain_hash_at_record(struct region_state *s, struct writer_state *writer,
                                       uint64_t record_number);
-/* Returns the cumulative hash of the writer's replication records up to `record_number`, or 0 if
- * that hash is not stored. */
+/* Returns the chain hash of the writer's replication records up to `record_number`, or 0 if that
+ * hash is not stored. */
 uint64_t region_find_chain_hash_at_record(const struct writer_state *writer,
                                           uint64_t record_number);
-/* Drops the stored cumulative hashes for the writer's replication records up to
- * `last_record_number`. */
+/* Drops the stored chain hashes for the writer's replication records up to `last_record_number`. */
 void region_drop_chain_hashes_up_to_record(struct region_state *s, struct writer_state *writer,
                                            uint64_t last_record_number);
 /* True if this region is a member of the replication group. */
@@ -204,12 +203,11 @@ bool region_self_is_in_replication_group(const struct region_state *s, uint32_t 
 bool region_has_applied_version_vector(const struct region_state *s, uint32_t group,
                                        const struct version_vector *v);
 /* True if normal replication of the group is paused. That is so while this region joins the group,
- * copies its data by anti-entropy, or switches to a new id for its replication records. */
+ * copies its data by anti-entropy, or switches to a new writer id. */
 bool region_is_replication_paused(const struct region_state *s, uint32_t group);
-/* True if this region may now apply other regions' records in this replication group, which is the
- * case unless replication is paused. As an exception, a pause for correcting timestamps from a
- * wrong clock (restamp.c) allows records to be applied while the correction is still being
- * prepared. */
+/* True if this region may now apply other regions' records in the replication group. It may not
+ * while replication is paused, with one exception: during a clock correction (restamp.c), it
+ * applies records until it starts to resend its own writes. */
 bool region_may_apply_writes_from_other_regions(const struct region_state *s, uint32_t group);
 /* True if anti-entropy has copied some writes from another region, but the replication records that
  * made those writes do not count as applied here yet. */
@@ -339,8 +337,9 @@ void anti_entropy_back_up_remote_conflict_loser(struct region_state *s, uint32_t
                                                 const struct region_entry *local,
                                                 const struct region_entry *loser);
 /* Saves `loser`, an entry from anti-entropy that lost to `winner`, so that it can be restored if
- * `winner` is discarded. Does nothing unless the current anti-entropy run will mark `loser` as
- * applied while leaving `winner` unapplied. */
+ * `winner` is discarded. The backup is made only if both of these hold:
+ * - The source region has applied the record of `loser`, and we have not.
+ * - Neither region has applied the record of `winner`. */
 void anti_entropy_back_up_received_conflict_loser(struct region_state *s, uint32_t group,
                                                   const struct region_entry *winner,
                                                   const struct region_entry *loser);
@@ -432,12 +431,12 @@ void region_store_conflict_entry(struct region_state *s, const struct region_ent
 bool keyring_archive_keys_of_conflict_loser(struct region_state *s,
                                             const struct region_entry *loser,
                                             const struct region_entry *winner);
-/* Saves the archived versions of a deleted transit key as conflicts, because its deletion marker
- * makes them unusable. `key` is a store key that another region wrote. It is ignored unless it
- * holds archived versions or a deletion marker.
+/* Saves the archived versions of a deleted transit key as conflicts, because the deletion makes
+ * them unusable. `key` is a store key that another region wrote. Does nothing unless `key` holds
+ * archived versions or a deletion marker.
  *
- * Call this only after the whole transaction is applied. An ordinary deletion writes the marker and
- * removes the archived versions together, and must leave no conflict. */
+ * Call this only after the whole transaction is applied. An ordinary deletion removes the archived
+ * versions in the same transaction, and must leave no conflict. */
 void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct span key);
 /* Anti-entropy may copy archived versions of a Vault transit key that another region has deleted.
  * The deletion makes them unusable, so this saves them as conflicts. Call it when the anti-entropy
@@ -475,8 +474,8 @@ void region_advance_applied_position(struct region_state *s, uint32_t group, uin
                                      const struct region_record *r, struct span bytes);
 /* Sends a key, user or role to the other regions in a new replication record. This is needed if the
  * entry was written before its prefix was shared, or if its original record was discarded because
- * the regions' histories diverged. When timestamps from a wrong clock are being corrected
- * (restamp.c), `hlc` is the entry's new timestamp. */
+ * the regions' histories diverged. During a clock correction (restamp.c), `hlc` is the entry's new
+ * timestamp. */
 void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span key, uint64_t hlc,
                               int64_t now_ms);
 
@@ -493,12 +492,12 @@ bool clock_correction_retimestamp_write(struct region_state *s, uint32_t group,
 /* Returns the operation that records a forced move of the prefix to this region. */
 struct region_op region_build_forced_failover_op(const struct regions *r, struct span prefix,
                                                  struct arena *arena);
-/* Moves the prefix's key versions to a new range (era.h) if this region or `earlier_home` may have
- * lost writes. The lost writes' version numbers are then never reused. `earlier_home` is the
- * previous home region, or empty.
+/* Starts a new key version range (era.h) for the prefix if writes to it may have been lost, so that
+ * their version numbers are not reused. It checks for losses in this region and in `earlier_home`,
+ * the previous home region (may be empty).
  *
- * Call this while applying the command that lets this region write as the home. It does nothing in
- * other regions. */
+ * Call this while applying the command that lets this region write as the home. It does nothing
+ * unless this region is the home. */
 void key_version_range_advance_if_writes_may_be_lost(struct region_state *s,
                                                      const struct region_prefix_rule *rule,
                                                      struct span earlier_home, int64_t now_ms);
@@ -511,9 +510,9 @@ void region_assign_unused_key_version_after_fork(struct region_state *s, struct 
  * its home. */
 bool region_write_may_be_split_brain(const struct region_state *s, const struct region_entry *e);
 
-/* Saves how often a prefix's home region has moved, while the prefix's sharing rule is being
- * replaced (reshare.c). The count must survive, because the keys' version numbers are derived from
- * it (era.h) and must keep rising. */
+/* Saves how often a prefix's home region has moved, while the prefix rule is being replaced
+ * (reshare.c). The count must survive, because the keys' version numbers are derived from it
+ * (era.h) and must keep rising. */
 struct saved_failover_epoch {
     struct span prefix; /* the key prefix whose sharing changes; empty if no state was saved */
     uint64_t takeovers;
@@ -557,9 +556,9 @@ void revocation_queue_markers_for_local_write(struct region_state *s,
 void region_replicate_user_and_role_changes(struct region_state *s, uint64_t hlc,
                                             const struct region_op *ops, size_t n,
                                             const struct region_write_info *write_info);
-/* True if a deletion takes effect although it lost a conflict to the write `winner`. That happens
- * if the deleting region also deleted the Vault mount or AppRole that contains the key. The home
- * region will then delete `winner` too. */
+/* True if the region that made `losing_deletion` also deleted the Vault mount or AppRole that
+ * contains the key. The deletion then takes effect although it lost to `winner`, because the home
+ * region deletes all keys of that mount or AppRole. */
 bool revocation_parent_delete_overrides_write(const struct region_state *s,
                                               const struct region_entry *losing_deletion,
                                               const struct region_entry *winner);
@@ -695,20 +694,20 @@ bool region_has_replicated_data(const struct region_state *s);
 const struct region_prefix_rule *region_entry_find_prefix_rule(const struct region_state *s,
                                                                const struct region_entry *e);
 /* True if the entry `e`, received in a replication record of `group`, was written before the last
- * change of its prefix's sharing rule. */
+ * change of its prefix rule. */
 bool region_entry_written_under_old_prefix_rule(const struct region_state *s, uint32_t group,
                                                 const struct region_entry *e);
-/* True if `e` was replicated before the last change to how its key prefix is shared. Every region
- * that shared the prefix at that time had `e`, because such a change waits until they all have the
- * same writes. */
+/* True if `e` was replicated before the last change of its prefix rule. Every region that shared
+ * the prefix at that time had `e`, because such a change waits until they all have the same
+ * writes. */
 bool region_entry_predates_prefix_rule_change(const struct region_state *s,
                                               const struct region_entry *e);
-/* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that
+/* Stores as a conflict a write that was made under an earlier prefix rule and arrived after that
  * rule was replaced. */
 void region_save_conflict_for_old_sharing_rule_write(struct region_state *s,
                                                      const struct region_entry *late);
-/* Call after sharing rules were replaced. Moves CRDT parts to their new replication group, and
- * drops the items that are no longer needed. */
+/* Call after prefix rules were replaced. Moves CRDT parts to their new replication group, and drops
+ * the items that are no longer needed. */
 void region_move_crdts_to_new_replication_group(struct region_state *s);
 void region_delete_leftover_key_after_sharing_change(struct region_state *s, uint8_t space,
                                                      struct span key, bool outdated,
