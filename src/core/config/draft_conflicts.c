@@ -21,9 +21,9 @@ static const struct impact *impact_on_flags(const struct change_set *c, const st
     return some->n ? impact_compute_for_change_set(some, kv, arena) : NULL;
 }
 
-/* True if the change makes an environment read the flag `v` from a different key, and the flag is
- * not switched off there. For example, deleting an environment's own definition makes it read its
- * parent's. */
+/* True if the change replaces the flag `v` with a definition from another environment, and the new
+ * definition is not switched off. For example, deleting an environment's own definition makes it
+ * inherit its parent's. */
 static bool replaces_flag(const struct impact_value *v, struct arena *arena)
 {
     return v->kind == LINK_FLAG && v->source[IMPACT_BEFORE].len && v->source[IMPACT_AFTER].len &&
@@ -85,9 +85,9 @@ bool draft_needs_state_update_after_rollout_end(const struct kv *kv, const struc
 {
     if (d->rollout == r->id)
         return true;
-    /* The draft no longer names this rollout. After a move of the home region, one home may have
-     * aborted the rollout while the other finished it. The changes were written in that case. So
-     * the draft counts as published, unless it was edited after the rollout started. */
+    /* The draft no longer names this rollout, but may wrongly be marked as failed. After a move of
+     * the home region, one home may have aborted the rollout while the other completed it. The
+     * draft then counts as published, unless it was edited after the rollout started. */
     const struct kv_version *plan =
         kv_get(kv, rollout_build_store_key(KEYS_ROLLOUT, r->id, "", arena), 0);
     return done && d->state == DRAFT_FAILED && plan && !draft_key_is_newer(d->record, plan);

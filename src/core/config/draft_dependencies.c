@@ -26,9 +26,9 @@ struct dependency {
     struct span source; /* the store key that holds the value; empty if there is none */
     struct typed_value value;
     bool written; /* true if the draft or rollout itself writes this value */
-    /* True if this is an ancestor environment's config that the change exposes to Spring clients.
-     * Spring merges configs property by property. So when a change removes a property from the
-     * overriding config, Spring clients start to get the ancestor's value for it. */
+    /* True if Spring clients will fall back to this config, which belongs to an ancestor
+     * environment. That happens if the change removes a property from the overriding config,
+     * because Spring merges the two configs property by property. */
     bool uncovered;
     struct dependency *next;
 };
@@ -93,9 +93,11 @@ static void on_reference(void *context, const struct reference *r)
     add_target(c, LINK_CONFIG, r->environment, r->key);
     if (!(reader->spring || c->current->uncovered) || r->environment.len)
         return;
-    /* Also depend on the other places where a Spring client may resolve the reference:
-     * - the client's environment, if the reference is in an application's root config ("shop/");
-     * - the client's environment and "default", if the client's environment has no parent. */
+    /* A Spring client may resolve the reference in other environments, so add these dependencies:
+     * - The key in the client's environment, if the referring config holds the properties of a
+     *   whole application (such as "shop/").
+     * - The key in the client's environment and in "default", if the client's environment has no
+     *   parent. */
     bool alone = reader->environment->levels[c->side] == 1;
     if (alone || impact_key_holds_spring_app_properties(reader->name))
         add_target(c, LINK_CONFIG, reader->environment->name, r->key);
@@ -451,10 +453,12 @@ static bool approval_covers(const struct jdoc *reached, const struct reached *gu
     return covers;
 }
 
-/* A reviewer approves a draft's changes to the guarded values of one environment as a whole.
- * Returns true if the draft would change only some of those values, for example because a new
- * override hides the others. Nobody has reviewed that partial change. `reached` lists what the
- * draft affected when it was approved, and `all` is what it affects at present. */
+/* True if the draft would now make only a part of the change that was approved for an environment.
+ * For example, a reviewer approved changing A and B together, but a new override now hides the
+ * change to B. Nobody has reviewed changing A alone.
+ *
+ * `reached` lists the values that the draft affected when it was approved. `all` lists the values
+ * that it affects now. */
 static bool approval_is_split(const struct jdoc *reached, const struct reached *all,
                               struct arena *arena)
 {

@@ -57,10 +57,11 @@ struct plan_list {
 
 /* The guards on one config or flag that require its changes to go through a rollout. */
 struct value_guards {
-    /* The rollout plans that the guards require. First come the plans of guards on other configs,
-     * which apply because clients read those configs merged with this value (see guard_covers).
-     * Then come the plans of guards on the value's own name or a prefix of it. Within each group,
-     * the guard with the longest prefix is first. */
+    /* The rollout plans that the guards require, in two groups:
+     * - First, guards on other configs that clients read merged with this value, as in a document.
+     * - Second, guards on the value's own name or a prefix of it.
+     *
+     * Each group is sorted by the guard's prefix, longest first. */
     struct plan_list *plans;
     struct setting innermost; /* rollout plan of the guard with the longest matching prefix */
     /* One of the guards that require a rollout but prescribe no plan ("rollout": true), if there
@@ -83,9 +84,9 @@ struct merged_plan {
      * writes directly. */
     struct setting written;
     struct wave_list *lists; /* the wave lists prescribed for the values, without duplicates */
-    /* Guards to name in error messages. `minimum` is any guard that requires a rollout without
-     * prescribing a plan ("rollout": true). `unplanned` is such a guard on a value that gets no
-     * plan from other guards either. */
+    /* Two guards to name in error messages. Each requires a rollout but prescribes no plan
+     * ("rollout": true). `minimum` may cover any value. `unplanned` covers a value for which no
+     * guard prescribes a plan. */
     struct origin minimum, unplanned;
     struct jdoc gates; /* the merged "gates" array; its elements are in `items` */
     struct jdoc items[ROLLOUT_GATES_MAX + 1];
@@ -194,11 +195,11 @@ static bool selects_by_label(const struct jdoc *waves)
     return false;
 }
 
-/* True if the waves `a` satisfy a guard that requires the waves `b`. Any waves do if `b` allows all
- * clients at once. Otherwise `a` must be at least as gradual as `b`.
- *
- * If either list selects clients by label, the lists must be equal. A label may match no client of
- * the guarded value, and all its clients would then change together in the last wave. */
+/* True if the waves `a` satisfy a guard that requires the waves `b`. They do in three cases:
+ * - `a` equals `b`.
+ * - `b` updates all clients at once.
+ * - `a` is at least as gradual as `b`, and neither selects clients by label. A label may match no
+ *   client of the guarded value, whose clients would then all change in the last wave. */
 static bool can_replace(const struct jdoc *a, struct setting b)
 {
     return is_equal(a, b.json) || (b.json && covers_all(b.json->items)) ||
@@ -360,12 +361,12 @@ static void list_environment(struct merged_plan *all, const struct impact_value 
 /* Merges into `all` the rollout plans that guards require for the value `v`. Returns an error
  * message, or NULL.
  *
- * Normally the guards are treated as nested, like "shop/" and "shop/db/": the inner plan can only
- * make the outer one stricter.
+ * If a guard with a plan matches the name of `v`, all guards are treated as nested, like "shop/"
+ * and "shop/db/". An inner plan can then only make the outer one stricter.
  *
- * The exception is a value that no guard with a plan matches by name. Its guards apply only because
- * clients read it merged with guarded configs, and they may belong to unrelated applications. Two
- * of them count as nested only if one's name is a prefix of the other's. */
+ * Otherwise the guards are on other configs, which clients read merged with `v`. Such guards may
+ * belong to unrelated applications, so they are nested only if one name is a prefix of the
+ * other. */
 static const char *merge_value(struct merged_plan *all, const struct impact_value *v)
 {
     struct value_guards found = find_guards(all, v);
@@ -404,9 +405,9 @@ bool guard_rollout_wave_qualifies_as_canary(const struct rollout_wave *w)
            (w->where || w->each.len || w->share <= ROLLOUT_SHARE_SCALE / 2);
 }
 
-/* Merges the default rollout settings into the plan if some value's guards require a rollout but
- * prescribe no plan. The user would normally choose that value's settings, but cannot here, because
- * another value's guard prescribes the plan. The bake time is skipped, because its minimum is
+/* Merges the default rollout settings into `all` if some value needs a rollout but has no
+ * prescribed plan. The defaults stand in for the user's settings: once a guard on any value
+ * prescribes a plan, the user cannot choose them. The bake time is skipped, because its minimum is
  * enforced separately. */
 static const char *merge_unplanned(struct merged_plan *all)
 {
@@ -432,9 +433,9 @@ static const char *apply_minimum(const struct merged_plan *all, struct rollout_p
          * requires several stages. Clear the list to get the default waves, which satisfy both
          * guards. */
         p->n_waves = 0;
-    /* Find the canary wave, which must be small. Normally it is the first wave. If some value has
-     * no prescribed plan of its own, skip the waves that select by label, because that value's
-     * clients may lack the labels. */
+    /* Find the canary wave, which must be small. Normally it is the first wave. But one value may
+     * have to follow a plan that was prescribed for other values. Its clients may lack that plan's
+     * labels, so in that case skip the waves that select by label. */
     while (all->unplanned.value && first < p->n_waves && p->waves[first].where)
         first++;
     if (!p->n_waves ||

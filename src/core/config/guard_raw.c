@@ -127,9 +127,9 @@ bool guards_must_check_raw_kv_write(const struct links *references, const struct
  * operation per key. Sets w->over (too complex to analyze) if one list cannot represent all
  * outcomes:
  * - An environment's record or shared rules are written twice.
- * - A transaction with branches changes an environment's parent and writes another key. The other
- *   key could override a newly inherited value. Guards would then miss that value, although the
- *   override's branch may never run. */
+ * - A transaction with branches writes an environment's record and another key. For example, one
+ *   branch sets a new parent, and the other overrides one of that parent's values. The combined
+ *   list would hide the parent's value from guards, although the second branch may never run. */
 static struct kv_txn flatten(struct raw_write *w)
 {
     const struct change_set *c = w->changes;

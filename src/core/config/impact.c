@@ -448,9 +448,9 @@ static void visit_written(struct impact *m, struct impact_value *v, struct span 
 {
     if (!v)
         return;
-    /* If a config is deleted, Spring clients may fall back to the config of the same name in the
-     * environment "default". The deletion's effect then depends on that config. So make concurrent
-     * writes conflict with this one and be validated again (fence.c). */
+    /* After this deletion, Spring clients may fall back to the config of the same name in
+     * "default", which a concurrent write could change. Set `structural`, so that the later of the
+     * two writes is validated again (fence.c). */
     m->structural |= deletes && v->environment->spring_view_of;
     if (direct) {
         v->direct = true;

@@ -101,9 +101,9 @@ struct impact {
      * transactions, where it is not known which branch will run.
      */
     bool ignore_values;
-    /* The running rollouts, or NULL. Used only with `ignore_values`. If an environment gets a new
-     * ancestor, it will inherit the keys that are being rolled out there. Those keys count as
-     * changed in the environment, even if they are not stored yet. */
+    /* The running rollouts, or NULL. Used only with `ignore_values`. If the write gives an
+     * environment a new ancestor, the keys that are being rolled out in the ancestor count as
+     * changed in the inheriting environment. That includes keys that are not stored yet. */
     const struct rollout_set *rollouts;
     const struct guard *new_guard; /* a guard that is about to be stored, or NULL */
 
@@ -210,9 +210,10 @@ bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side 
                                              struct span source,
                                              const struct impact_environment *reader,
                                              struct typed_value *value, struct arena *arena);
-/* Spring clients merge a config with the configs of the same name that it overrides. So if the
- * write removes a property from `v`, they may get that property from another environment. Stores
- * those environments in `out` and returns their number, which is 0 if no property is removed. */
+/* Finds the environments from which Spring clients may still get a property that the write removes
+ * from the config `v`. Spring merges `v` with the configs of the same name in those environments.
+ * Stores the environments in `out` and returns their number, which is 0 if no property is
+ * removed. */
 size_t impact_find_spring_fallback_envs(struct impact *m, const struct impact_value *v,
                                         struct arena *arena,
                                         struct span out[ENVIRONMENT_LEVELS_MAX]);
@@ -285,12 +286,10 @@ struct guard_iterator {
     bool merged;
 };
 bool guard_walk_next(struct guard_iterator *w);
-/* True if the guard `g`, stored under `name`, applies to the value `v`. Normally `name` must be the
- * value's name or a prefix of it.
- *
- * Clients can also read `v` merged with the guarded configs, as one document or as Spring
- * properties. The guard then applies to `v` too, if it requires approvals or a rollout, or refuses
- * raw writes. */
+/* True if the guard `g`, stored under `name`, applies to the value `v`. It applies in two cases:
+ * - `name` is the value's name or a prefix of it.
+ * - Clients can read `v` merged with the guarded configs, as one document or as Spring properties.
+ *   This case counts only for guards that require approvals or a rollout, or refuse raw writes. */
 bool guard_covers(struct impact *m, const struct guard *g, struct span name,
                   const struct impact_value *v, struct arena *scratch);
 
@@ -403,11 +402,14 @@ const struct rollout *impact_find_rollout_changing_new_dependency(struct impact 
                                                                   const struct impact_value *v,
                                                                   struct arena *arena);
 /* Returns a running rollout that conflicts with the write on the value `v`, or NULL. They conflict
- * if one would hide the other's change. For example, one changes an inherited config, while the
- * other overrides that config with its old value. Switching a flag off is never a conflict.
+ * if one would hide the other's change. For example, the rollout changes a parent's config, and the
+ * write overrides it in a child environment with the old value. Switching a flag off is never a
+ * conflict.
  *
- * `write` is the normal analysis of the write. `worst_case`, which contains `v`, treats every
- * written key as changed. Compute it with `ignore_values` and `rollouts` set. */
+ * This needs two analyses of the write:
+ * - `write` is the normal one.
+ * - `worst_case` treats every written key as changed, and contains `v`. Compute it with
+ *   `ignore_values` and `rollouts` set. */
 const struct rollout *impact_find_conflicting_rollout(struct impact *write,
                                                       struct impact *worst_case,
                                                       const struct impact_value *v,

@@ -172,9 +172,9 @@ static const struct rollout *find_dropped_rollout(struct impact *m, const struct
     return NULL;
 }
 
-/* True if the analyzed write changes the value `v` or writes that config directly. The normal guard
- * checks then cover `v`. It is looked up by environment and name, because it belongs to a different
- * analysis than `write`. */
+/* True if `write` changes the value `v`, or if `v` is a config that it writes directly. The normal
+ * guard checks then cover `v`. Values are compared by environment and name, because `v` comes from
+ * another impact analysis. */
 static bool changes_stored_value(struct impact *write, const struct impact_value *v)
 {
     impact_analysis_consume_cpu_budget(write, write->n);

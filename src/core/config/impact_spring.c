@@ -134,14 +134,14 @@ static bool has_reference(const struct jdoc *a)
     return a->type == JDOC_STRING && resolve_has_references(a->text);
 }
 
-/* Spring flattens JSON into properties such as "db.port" and "hosts[0]", and overrides them by
- * name. Returns true if `override` replaces the overridden value `a` under that rule. `a` must not
- * be an object with fields. An empty object or list is one property, like a scalar. */
+/* True if `override` hides the ancestor's value `a` from Spring clients. Spring flattens JSON into
+ * properties such as "db.port" and "hosts[0]", and overrides them by name. An empty object or list
+ * is one property, like a scalar. `a` must not be an object with fields. */
 static bool hides(const struct jdoc *override, const struct jdoc *a)
 {
-    /* An override such as {"port": 1} yields the property "db.port", so it does not replace the
-     * property "db". The override {} does replace "db". The exception is an `a` with a reference,
-     * which could resolve to an object with fields. */
+    /* Only an empty object hides `a`. For a config named "db", {} sets the property "db" itself,
+     * while {"port": 1} sets only "db.port". If `a` has a reference, even {} may not hide it,
+     * because the reference could resolve to an object with fields. */
     if (jdoc_is(override, JDOC_OBJECT))
         return !override->n && !has_reference(a);
     return override && (override->type != JDOC_ARRAY || !override->n || a->type == JDOC_ARRAY);
@@ -197,8 +197,8 @@ static const struct jdoc *parse_value(struct impact *m, struct typed_value value
     return tree;
 }
 
-/* Reads and parses `v` as it is before or after the transaction. Returns NULL if the value does not
- * exist then. */
+/* Parses the value that `v` has before or after the transaction, as selected by `side`. Returns
+ * NULL if there is no such value. */
 static const struct jdoc *parse(struct impact *m, const struct impact_value *v,
                                 enum impact_side side, const struct impact_environment *reader)
 {
@@ -207,10 +207,11 @@ static const struct jdoc *parse(struct impact *m, const struct impact_value *v,
     return parse_value(m, read_value(m, v, side, reader, &m->scratch), &m->scratch);
 }
 
-/* Parses `v`, an ancestor's config that the environment `reader` overrides. Returns NULL unless the
- * server still sends `v` to Spring clients. A config in "default" is always sent, because clients
- * request that environment separately. The rules for other ancestors must match is_left_out in
- * api/rest/config/spring.c. */
+/* Parses the overridden config `v` if the server still sends it to Spring clients of the
+ * environment `reader`. Otherwise returns NULL.
+ *
+ * A config in "default" is always sent, because clients request that environment separately. For
+ * other ancestors, the tests below must match is_left_out in api/rest/config/spring.c. */
 static const struct jdoc *parse_if_sent(struct impact *m, const struct impact_value *v,
                                         enum impact_side side,
                                         const struct impact_environment *reader)
@@ -280,8 +281,8 @@ static void check_override(struct impact *m, const struct impact_environment *e,
 static void visit_overrides(struct impact *m, const struct impact_value *hidden)
 {
     if (!hidden->direct && !span_equal(hidden->environment->name, BASE))
-        /* The transaction does not write this config, so it changed through a reference or a new
-         * ancestor. Outside "default", visit_overridden handles such changes. */
+        /* Skip a config outside "default" that changes only through a reference or a new ancestor.
+         * visit_overridden checks those changes. */
         return;
     for (struct impact_environment *e = m->environments; e && !m->over; e = e->next) {
         if (!has_ancestor(e, IMPACT_AFTER, hidden->environment))
@@ -320,9 +321,9 @@ static void visit_hidden_referrer(struct impact *m, const struct impact_value *v
     const struct impact_dependency *d = v->hidden_dependencies;
     for (; d && !m->over && !exposes_reference(object, override, d->value->name); d = d->next)
         impact_analysis_consume_cpu_budget(m, hidden.stored[IMPACT_AFTER].value.len);
-    /* If `d` is NULL, every field that refers to a changed value is overridden. Spring clients may
-     * still see the change, because a reference can resolve to an object, which Spring merges with
-     * the override. So check again with the references resolved. */
+    /* If `d` is NULL, the overriding config also sets every field that refers to a changed value.
+     * That may not hide the change: a reference can resolve to an object, and Spring merges objects
+     * field by field. So compare the configs again with their references resolved. */
     if (!d && (m->ignore_values || !shows_through(m, &hidden, own, v->environment)))
         return;
     hidden.dependencies = d ? d : v->hidden_dependencies;
@@ -474,8 +475,7 @@ void impact_add_values_affected_for_spring_clients(struct impact *m)
             visit_overrides(m, v);
     }
     remove_views(m);
-    /* The guard iterator records in this cache which guards it has visited, and marks them as
-     * `repeated` when it meets them again. Clear the cache, or the caller would treat the guards
-     * that this analysis has visited as duplicates. */
+    /* Forget which guards this analysis has visited. Otherwise the caller's guard iterator would
+     * mark them as `repeated`, and the caller would treat them as duplicates. */
     m->guard_cache = NULL;
 }

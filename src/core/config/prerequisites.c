@@ -39,8 +39,8 @@ struct prerequisite_checker {
     bool all_loaded; /* true once `levels` holds every environment that has a record */
     uint64_t scopes;
     size_t work;
-    /* True if the write changes an environment's parent, and this gives a new ancestor or
-     * descendant to some environment whose flags the caller may not read. */
+    /* True if an environment whose flags the caller may not read gains an ancestor or descendant
+     * through this write. */
     bool links_unreadable;
     /* The kind of the unreadable dependency; NULL if the work budget ran out. */
     const char *denied_kind;
@@ -493,9 +493,9 @@ size_t flag_build_txn_compares_for_prerequisite_acl(const struct prerequisite_ch
         out[n++] =
             config_build_no_puts_in_range_precondition(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
-    /* The flags now have their own compares, so narrow out[0] to the shared rules, which sort after
-     * all flags. Its start key must still have the flag prefix. Otherwise the compare would need
-     * read permission (see is_fence_compare). */
+    /* out[0] covers all flags and shared rules. The loop above added compares for the flags, so
+     * move the start of out[0] past the last flag. The start key must keep the flag prefix, or the
+     * compare would need read permission (see is_fence_compare). */
     out[0].key = ARENA_JOIN(arena, flags, SPAN("\xff"));
     return n;
 }

@@ -12,10 +12,9 @@ flag_prerequisite_acl_checker_open(const struct config_callbacks *callbacks, con
 bool flag_put_uses_unauthorized_prerequisite(struct prerequisite_checker *c,
                                              const struct kv_put *put, struct arena *arena,
                                              struct config_error *out);
-/* True if the write's transaction must also put the key "confman/fence", which makes concurrent
- * writes fail their compare and be validated again (fence.c). That is necessary if the write
- * changes an environment's parent, and thereby connects flags to an ancestor or descendant
- * environment that the caller cannot read. `c` may be NULL. */
+/* True if the write changes a parent so that flags gain an ancestor or descendant environment that
+ * the caller cannot read. The transaction must then put the fence key, so that concurrent writes
+ * are validated again (fence.c). `c` may be NULL. */
 bool flag_acl_must_force_concurrent_writes_to_retry(const struct prerequisite_checker *c);
 enum { PARENT_COMPARES_MAX = 32 };
 /* Builds the transaction compares that keep the permission check on a flag's prerequisites valid

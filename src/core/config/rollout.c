@@ -209,9 +209,9 @@ static bool refuse(struct change_outcome *out, enum err e, const char *why)
     return false;
 }
 
-/* True if a direct write has ended the draft's previous rollout, but that end is not recorded yet.
- * A new rollout must wait for the record. Otherwise a leader on an older release would mark the
- * draft as failed while the new rollout is running. */
+/* True if a new rollout of the draft must wait, because a direct write has ended the previous
+ * rollout and the leader has not stored that result yet. A leader on an older release would
+ * otherwise mark the draft as failed while the new rollout is running. */
 static bool awaits_previous_rollout(const struct rollout_start *s)
 {
     const struct rollout_set *active = rollout_get_active_rollouts(s->set->world->rollouts);
@@ -319,10 +319,10 @@ static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
         (flags_from < p->n_waves && !guard_rollout_wave_qualifies_as_canary(&p->waves[flags_from])))
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
-    /* With "reporters", a wave's size counts only those users' clients. The wave's hash range could
-     * also contain all other clients, so even a small wave could reach nearly everyone.
-     * `wave_limits` prevents that by capping the clients per wave. On a cluster too old for that,
-     * the first wave must select by label. */
+    /* If the plan lists "reporters", only those users' clients count towards a wave's size. A wave
+     * that looks small could therefore include nearly all other clients. Newer cluster versions
+     * prevent that by capping the clients per wave (`wave_limits`). Without the cap, the first wave
+     * must select clients by label. */
     if (!wave_limits && p->reporters && rollout_plan_changes_any_key_of_kind(p, false) &&
         !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
         return "a guard requires a rollout in stages: until all members are upgraded, a rollout "
@@ -425,9 +425,9 @@ void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv
 /* Returns an error message if a rollout changes a guarded flag's prerequisites, or NULL. Removing
  * all of them is allowed.
  *
- * The guard would protect a new prerequisite only once the definition is stored, at the end of the
- * rollout. But a plan with a single wave serves the definition earlier, while the prerequisite is
- * still unprotected. */
+ * A flag's guard also protects its prerequisites, but only those of the stored definition. A
+ * rollout with a single wave serves the new definition before storing it. A new prerequisite would
+ * be unprotected in between. */
 static const char *check_prerequisites(const struct rollout_start *s, const struct kv *kv,
                                        struct arena *arena)
 {
