@@ -25,9 +25,8 @@ enum {
      * At most SESSION_GUARDS_MAX sessions get a compare that checks that they still exist. */
     BLIND_SLOTS_MAX = 8,
     SESSION_GUARDS_MAX = 16,
-    /* Limit on the total size of the results for keys that an earlier get-tree in the same
-     * transaction has already covered. Without it, a small request could read the same large tree
-     * 64 times and block the event loop. */
+    /* Limit on the result bytes for keys that a transaction reads again after a get-tree. Without
+     * it, a small request could read the same large tree 64 times and block the event loop. */
     REPEATED_BYTES_MAX = 64 << 20,
 };
 
@@ -399,9 +398,9 @@ static enum err add_next_slot(struct plan *p, struct overlay *o)
     return s->there ? add_result(p, &t) : ERR_OK;
 }
 
-/* Adds the stored key `v` to the results of a get-tree, unless this transaction has changed or
- * deleted it. `o` holds the keys that the transaction has touched. Those up to and including `v`
- * are added first, to keep the results sorted. */
+/* Adds the stored key `v` to the results of a get-tree. To keep the results sorted, it first adds
+ * the preceding keys from `o`, the transaction's working copies. If `v` itself has a working copy,
+ * that copy is used instead. Keys that the transaction has deleted are left out. */
 static enum err add_stored(struct plan *p, struct overlay *o, const struct kv_version *v)
 {
     struct span key = span_from(kv_key(v), sizeof(COORDINATE_KEYS) - 1);
@@ -608,9 +607,8 @@ static bool write_meta(struct plan *p, const struct slot *s)
     return put(p, place, value, s->outlives ? 0 : s->lease);
 }
 
-/* Builds the transaction's writes, with all deletions before the puts. That order is correct
- * because a key that still exists after all operations was put after any operation that deleted
- * it. */
+/* Builds the transaction's writes. A key's deletion always comes before its put. That order is
+ * correct: if a deleted key exists at the end, a later operation must have set it again. */
 static bool write_all(struct plan *p)
 {
     for (size_t i = 0; i < p->n_trees; i++) {

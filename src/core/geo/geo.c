@@ -296,9 +296,9 @@ static bool network_read(struct span text, struct geo_network *out)
     return true;
 }
 
-/* Assigns the most recently added rule to `word`, which is the network, country or continent at the
- * start of a geo map line. Sets *before to the rule that an earlier line assigned to `word`, or to
- * the new rule if no line did. */
+/* Maps `word`, a network, country or continent, to the rule of the line that is being parsed. Sets
+ * *before to the rule that `word` had until now. If no earlier line named `word`, *before is the
+ * new rule. */
 static bool assign_subject(struct geo *g, struct span word, struct map *seen, uint32_t *before)
 {
     struct listed l = { .rule = (uint32_t)g->rules.n - 1 };

@@ -175,9 +175,9 @@ static int64_t newest_day(const struct kv *kv)
 
 /* Starts keeping key histories beyond compaction. Versions that were already compacted stay gone.
  *
- * A recreated key normally continues its old version numbers, but not if it was deleted exactly at
- * the compact revision. Some members may have freed that tombstone already, and all must assign the
- * same numbers. */
+ * A recreated key normally continues counting from the version number in its tombstone. This
+ * function clears that number in tombstones at the compact revision. Some members may have freed
+ * those tombstones already, and all members must assign the same numbers. */
 void kv_enable_history_retention(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;

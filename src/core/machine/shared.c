@@ -37,8 +37,9 @@ void machine_open_region_replication_state(struct machine *m)
 void machine_prepare_for_first_region_command(struct machine *m)
 {
     machine_open_region_replication_state(m);
-    /* In every release, a cluster's first region command runs without the rules of cluster
-     * versions 22 and later. Changing that would need a new cluster version. */
+    /* Run the cluster's first region command without the features of cluster versions 22 and later.
+     * All existing releases do so, and members must compute the same state. Enabling the features
+     * here would need a new cluster version. */
     unsigned level = m->level < MACHINE_LEVEL_CONFLICTS ? m->level : MACHINE_LEVEL_CONFLICTS;
     region_set_features(m->region, features_of(level));
 }

@@ -252,9 +252,9 @@ struct mount_table mount_table_read_stored_mounts(const struct kv *kv, struct ar
 
 /* ---- mounts without a record ---- */
 
-/* Adds a mount that has data but no mount record to the table, unless it is already there. If it
- * could be a built-in mount, pass the built-in path as `path`. Otherwise pass NULL, and it is
- * listed as inactive. */
+/* Adds a mount that has data but no record, unless the table already has it. `path` is the default
+ * path if the mount could be a built-in one, and otherwise NULL. A mount without a path is listed
+ * as inactive. */
 static void add_unrecorded(struct reader *r, const char *type, const char *store, const char *path,
                            const char *uuid)
 {
