@@ -114,28 +114,27 @@ bool region_sync_may_accept_records_from(const struct region_sync *sync, struct 
 void region_sync_mark_peer_log_unavailable(struct region_sync *sync, struct span region,
                                            uint32_t group);
 
-/* Returns a bit mask of the replication groups in which our data may differ from other regions'
- * data. Call it before proposing the message `gossip` as REGION_DO_GOSSIP.
+/* Finds the replication groups in which our data may differ from the other regions' data, and
+ * returns them as a bit mask. Call it before proposing `gossip` as REGION_DO_GOSSIP.
  *
- * The message lists the retired writer ids. The history of such a writer may have forked, as after
- * a disk rollback. Its group's bit is set unless the chain hashes prove that we have the same
- * records as the other regions. */
+ * The gossip message lists retired writer ids, whose histories may have forked, as after a disk
+ * rollback. A retired writer's group is in the result unless our chain hash for that writer is
+ * known to match the other regions'. */
 uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *sync,
                                                    struct span gossip);
-/* True if adopting the region table in `gossip` would silently bring back deleted data or revoked
- * access.
+/* True if adopting the region table in `gossip` would bring back deleted data or revoked access,
+ * with no way to report it.
  *
- * After a split brain, adopting the other side's table discards our side's writes since the split.
- * That undoes our deletions and revocations. We cannot report an undone deletion or revocation if
- * we have already dropped its tombstone. */
+ * After a split brain, adopting the other side's table undoes our side's writes, including
+ * deletions and revocations. Reporting those needs their tombstones, which we may have dropped. */
 bool region_new_table_would_resurrect_deleted_data(const struct region_sync *sync,
                                                    struct span gossip);
 
 /* ---- operator requests ---- */
 
 /* Returns the highest hybrid logical clock timestamp that another region has applied. New writes
- * must get a higher timestamp. This holds even if a wrong clock produced the returned one, because
- * a replicated timestamp can no longer be corrected. */
+ * must get higher timestamps, even if this one came from a clock that was ahead. A timestamp cannot
+ * be corrected once it has been replicated. */
 uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync);
 /* Schedules an anti-entropy repair against the named region, or against every region if the name is
  * empty. */
@@ -152,9 +151,8 @@ struct region_sync_status {
      * which indicates a disk rollback. */
     uint64_t rollbacks;
     uint64_t unverified; /* anti-entropy runs that could not rule out diverged histories */
-    /* Increases when this region is about to replicate keys that may be outdated, because they may
-     * come from a backup. Each increase raises a data loss alarm. The value is the region table's
-     * version at the last such event. */
+    /* The region table's version when this region last had to replicate keys that may come from an
+     * outdated backup. The node raises a data loss alarm whenever this value increases. */
     uint64_t doubtful_copy_epoch;
     uint64_t entries; /* entries received by anti-entropy comparisons and repairs */
 };
@@ -168,15 +166,14 @@ struct region_peer_status {
     bool drained;     /* true if an operator has stopped the peer's writes */
     bool other_seal;  /* the peer has a different seal key */
     uint64_t lost;    /* records that the peer wrote and that no remaining region received */
-    /* Number of replication records that only the peer region had when it was removed. They do not
-     * count as `lost`: if the peer rejoins with its data, it keeps them as conflicts.
+    /* Number of records that the peer region wrote but had not replicated when it was removed. They
+     * are counted separately from `lost`, because the peer may rejoin and keep them as conflicts.
      *
-     * The count is not reset by a rejoin, because the peer may have been restored from a backup
-     * that lacks the records. */
+     * A rejoin does not reset the count: the peer may have been restored from a backup without
+     * them. */
     uint64_t left_behind;
-    /* True if `lost` and `left_behind` may overstate the data loss. Some of the records that they
-     * count may hold no client writes, only existing keys that the peer was copying to other
-     * regions. */
+    /* True if the record counts `lost` and `left_behind` may overstate the data loss. The peer was
+     * resending existing keys, so some of the missing records may hold no new client writes. */
     bool counts_copies;
 };
 struct region_peer_status region_sync_get_peer_status(const struct region_sync *sync,

@@ -54,9 +54,9 @@ struct peer_group {
      * scheduled another comparison with it. At most SYNC_RECHECKS. */
     int rechecks;
     int64_t recheck_ms;
-    /* Two version vectors of the records that the peer has applied. The vector from a heartbeat is
-     * first stored, encoded, in `waiting`. It moves to `counted` once this region has applied the
-     * same records. Only `counted` is used to decide which tombstones can be dropped. */
+    /* `counted` lists the records that both the peer and this region have applied. It decides which
+     * tombstones can be dropped. `waiting` is an encoded version vector from a later heartbeat of
+     * the peer. It becomes `counted` once this region has applied its records too. */
     struct buf waiting;
     struct version_vector counted;
     uint64_t counted_epoch;
@@ -64,12 +64,11 @@ struct peer_group {
      * version `first_epoch` of the region table. */
     struct version_vector first;
     uint64_t first_epoch;
-    /* The number of the last replication record that the peer region reports having written, for
-     * each id that it has written under. */
+    /* For each of the peer region's writer ids, the last record number that it reports having
+     * written. */
     struct version_vector wrote;
-    /* Nonzero if the peer region was copying a prefix's existing keys to other regions when it last
-     * reported a write. Its latest records may then hold only old data, so their loss need not be a
-     * loss of client writes. The value is the peer's writer id. */
+    /* The peer's writer id if it was resending existing keys when it last reported a write, and
+     * otherwise 0. Losing such records does not necessarily lose any client writes. */
     uint64_t copying_origin;
     /* The time up to which we have caught up with the peer region: we have applied every write that
      * the peer had by then. 0 if unknown. */
@@ -127,9 +126,8 @@ struct bisection {
  * that were not resent under the new rule (reshare.c). */
 struct sweep {
     struct region_snapshot *pin;
-    uint64_t version; /* regions_get_gossip_sequence_number when the scan began */
-    /* Bit (id - 1) is set once the scan has nothing left to delete in the replication group with
-     * that id. */
+    uint64_t version; /* our gossip sequence number when the scan began */
+    /* The replication groups in which the scan has nothing left to delete. Bit 0 is group 1. */
     uint32_t done;
     bool found;       /* the current pass has found an entry to delete */
 };
@@ -137,9 +135,9 @@ struct sweep {
 struct restamp {
     uint64_t version; /* our gossip sequence number when the clock correction began */
     int64_t since_ms; /* when the current wait for heartbeats began */
-    /* The last corrected timestamp that was assigned. Writes made while the clock was ahead get new
-     * timestamps one by one (restamp.c), counting up from the highest timestamp of any unaffected
-     * write. The field is 0 until that starting value is known. */
+    /* The last timestamp that the clock correction assigned (restamp.c). It starts at the highest
+     * timestamp that needs no correction, and increases with each corrected write. It is 0 until
+     * the starting value is known. */
     uint64_t hlc;
     uint64_t replaced_hlc; /* the original timestamp of the write that was corrected last */
     struct tree queue;
@@ -150,12 +148,11 @@ struct region_sync {
     struct region_state *const *state;
     struct region_io io;
     struct region_settings set;
-    /* Tracks which revocations of access are fully enforced, as a version vector of AUTH_GROUP. A
-     * revocation is enforced once a home region has removed the revoked grants, and this region has
-     * applied the removal.
+    /* The revocations of access up to this version vector (of AUTH_GROUP) are enforced: a home
+     * region has removed the revoked grants, and we have applied the removal.
      *
-     * Once we have applied and verified the records that a peer's heartbeat lists, this vector is
-     * raised to the stable vector in that heartbeat. */
+     * The vector advances with the peers' heartbeats. We first apply and verify all records that a
+     * heartbeat lists. Then we raise this vector to the heartbeat's stable vector. */
     struct version_vector enforced;
     /* Identifies the backup that this region was restored from. It is zero if there was no restore,
      * or once it has been stored in REGION_BACKUP_KEY. */
@@ -182,8 +179,8 @@ struct region_sync {
     uint32_t reissue_group; /* the replication group being scanned for entries to send again */
     uint64_t reissue_version;
     struct sweep sweep;
-    /* A change to how a key prefix is shared between regions (region_table.target) takes effect
-     * only after all regions have applied the writes in this version vector. */
+    /* The records that all regions must apply before a pending prefix rule (region_table.target)
+     * can take effect. */
     struct version_vector frozen;
     uint64_t frozen_epoch;
     struct region_sync_status status;
@@ -229,11 +226,10 @@ bool sync_lookup_chain_hash(const struct region_sync *sync, uint32_t group, uint
  */
 bool sync_peer_chain_hash_differs_from_local(const struct region_sync *sync, uint32_t group,
                                              uint64_t writer_id, struct history_position tail);
-/* Detects a fork by comparing our chain hashes with those in a peer region's `positions`. Returns
- * the id of a writer whose records differ, or 0 if there is none.
+/* Detects a fork by comparing our chain hashes with a peer region's, given in `positions`. Returns
+ * the id of a writer whose history differs, or 0. If several differ, our own id is preferred.
  *
- * Our own writer id takes priority over the others. Our own records also count as different if we
- * no longer have the hash to check them. */
+ * If we no longer have the hash needed to check our own history, we assume that it differs. */
 uint64_t sync_find_writer_whose_log_diverged(const struct region_sync *sync, uint32_t group,
                                              const struct replication_positions *positions);
 /* True if another region can catch up by copying this region's data for the replication group. */
@@ -247,9 +243,10 @@ enum restamp_step { RESTAMP_WAIT, RESTAMP_SWITCH, RESTAMP_CANCEL };
 /* Decides the next step of a clock correction (restamp.c): wait, cancel, or switch to the new
  * writer id. Sets *valid_hlc to the highest timestamp that needs no correction.
  *
- * Computing *valid_hlc requires the other regions' heartbeats. If the wait for them times out, the
- * correction is cancelled. Before cluster version 24, a timeout instead switches to the new id and
- * leaves the timestamps uncorrected. */
+ * The correction waits for the other regions' heartbeats, from which *valid_hlc is computed. If
+ * they do not arrive in time:
+ * - From cluster version 24 on, the correction is cancelled.
+ * - Before version 24, the region switches to the new id without correcting any timestamps. */
 enum restamp_step
 clock_correction_decide_next_step(struct region_sync *sync,
                                   const struct writer_final_position *last_record_by_group,
@@ -295,9 +292,9 @@ bool anti_entropy_continue_log_divergence_check(struct region_sync *sync, struct
  * histories may have redirected them to another region. */
 void anti_entropy_restore_original_source_peer(struct region_sync *sync,
                                                const struct fork_check *check);
-/* True if the history of the writer of our entry `e` may have forked, because anti-entropy could
- * not verify it. After a fork, two regions can have different records with the same number. So the
- * peer's version vector does not prove that the peer ever had `e`. */
+/* True if our entry `e` comes from a writer whose history anti-entropy could not check for a fork.
+ * The peer's version vector then does not prove that the peer ever had `e`: after a fork, the same
+ * record number can stand for different records. */
 bool anti_entropy_entry_may_be_from_forked_log(const struct region_sync *sync,
                                                const struct fork_check *check,
                                                const struct region_entry *e);
@@ -319,15 +316,15 @@ static inline size_t comparison_bucket_index(uint64_t hash, unsigned bits)
     return bits ? (size_t)(hash >> (64 - bits)) : 0;
 }
 
-/* True if anti-entropy compares hashes to decide whether to send the entry. False for a tombstone,
- * which is always sent. Also false for an invalidated value (e->fate is set), which counts as
- * absent. */
+/* True if anti-entropy compares hashes to decide whether to send the entry. It does not for:
+ * - a tombstone, which is always sent;
+ * - a value that awaits being dropped or resent (e->fate is set), which counts as absent. */
 static inline bool comparison_uses_hash_for(const struct region_entry *e)
 {
     return e->there == THERE_VALUE && !e->fate;
 }
 
-/* True if the version vector `v` is known to include every write that the replication group's other
- * regions had applied when the current region table took effect. */
+/* True if the version vector `v` is known to cover all writes from before the current region table.
+ * These are the writes that the group's other regions had applied when the table took effect. */
 bool sync_vector_covers_writes_before_table_change(const struct region_sync *sync, uint32_t group,
                                                    const struct version_vector *v);

@@ -51,7 +51,8 @@ enum region_kind {
     REGION_REPLICATED, /* written in every region; the last writer wins */
 };
 
-/* How the values below a replicated prefix merge. Stored: append, never renumber. */
+/* How concurrent writes below a shared prefix are merged. These numbers are stored, so add new ones
+ * only at the end. */
 enum region_merge_policy {
     REGION_TYPE_LAST, /* plain keys: the last writer wins */
     REGION_TYPE_COUNTER,
@@ -93,9 +94,9 @@ struct region_prefix_rule {
     /* The timestamp at which this rule replaced the prefix's earlier rule, or 0 if there was none.
      * Entries with timestamps up to this one were written under the earlier rule. */
     uint64_t since;
-    /* The fallback region for resending the prefix's existing keys after a rule change. The region
-     * `founder` normally sends them. If `founder` is removed or loses data, `heir` becomes the new
-     * `founder`, so the two fields are then equal. */
+    /* The region that takes over resending the prefix's keys after a rule change, if the sending
+     * region (`founder`) is removed or loses data. After such a takeover, `founder` equals
+     * `heir`. */
     struct span heir;
     uint32_t previous_group; /* the group of the rule that this one replaced, or 0 */
 };
@@ -126,14 +127,14 @@ struct region_retired_writer {
     struct span name; /* name of the region that used this writer id */
     uint8_t why;      /* why the writer id was retired (enum writer_retirement_reason) */
     uint64_t epoch;   /* the version of the region table that retired the writer id */
-    /* Bit mask of the regions that must discard this writer's records after number `common`,
-     * because they received the losing branch of a fork. The bits are indexes into the region table
+    /* The regions that received the losing branch when this writer's history forked. They must
+     * discard the writer's records after number `common`. Bit i is region i of the table version
      * that retired the writer id. */
     uint32_t rewinds;
     uint64_t common, common_chain;
 };
-/* Stands for the last record of a retired writer until the regions have agreed on it. To agree,
- * every region reports the last record that it has from the writer when it confirms the new region
+/* A placeholder for a retired writer's last record number, used until the regions agree on it. Each
+ * region reports how far it has applied that writer's records when it confirms the new region
  * table. */
 #define REGION_LAST_OPEN UINT64_MAX
 
@@ -225,8 +226,9 @@ enum region_drain regions_local_drain_mode(const struct regions *r);
  * may a region write something that an older release would misread. The upgrade is permanent:
  * regions with an older release are refused from then on. False if there is no region table.
  *
- * A region always knows of the upgrade before it applies a record written after the upgrade. This
- * is because each record waits for the version of the region table that its writer had. */
+ * A region learns of the upgrade before it applies any later record. Each record carries its
+ * writer's region table version, and the receiver applies the record only once it has that
+ * version. */
 bool regions_all_confirmed_min_cluster_version(const struct regions *r);
 /* Returns the other regions that have yet to confirm our proposed change to the region table. Bit i
  * stands for region i of the proposed table. Returns 0 if we have no proposal pending. */
@@ -239,9 +241,9 @@ size_t regions_list_writers_that_must_ack_deletes(const struct regions *r, uint3
                                                   uint64_t *out);
 /* True if this region may accept record `number` from the writer `writer_id`.
  *
- * When a writer id is retired, as after a restore, the regions agree on its last valid record.
- * Later records are refused. While that agreement is pending here, all of the writer's records are
- * refused. */
+ * When a writer id is retired, as after a restore, the regions must agree on its last valid record.
+ * Until this region knows the result, it refuses all records of that writer. Afterwards, records up
+ * to the agreed one are accepted. */
 bool regions_may_accept_replication_record(const struct regions *r, uint32_t group,
                                            uint64_t writer_id, uint64_t number);
 
@@ -268,7 +270,7 @@ struct region_key_placement region_get_key_placement(const struct regions *r, st
 
 /* ---- applying handovers and takeovers of a prefix's home region ---- */
 
-struct region_record_stamp { /* a timestamp that orders two changes of a home region */
+struct region_record_stamp { /* decides which of two home region moves is newer */
     uint64_t hlc, origin, number;
 };
 
@@ -305,12 +307,11 @@ struct region_home_move {
 enum err regions_build_op_to_change_home_region(const struct regions *r,
                                                 const struct region_home_move *m, bool *home,
                                                 uint32_t *group, struct buf *body) MUST_CHECK;
-/* Finds the next home region move that the leader must propose without an operator's request.
- * Returns false if there is none.
- *
- * REGION_MOVE_TAKE announces that this region takes over as the home of a prefix that was handed to
- * it. REGION_MOVE_OPEN lets other regions write a newly shared prefix; the caller must delay it
- * until all existing keys below the prefix have been replicated. */
+/* Finds the next home region move that the leader must propose automatically. Returns false if
+ * there is none. There are two kinds:
+ * - REGION_MOVE_TAKE: this region accepts a prefix that was handed to it.
+ * - REGION_MOVE_OPEN: other regions may start writing a newly shared prefix. The caller must first
+ *   replicate all existing keys below the prefix. */
 bool regions_next_home_move_to_propose(const struct regions *r, struct region_home_move *out);
 /* Returns how many moves of the key's home region the writer knew of when it wrote the given
  * record. */
@@ -376,12 +377,11 @@ enum region_change_kind {
     /* Automatic removal of unresponsive regions, which later rejoin by themselves. */
     REGION_CHANGE_EXPEL,
     REGION_CHANGE_RENEW, /* gives this region a new writer id; proposed automatically */
-    /* For each writer id that is no longer in use, the region table stores the number of its last
-     * replication record. If no remaining region has that record, the server proposes this change,
-     * which makes the regions agree on a new last record. */
+    /* Makes the regions agree again on the last valid record of a retired writer id. The server
+     * proposes this if no remaining region has the record that they agreed on before. */
     REGION_CHANGE_RECOUNT,
-    /* Records that all regions have confirmed the minimum cluster version (see
-     * regions_all_confirmed_min_cluster_version). The server proposes this change automatically. */
+    /* Records that all regions support cluster version 12. The server proposes this change
+     * automatically. */
     REGION_CHANGE_UPGRADE,
     REGION_CHANGE_UNSHARE, /* ends the sharing of `prefix` */
     /* Activates the pending prefix rule (region_table.target). The change's `id` field is the
@@ -406,8 +406,7 @@ struct region_change {
     struct span webhook; /* new merge webhook for an existing prefix with the "siblings" policy */
     const struct span *names;
     size_t n_names;
-    /* For a new federation: mark all regions as having confirmed the minimum cluster version from
-     * the start (see regions_all_confirmed_min_cluster_version). */
+    /* For a new federation: record from the start that all regions support cluster version 12. */
     bool upgraded;
 };
 void region_change_encode(const struct region_change *c, struct buf *out);

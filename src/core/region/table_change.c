@@ -114,9 +114,8 @@ static enum err found_federation(struct regions *r, const struct region_change *
     return ERR_OK;
 }
 
-/* If a new region has the name of a removed one, it is taken to replace that region, and joins the
- * replication groups that the removed one was in. A region that left voluntarily is not replaced in
- * this way. */
+/* Adds a new region to the replication groups of the removed region with the same name, which it is
+ * assumed to replace. Does nothing if the old region left voluntarily. */
 static void inherit_groups(struct draft *d, struct span name)
 {
     const struct region_table *t = &d->table;
@@ -208,13 +207,12 @@ static uint64_t last_failure(const struct region_table *t, struct span name)
     return 0;
 }
 
-/* Returns a version of the region table in which `rule` was already in force, or UINT64_MAX if none
- * is known.
+/* Returns a region table version at which `rule` was already in force, or UINT64_MAX if none is
+ * known.
  *
- * The table records when a region failed, but not when a rule took effect. So this returns the
- * version of a failure that happened under the rule. Such a failure is evident if rule->founder
- * equals rule->heir: the fallback region (heir) has then replaced the region that was resending the
- * prefix's keys. */
+ * The table does not store the version that introduced a rule, but it does store the version of
+ * each region failure. If rule->founder equals rule->heir, a region has failed while resending keys
+ * for this rule. The rule was in force by then, so that failure's version is returned. */
 static uint64_t epoch_after_change(const struct region_table *t,
                                    const struct region_prefix_rule *rule)
 {
@@ -230,10 +228,12 @@ static uint64_t epoch_after_change(const struct region_table *t,
 /* Chooses a replacement for a region that failed while it was copying a prefix's keys to a new
  * replication group.
  *
- * A candidate must be in both the old and the new group. It must not have failed after region table
- * version `before`, and only rule->heir may have failed at that version. The candidate that has
- * gone longest without a failure wins, because its data is the most likely to be intact. The
- * default is the rule's fallback region, rule->heir. */
+ * The candidates are the regions in both the old and the new group. The one that has gone longest
+ * without a failure wins, because its data is the most likely to be intact. Its last failure must
+ * be older than region table version `before`.
+ *
+ * The rule's fallback region, rule->heir, wins ties. It is also the result if no region
+ * qualifies. */
 static struct span choose_heir(const struct regions *r, const struct region_table *t,
                                const struct region_prefix_rule *rule, uint64_t before)
 {
@@ -306,9 +306,8 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
 {
     const struct region_table *was = &r->now.table;
     struct span returning = region_get_name_of_region_asking_to_rejoin(r);
-    /* If a previously removed region is in the middle of rejoining, cancel its attempt, because
-     * that region may have gone down again. To cancel it, retire the writer id with which the
-     * region is rejoining. If the region is alive, it will simply retry. */
+    /* Cancel a removed region's pending attempt to rejoin, by retiring the writer id that it
+     * proposed. The rejoining region may have gone down again. If it is alive, it will retry. */
     if (returning.len && was->n_ended < REGION_ENDED_MAX) {
         d->ended[d->table.n_ended++] = (struct region_retired_writer){ .origin = r->proposer,
                                                                        .group = 1,
@@ -341,8 +340,7 @@ static void hand_over_copies(const struct regions *r, struct draft *d)
             rule->founder = rule->heir = heir;
         else if (r->restore_rules && heir.len)
             /* No other region can send the prefix's existing keys, so we must send our own copy.
-             * Mark that copy as possibly outdated. The mark is that the fallback region (`heir`)
-             * equals the sending region (`founder`). */
+             * Setting `heir` equal to `founder` marks the copy as possibly outdated. */
             rule->heir = rule->founder;
     }
 }

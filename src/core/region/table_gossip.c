@@ -219,8 +219,8 @@ static bool sender_has_priority(const struct regions *r, const struct gossip *w)
     size_t theirs = w->next.n_regions < now ? w->next.n_regions : now;
     size_t ours = r->next.table.n_regions < now ? r->next.table.n_regions : now;
     bool first = theirs != ours ? theirs < ours : w->origin < r->origin;
-    /* A removed region's proposal to rejoin also wins over ours. That region could not confirm our
-     * proposal, because our table does not list it. */
+    /* The sender's proposal also wins if the sender is a removed region that asks to rejoin. It
+     * cannot confirm our proposal instead, because our region table does not list it. */
     return first || (ours == now && region_find_index_by_name(&r->now.table, w->from) < 0 &&
                      !regions_local_region_removal_reason(r));
 }

@@ -43,9 +43,8 @@ struct prefix_home *region_find_home_of_prefix(const struct regions *r, struct s
     return NULL;
 }
 
-/* Finds the last move that made the writer `origin` the prefix's home, looking only at the writer's
- * records up to `number`. Returns the move's sequence number (its generation), or 0 if there is no
- * such move. */
+/* Returns the generation (sequence number) of the latest move that made the writer `origin` the
+ * prefix's home, or 0 if there is none. Moves after the writer's record `number` are ignored. */
 static uint64_t generation_at(const struct regions *r, const struct prefix_home *h, uint64_t origin,
                               uint64_t number)
 {

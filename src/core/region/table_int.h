@@ -61,14 +61,14 @@ struct report {
     struct history_position tail;
 };
 
-/* Where the valid records of this region's old writer id end, in one replication group. It is used
- * when the region takes a new id after a restore, a disk rollback or a clock correction. struct
- * region_retired_writer explains the fields. */
+/* The last valid record that this region wrote under its old writer id, in one replication group. A
+ * region takes a new id after a restore, a disk rollback or a clock correction. The fields are
+ * explained in struct region_retired_writer. */
 struct writer_final_position {
     struct history_position last, common;
-    /* The end of the range in which our history forked after a disk rollback, or 0 if the exact
-     * point is known. Our records after `common` and up to this number may differ from the other
-     * regions' copies. */
+    /* Nonzero if the exact record at which our history forked is unknown. The fork then lies
+     * between record `common` and this record number. Our records in that range may differ from the
+     * other regions' copies. */
     uint64_t uncertain;
     uint32_t rewinds;
 };
@@ -82,7 +82,7 @@ struct regions {
     struct region_owned_table former;
     uint8_t
         renewing;   /* enum writer_retirement_reason: why this region needs a new writer id, or 0 */
-    bool reissuing; /* true while this region resends writes that replication had discarded */
+    bool reissuing; /* true while this region resends discarded writes under its new writer id */
     uint8_t drained; /* enum region_drain */
     /* True if this region had authentication enabled when it last applied a command on the region
      * table. It is sent to the other regions in gossip. */
@@ -94,9 +94,9 @@ struct regions {
     /* True if the cluster version supports recovery from repeated restores
      * (region_features.repeated_restores). Not saved in checkpoints. */
     bool restore_rules;
-    /* The progress of a clock correction (restamp.c). The last corrected write had the timestamp
-     * `restamp_replaced_hlc`, and now has `restamp_hlc`. `restamp_hlc` starts at the highest
-     * timestamp that needs no correction. */
+    /* The progress of a clock correction (restamp.c): the new and the original timestamp of the
+     * last corrected write. Initially, `restamp_hlc` is the highest timestamp that needs no
+     * correction. */
     uint64_t restamp_hlc, restamp_replaced_hlc;
 
     uint64_t proposer;  /* writer id of the region that proposed the table `next` */
@@ -119,11 +119,11 @@ struct regions {
     VEC(uint32_t) joining; /* replication groups whose data this region has yet to catch up on */
     VEC(struct prefix_home) homes;
     VEC(struct home_generation) turns;
-    /* Earlier home region assignments that the ones in `homes` have superseded. The `prefix` of
-     * each points to memory owned by the entry in `homes` for the same prefix. */
+    /* The prefixes' earlier home regions; the current ones are in `homes`. These entries do not own
+     * their `prefix` strings, but borrow them from `homes`. */
     VEC(struct prefix_home) superseded;
-    /* True if superseded moves of a home region are kept, so that one can apply again if the newer
-     * move is discarded. Copied from region_features.keeps_superseded_home_moves, and not saved in
+    /* True if a prefix's earlier home regions are remembered, so that a discarded move can be
+     * undone. Copied from region_features.keeps_superseded_home_moves, and not saved in
      * checkpoints. */
     bool keeps_superseded;
 };
@@ -162,9 +162,9 @@ bool writer_ids_are_of_same_region(uint64_t a, uint64_t b);
 void region_pause_writes_to_replicated_keys(struct regions *r, enum writer_retirement_reason why,
                                             int64_t now_ms);
 bool region_new_writer_id_is_acked_by_all_regions(const struct regions *r);
-/* Switches this region to a new writer id for its replication records, by activating the region
- * table that all regions have acknowledged. last_record_by_group[g] is the last record under the
- * previous id that remains valid in replication group g. */
+/* Switches this region to its new writer id, by activating the region table that all regions have
+ * confirmed. `last_record_by_group` gives the old id's last valid record in each replication
+ * group. */
 void region_activate_new_writer_id(struct regions *r,
                                    const struct writer_final_position *last_record_by_group,
                                    struct arena *arena);
@@ -174,17 +174,17 @@ struct span region_get_name_of_region_asking_to_rejoin(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
 void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group);
 
-/* True if the proposed region table `next` must be refused, because it would rely on a region for
- * keys that the region lacks.
+/* True if the proposed region table `next` would make a region responsible for keys that it lacks.
+ * Such a table must be refused.
  *
- * While a prefix moves between two replication groups, every region in both groups is assumed to
- * have its keys. Such a region answers reads, and may have to finish copying the keys. So no region
- * without the keys may end up in both groups during the move. */
+ * Suppose a prefix is moving from replication group A to group B. A region in both A and B is
+ * assumed to have the prefix's keys: it answers reads, and may have to finish copying them. So a
+ * region without the keys must not become a member of both groups during the move. */
 bool region_table_would_add_replica_lacking_keys(const struct regions *r,
                                                  const struct region_table *next);
-/* True if the change `c` only adds regions to a prefix's former replication group. That is unsafe:
- * all regions of the former group are assumed to have the prefix's keys, but the added regions do
- * not. */
+/* True if the change `c` just adds regions to a replication group that some prefix has moved out
+ * of. That is unsafe, because the new regions would wrongly be assumed to have that prefix's
+ * keys. */
 bool region_change_adds_regions_to_vacated_group(const struct region_table *t,
                                                  const struct region_change *c);
 
@@ -219,8 +219,8 @@ void region_update_prefix_home_if_newer(struct regions *r, struct span prefix,
                                         const struct prefix_home *home);
 bool region_prefix_is_in_replication_group(const struct regions *r, const struct prefix_home *home,
                                            uint32_t group);
-/* True if the key will be replicated once the proposed region table takes effect.
- * *shared_by_this_region reports whether this region started sharing the key's prefix. It is always
- * false for a CRDT prefix. */
+/* True if the key will be replicated once the proposed region table takes effect. Sets
+ * *shared_by_this_region if this region is the one that shares the key's prefix, and the prefix
+ * holds plain values rather than CRDTs. */
 bool region_proposed_table_replicates_key(const struct regions *r, struct span key,
                                           bool *shared_by_this_region);

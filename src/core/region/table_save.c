@@ -227,8 +227,9 @@ static bool load_status(struct regions *r, struct span *s)
         in.bad = in.bad || report.place >= r->next.table.n_regions;
         VEC_PUSH(&r->reports, r->alloc, report);
     }
-    /* Keep the checkpoint's superseded home region moves while decoding them. The cluster version
-     * normally determines keeps_superseded, but it is applied only after loading. */
+    /* Set keeps_superseded temporarily, or decoding would drop the prefixes' earlier home regions.
+     * The flag's real value depends on the cluster version, and is set after the checkpoint has
+     * loaded. */
     r->keeps_superseded = true;
     region_decode_and_merge_home_region_assignments(r, &in);
     r->keeps_superseded = false;

@@ -21,9 +21,9 @@ enum crdt_tag {
     TAG_TRANSFER = 'g',
     TAG_MEMBER = 'm', /* an element of a set, held in `text` */
     TAG_TOTAL = 'n',  /* a counter's total: `amount` sums one writer's additions */
-    /* Records a reset of a counter. A counter is the sum of one running total per writer id, and
-     * this part cancels the total of the writer `id`. `amount` and `serial` are copied from that
-     * total at the time of the reset. */
+    /* A counter reset. A counter is the sum of one running total per writer. This part holds a copy
+     * of writer `id`'s total (`amount` and `serial`) at the reset, which is subtracted from the
+     * sum. */
     TAG_RESET = 'r',
     TAG_VALUE = 'v', /* one writer's value for the key, kept until a later write replaces it */
 };
@@ -95,8 +95,8 @@ void crdt_flush_merged_value_if_key_differs(struct region_state *s, struct span 
  * Users can read that operation in the conflict list and apply it again. Returns false if there is
  * nothing to report.
  *
- * A lost deletion is normally not reported if the part is absent anyway. Set `may_exist_elsewhere`
- * to report it, because other regions may still have the part. */
+ * Set `may_exist_elsewhere` if other regions may still have the part. A lost deletion is then
+ * reported even if the part no longer exists here. */
 bool crdt_describe_lost_write_as_json_op(struct region_state *s, struct region_entry *loser,
                                          const struct region_entry *winner,
                                          bool may_exist_elsewhere);

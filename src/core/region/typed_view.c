@@ -232,9 +232,9 @@ static bool was_replaced(struct region_state *s, struct span key, const struct c
     return false;
 }
 
-/* True if the amount lost from a counter can be computed exactly, as `lost` minus `won`. The two
- * are the discarded and the surviving version of one writer's running total. The subtraction is
- * valid only if `lost` was produced by adding to `won`. */
+/* True if `lost` was produced by adding to `won`, so that their difference is exactly the amount
+ * that a counter lost. Both are versions of one writer's running total: a conflict discarded `lost`
+ * and kept `won`. */
 static bool continues_winner(const struct region_state *s, const struct region_entry *lost,
                              const struct region_entry *won)
 {

@@ -38,9 +38,11 @@ static bool check_key(struct check *j, struct span key, bool lease)
     struct region_key_placement place = region_get_key_placement(j->state->table, key);
     bool ours;
     if (place.kind == REGION_LOCAL) {
-        /* If this local key's prefix is about to be shared, refuse writes that would prevent the
-         * sharing. No key under the prefix may have a lease, and only the region that proposed the
-         * sharing may have keys there. */
+        /* If the key's prefix is about to be shared, refuse two kinds of write that would block the
+         * sharing:
+         * - a write with a lease;
+         * - any write, if another region proposed the sharing. Only the proposer may have keys
+         *   under the prefix. */
         if (region_proposed_table_replicates_key(j->state->table, key, &ours) && (lease || !ours))
             refuse(j, lease ? ERR_REGION_LEASE : ERR_REGION_JOINING, key);
         j->local = key;

@@ -62,11 +62,11 @@ static bool verify_stream(struct region_sync *y, struct fork_check *v, const str
         h->origin, version_vector_get(region_applied_version_vector(s, v->group), h->origin)
     };
     uint64_t chain = region_get_chain_hash_of_applied_records(s, v->group, h->origin);
-    /* This writer needs no further check if any of these holds:
-     * - The source region has no more of its records than we do.
-     * - Our hash is 0: we have already found a fork and discarded the records.
-     * - The hash in the reply matches ours.
-     * - All regions have confirmed the last record that we have from this writer. */
+    /* Skip further checks of this writer's history if any of these holds:
+     * - We already have as many of the writer's records as the source region.
+     * - Our chain hash is 0, which means that we found a fork and discarded the records.
+     * - The other region's chain hash matches ours.
+     * - All regions have confirmed the last record that we have from the writer. */
     if (last.number >= h->applied.number || !chain || answer == chain || is_stable(y, v, last))
         return true;
     if (!v->attempts) {

@@ -6,9 +6,8 @@ uint64_t region_next_hlc(const struct region_state *s)
 {
     uint64_t clock = region_hlc(s->clock_ms);
     uint64_t cut = state_table(s)->cut;
-    /* New writes need a timestamp above cut + 1, where `cut` is the time of the last prefix rule
-     * change. cut + 1 is reserved for the existing keys that are resent after the change
-     * (reshare.c). */
+    /* `cut` is the timestamp of the last prefix rule change. Existing keys that are resent after
+     * the change use cut + 1 (reshare.c), so new writes must start above that. */
     cut += cut && region_has_copy_recovery(s);
     uint64_t last = s->last_hlc > cut ? s->last_hlc : cut;
     return clock > last ? clock : last + 1;
@@ -194,11 +193,11 @@ static void replicate_auth(struct region_state *s, enum region_space space, stru
     buf_close(&all);
 }
 
-/* Keeps the holders of a deleted role from getting a new role of the same name. Call it when `role`
- * is created.
+/* Call this when `role` is created, so that users who held a deleted role of the same name do not
+ * get the new one.
  *
  * After a forced move of the home region, a user's replicated entry can still list the deleted
- * role. This function replicates each such user again, with the user's current roles. */
+ * role. This function overwrites each such entry with the user's current roles. */
 static void drop_former_members(struct region_state *s, struct span role,
                                 const struct region_write_info *about)
 {
@@ -221,9 +220,10 @@ void region_replicate_auth_change(struct region_state *s, enum region_space spac
 
 /* ---- replicating keys written before their prefix was shared, or discarded after a fork ---- */
 
-/* Returns the timestamp with which an existing key is replicated under a new prefix rule. Normally
- * this is the key's write time, `time_ms`. A missing or future write time is replaced by now_ms.
- * The result is then raised, if necessary, to just after the rule change. */
+/* Returns the timestamp for replicating an existing key under a new prefix rule. It is the later
+ * of:
+ * - the key's write time `time_ms` (or now_ms, if the write time is unknown or in the future);
+ * - the timestamp just after the rule change. */
 static uint64_t first_timestamp(const struct region_prefix_rule *rule, int64_t time_ms,
                                 int64_t now_ms)
 {
