@@ -38,9 +38,9 @@ static int64_t bake_end_ms(const struct rollout *r, const struct rollout_leader_
 
 /* ---- results of query and hook gates ---- */
 
-/* Returns the cutoff time for gate results: a result that was requested earlier is too old to
- * count. Once the wave's observation period ends, the cutoff moves to its end. So the next wave
- * starts only on results from after that period. */
+/* Returns the cutoff time for gate results. A result counts only if it was requested at or after
+ * the cutoff. Once the observation period is over, the cutoff is the time at which the period
+ * ended. So query and hook gates are polled once more before the next wave starts. */
 static int64_t fresh_from_ms(const struct rollout *r, const struct rollout_leader_state *m,
                              int64_t now_ms)
 {
@@ -204,9 +204,8 @@ static void set_goal(struct step_context *x, int64_t goal)
 
 /* Resumes a wave that was paused partway, and lets it grow to its full size.
  *
- * A wave pauses if an environment has missed a smaller wave. Suppose the environment had no clients
- * during the 10% wave. The 50% wave then pauses for observation at 10% of that environment's
- * clients. */
+ * Such a pause protects an environment that had no clients during an earlier wave. If it missed the
+ * 10% wave, for example, the 50% wave first stops at 10% of its clients for observation. */
 static bool continue_wave(struct step_context *x)
 {
     set_goal(x, x->s->final_goal);
@@ -214,9 +213,9 @@ static bool continue_wave(struct step_context *x)
     return true;
 }
 
-/* Takes the choice of clients for the next wave from another region's report. Returns the wave's
- * hash threshold, which is above the hashes of all chosen clients. Returns 0 if the report is
- * outdated, or if the wave matches no client in that region. */
+/* Uses the clients that another region has chosen for the next wave, as given in its report.
+ * Returns the hash threshold that covers them. Returns 0 if the report is outdated, or if the wave
+ * matches no client in that region. */
 static int64_t adopt_wave(struct step_context *x, const struct rollout_region_report *report)
 {
     if (report->wave != (int64_t)x->s->n_waves || report->bound != rollout_current_wave_bound(x->s))
@@ -226,11 +225,10 @@ static int64_t adopt_wave(struct step_context *x, const struct rollout_region_re
     return report->goal;
 }
 
-/* Adds to the next wave the canary that each other region names in its report. A canary is a client
- * group that sends acknowledgements.
+/* Adds the other regions' canaries to the next wave. A canary is a client group that sends
+ * acknowledgements; each region's report can name one.
  *
- * The wave reaches only groups whose hash is below `goal`. Returns `goal`, raised if necessary to
- * include the canaries. */
+ * `goal` is the wave's hash threshold. Returns it, raised if necessary to cover the canaries. */
 static int64_t pick_remote_canaries(struct step_context *x, int64_t goal)
 {
     struct rollout_selection *all = &x->s->selection;
@@ -288,13 +286,12 @@ static bool reselect_wave(const struct step_context *x, struct rollout_state *gr
            rollout_count_client_groups_by_status(grown, x->f->census).in > x->k->in;
 }
 
-/* Limits how many clients join the current wave at once to replace departed ones, so that not too
- * many restart together. `grown` has all replacements selected. Returns its selection without the
- * clients that must wait.
+/* Keeps too many clients from restarting at once when they replace clients that left the current
+ * wave. `grown` is the rollout's state with all replacements added. Returns its selection of
+ * clients, minus the replacements that must wait.
  *
- * Restarts are normally paced by slowly raising the hash threshold below which clients get the new
- * values. Replacements need this extra limit, because their hashes may already be below the
- * threshold. */
+ * A wave normally paces restarts by raising its hash threshold slowly. That does not slow down
+ * replacements whose hashes are already below the threshold. */
 static struct rollout_selection limit_refill(const struct step_context *x,
                                              struct rollout_state grown)
 {
@@ -332,11 +329,12 @@ static bool refill_wave(struct step_context *x)
     return fill_wave(x);
 }
 
-/* True if an unresponsive member, another region's report or a gate blocks the rollout. Missing
- * acknowledgements do not count, because this is called only for a wave whose clients send none.
+/* True if something other than missing client acknowledgements blocks the rollout: an unresponsive
+ * member, another region's report, or a gate. It is called only for a wave whose clients send no
+ * acknowledgements.
  *
- * While no host runs the new values, a Prometheus gate that uses the host lists $in or $out cannot
- * have a result. Such a gate is ignored. */
+ * Prometheus gates that use the host lists $in or $out are ignored until some host runs the new
+ * values, because they cannot have a result earlier. */
 static bool is_blocked_besides_silence(const struct step_context *x)
 {
     if (x->f->census->silent.len ||

@@ -41,7 +41,8 @@ static int64_t duration_true_ms(int64_t *since_ms, bool holds, int64_t now_ms)
 /* True if client groups with the new values disconnect at a higher rate than those with the old
  * values.
  *
- * If no group has the old values, either of these conditions is used instead:
+ * If all groups have the new values, there is no rate to compare with. The result is then true in
+ * either of these cases:
  * - More than 10% of the groups have disconnected.
  * - A client process has vanished, and more than errors_max groups are disconnected, failing or in
  *   a crash loop. */

@@ -81,11 +81,11 @@ void rollout_keep_worse_gate_result(struct rollout_gate_result *worst,
         *worst = by;
 }
 
-/* Finds a client group in this region that sends acknowledgements, to add to the next wave. A wave
- * without such a group would put the rollout on hold.
+/* Finds a canary for the next wave: a client group in this region that sends acknowledgements. A
+ * wave without one would put the rollout on hold.
  *
- * Returns the group's hash bucket plus 1, or 0 if there is no such group. Also returns 0 if the
- * wave's first group already sends acknowledgements, so that none needs to be added. */
+ * Returns the canary's hash bucket plus 1. Returns 0 if there is no canary, or if it is the wave's
+ * first group and so is included anyway. */
 static int64_t find_canary(const struct rollout_state *s, const struct rollout_census *c)
 {
     struct rollout_client_group u;

@@ -205,7 +205,7 @@ struct rollout_event {
 
 /* Flags of a tracked client process. The values are stored and must never change. */
 enum rollout_process_flag {
-    /* The process appeared after clients were last added to the wave, and did not replace another
+    /* The process first connected after the wave last grew, and is not a restart of a tracked
      * process. */
     ROLLOUT_JOINED_LATER = 1,
     ROLLOUT_WAS_HEALTHY = 2, /* The process, or one that it replaced, was registered and healthy. */
@@ -266,9 +266,9 @@ struct rollout_state {
      * get the new values. If clients restart to apply them, the bound is raised to this goal in
      * small steps. */
     int64_t goal;
-    /* If nonzero, the current wave pauses for one observation period at the hash threshold `goal`,
-     * and then grows to this threshold. The pause gives a small first step to an environment that
-     * had no clients during the earlier waves. */
+    /* The current wave's final hash threshold if the wave runs in two stages, and otherwise 0. The
+     * first stage stops at the threshold `goal` for one observation period. This lets an
+     * environment that missed the earlier waves start with only a few clients. */
     int64_t final_goal;
     /* The connected client groups, counted when the current wave last grew: `units` had the new
      * values, and `others` did not. */
@@ -386,8 +386,8 @@ const struct kv_version *rollout_select_key_version_for_client(const struct roll
 void rollout_apply_client_view_to_range_result(const struct rollout_view *v,
                                                const struct kv_range *range, struct arena *arena,
                                                struct kv_range_result *found);
-/* Counts the keys that running rollouts delete for this client. At most that many items are removed
- * from a range read by rollout_apply_client_view_to_range_result. */
+/* Counts the keys that running rollouts delete for this client. They are filtered out of the
+ * client's lists, so a range read must raise its limit by this number. */
 size_t rollout_count_staged_deletes(const struct rollout_view *v);
 
 /* ---- local overrides: flags that are switched off in this region only ---- */
@@ -457,9 +457,9 @@ int64_t rollout_active_set_mod_revision(const struct rollout_index *index);
 const struct rollout_set *rollouts_active_at_revision(const struct rollout_index *index,
                                                       const struct kv *kv, int64_t revision,
                                                       struct arena *arena);
-/* A rollout can change the definition that is served for a flag without writing the flag's key, so
- * the store produces no event. Sets *out to one change event, without a value, for each flag that
- * the latest revision changed in that way. Returns the number of events. */
+/* Creates change events for the flags that a rollout changed in the latest revision. The store has
+ * no events for them, because a rollout changes what is served without writing the flag's key. Sets
+ * *out to the events, which carry no values, and returns their number. */
 size_t rollout_synthesize_flag_change_events(const struct rollout_index *index, const struct kv *kv,
                                              struct arena *arena, struct kv_change **out);
 /* Says whose registrations to trust when a rollout looks up one of its clients in the service
@@ -583,14 +583,13 @@ struct rollout_counts {
      * crash loop, and `unregistered` those that were healthy but have left the service registry. */
     int64_t looping, unregistered;
     const struct rollout_process *a_looping, *a_lost, *a_unregistered;
-    /* Numbers of individual clients that belong to no client group (`unnamed`), that are in the
-     * service registry, and whose health is unknown. */
+    /* Three counts of individual clients: `unnamed` ones belong to no client group, `registered`
+     * ones are in the service registry, and `health_unknown` ones have no known health. */
     int64_t unnamed, registered, health_unknown;
     /* True if the current wave has clients, but none of them sends acknowledgements. */
     bool wave_silent;
-    /* True if the wave's clients do not seem to have tried the new values yet. That is assumed if
-     * the wave has polling clients, none of them has read the values, and no client group has
-     * failed or disconnected. */
+    /* True if the wave has polling clients, but there is no sign that they have tried the new
+     * values: none has read them, and no client group has failed or disconnected. */
     bool wave_untried;
     const struct rollout_client *a_failed, *a_pending, *a_critical;
 };
@@ -664,9 +663,9 @@ struct rollout_leader_state {
     int64_t bound;  /* at the last timer reset, the wave covered clients with a hash below this */
     int64_t seen_ms, unsettled_ms, baking_ms, pending_ms, away_ms, losing_ms;
     int64_t census_ms, empty_ms, unregistered_ms;
-    /* The sum of all regions' rollout_tracked_processes.rebakes when the leader last evaluated the
-     * rollout. It counts client restarts, except those in a crash loop. If the sum changes, the
-     * wave's observation period starts over. */
+    /* The number of client restarts in all regions, as of the leader's last evaluation. Restarts in
+     * a crash loop are not counted. When the number changes, the wave's observation period starts
+     * over. */
     uint32_t rebakes;
     struct rollout_gate_result gates[ROLLOUT_BUILTIN_GATES + ROLLOUT_GATES_MAX];
     int64_t asked_ms[ROLLOUT_GATES_MAX]; /* for each gate, when its latest result was requested */
@@ -724,9 +723,8 @@ struct rollout_region_report {
      * `units` had the new values, and `others` did not. A client group is a set of clients that
      * switch to the new values together. */
     int64_t units, others;
-    /* Waves select clients by a hash of their labels. The clients that the next wave would select
-     * in the reporting region all have hashes below this value. It is 0 if the wave matches no
-     * client there. */
+    /* The next wave's hash threshold in the reporting region: all clients that the wave would
+     * select there have lower hashes. It is 0 if the wave matches no client there. */
     int64_t goal;
     /* The clients that the next wave would cover in the reporting region. If NULL, the wave covers
      * all matching clients whose hash is below `goal`. */

@@ -82,8 +82,9 @@ int64_t rollout_count_crashing_and_vanished_clients(const struct rollout_tracked
  * a wave reaches its clients gradually, in hash order (s->bounds). */
 bool rollout_wave_includes_client(const struct rollout_state *s, size_t wave,
                                   struct rollout_client_bucket bucket);
-/* These two functions decode and encode which clients a rollout's waves select, as the JSON fields
- * "limits" and "picks". */
+/* These two functions decode and encode which clients a rollout's waves select. The JSON field
+ * "limits" holds each wave's hash limit, and "picks" lists the individually selected client
+ * groups. */
 bool rollout_decode_client_selection_json(const struct jdoc *parent, struct rollout_selection *out);
 void rollout_encode_client_selection_json(struct jsonw *w, const struct rollout_selection *s);
 

@@ -216,9 +216,9 @@ static void count_restart(struct update *u, struct rollout_process *p)
     p->left_ms = 0;
     p->flags &= ROLLOUT_WAS_HEALTHY;
     u->roster->restarts++;
-    /* Each restart of a client starts the wave's observation period over, unless the process is in
-     * a crash loop. Without that exception, a crash loop that the plan's errors_max tolerates would
-     * keep the wave from ever ending. */
+    /* Start the wave's observation period over, unless the process is in a crash loop. The plan may
+     * tolerate a few failing clients (errors_max), and their endless restarts must not keep the
+     * wave from finishing. */
     u->roster->rebakes += p->streak <= ROLLOUT_CRASH_LOOP_RESTARTS;
     u->changed = true;
 }
@@ -236,9 +236,9 @@ static void on_connected(struct update *u, struct rollout_process *p,
     p->flags |= c->flags & ROLLOUT_CRITICAL ? ROLLOUT_WAS_CRITICAL : 0U;
 }
 
-/* Records that the tracked process `p` has shut down or lost its connection. A lost connection
- * counts only if it ended since the previous census, `elapsed_ms` ago. An older one is left over
- * from the client's move to another member. */
+/* Records that the tracked process `p` has shut down or lost its connection. `elapsed_ms` is the
+ * time since the previous census. A connection that ended before that census is ignored, because it
+ * only means that the client moved to another member. */
 static void on_gone(struct update *u, struct rollout_process *p, const struct rollout_client *c,
                     int64_t elapsed_ms)
 {
@@ -407,8 +407,8 @@ static void count_unit_once(int64_t *count, const struct rollout_process **last,
 }
 
 /* True if a client process was once a healthy service instance, but is now missing from the service
- * registry. This applies only after the process has restarted or acknowledged the new values. Until
- * then it counts as starting, which has its own timeout. */
+ * registry. False if the process has neither restarted nor acknowledged the new values. Such a
+ * process counts as still starting, and a separate timeout covers it. */
 static bool lacks_registration(const struct rollout_process *p, const struct rollout_client *c)
 {
     return p->flags & ROLLOUT_WAS_HEALTHY &&

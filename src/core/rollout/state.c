@@ -217,10 +217,9 @@ const char *rollout_apply_command(const struct rollout *r, enum rollout_verb ver
         log_event(next, event);
         if (paused)
             return "it is paused: resume it first";
-        /* The gate name "write" means that the rollout is on hold because its next transaction was
-         * refused. An operator cannot skip this hold. The first skip request is still accepted,
-         * because it triggers a new check of the guards, which may pass by now. A second request is
-         * refused. */
+        /* A hold at the gate "write" means that the rollout's next transaction was refused, which
+         * an operator cannot skip. Accept one skip request anyway, because it makes the leader
+         * check the guards again, and they may pass now. Refuse any further request. */
         if (r->state.skip && next->phase == ROLLOUT_HELD && span_is(next->gate, "write"))
             return "its next step is refused, and that cannot be skipped: confman rollout status "
                    "shows the reason";

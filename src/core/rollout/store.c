@@ -200,7 +200,7 @@ struct rollout_index {
     struct arena arenas[2];
     size_t current_arena;
     const struct rollout_set *now, *before;
-    struct rollout_set in_effect; /* `now` without the rollouts that a direct write has ended */
+    struct rollout_set in_effect; /* active rollouts, except those ended by a direct write */
     int64_t since;
     struct rollout_service_index registry;
 };
@@ -238,11 +238,10 @@ void rollout_index_close(struct rollout_index *index)
 }
 
 /* Returns the revision at which a rollout or a local flag override last ended, or 0 if none has.
- * Call it only while no rollout is active, because it treats the last write of each state record as
- * that rollout's end.
- *
- * Every deletion of an override also writes the key "confman/pending/", so that key's revision
- * shows when the last override ended. */
+ * Call it only while no rollout is active.
+ * - A finished rollout ended at the last write of its state record.
+ * - The last override ended at the last write of "confman/pending/", because deleting an override
+ *   always writes that key. */
 static int64_t last_end(const struct kv *kv, struct arena *arena)
 {
     struct kv_range_result all = rollout_list_state_records(kv, 0, arena);

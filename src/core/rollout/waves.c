@@ -167,8 +167,8 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
     if (!c->limits || w->flags || rollout_wave_targets_all_clients(w) || (!w->count && !w->share) ||
         !count_matching_units(c, s->n_waves))
         return lowest_bound(p, s, c);
-    /* Start the wave's hash limit at the hash that the wave has already reached (s->bounds). A
-     * lower limit would take the new values away from clients that have them. */
+    /* Clients with a hash below s->bounds already have this wave's new values. Start the wave's
+     * hash limit there, so that none of them loses the values again. */
     if (!(x->limited >> s->n_waves & 1))
         x->limits[s->n_waves] = s->bounds[s->n_waves];
     size_t n_picks = x->n_picks;
@@ -185,12 +185,13 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
     return bound;
 }
 
-/* Returns the hash at which the current wave must pause so that `want` client groups have the new
- * values. Groups get the values in hash order, and only those that match a wave in the bit mask
- * `waves` are counted. If possible, the pause comes after a group that sends acknowledgements.
+/* Returns the hash threshold at which `want` client groups have the new values, so that the current
+ * wave can pause there. Only groups that match one of `waves`, a bit mask, are counted. If none of
+ * the counted groups sends acknowledgements, the threshold is raised to include one that does, if
+ * possible.
  *
- * Returns ROLLOUT_BOUND_ALL for no pause: either enough groups have the values already, or the wave
- * ends there anyway. */
+ * Returns ROLLOUT_BOUND_ALL if no pause is needed: enough groups have the values already, or the
+ * threshold would cover the whole wave. */
 static int64_t bound_to_reach(const struct rollout_state *s, const struct rollout_census *c,
                               uint64_t waves, int64_t want)
 {
@@ -227,9 +228,9 @@ int64_t rollout_client_hash_at_which_wave_pauses(const struct rollout_plan *p,
         for (size_t i = 0; i + 1 < s->n_waves; i++) {
             const struct rollout_wave *w = &p->waves[i];
             int64_t want = planned_units(w, count_matching_units(&one, i));
-            /* Pause when this environment reaches the size planned for the earlier wave i, in case
-             * it missed that wave. If wave i has no size or matches no client here, pause after one
-             * client group. */
+            /* This environment may have had no clients during the earlier wave i. Make up for that
+             * by pausing the current wave at wave i's size. Use a size of one client group if wave
+             * i has no size or matches no client here. */
             int64_t bound = want && count_matching_units(&one, i)
                                 ? bound_to_reach(s, &one, UINT64_C(1) << i, want)
                                 : bound_to_reach(s, &one, UINT64_MAX, 1);
@@ -242,8 +243,8 @@ int64_t rollout_client_hash_at_which_wave_pauses(const struct rollout_plan *p,
 
 struct application {
     int64_t units, down;
-    /* The client groups that were last counted in `units` and in `down`, each as its hash bucket
-     * plus 1. They keep a group with several clients from being counted twice. */
+    /* The hash bucket plus 1 of the last client group added to `units` and to `down`, respectively.
+     * This avoids counting a group once for each of its clients. */
     int64_t last, last_down;
 };
 
@@ -306,8 +307,8 @@ struct wave_builder {
     struct span label; /* the client label whose distinct values fill the `zones` array */
     struct rollout_client_group_counts zones[ROLLOUT_WAVES_MAX];
     struct rollout_wave waves[ROLLOUT_ALL_WAVES_MAX];
-    /* `n` counts the elements of `waves`, and may grow up to `end`. Configs and flags each get
-     * their own allowance of waves, so `end` is set again before the flag waves are added. */
+    /* `n` is the number of waves so far, and `end` is the limit for `n`. The limit is set once for
+     * the config waves and again for the flag waves, because each kind has its own maximum. */
     size_t n_zones, n, end;
     bool over;
 };
@@ -404,8 +405,8 @@ static bool groups_by(const struct rollout_plan *p, const char *label)
 /* True if the client `x` has none of the labels by which the plan groups clients, such as "zone".
  * The label "client", which holds its name, is ignored.
  *
- * Only the hash of x's labels is known here. So it is compared with the hash that x would have with
- * nothing but its name. */
+ * The census has only a hash of x's labels. So this hashes a client with the same name and no other
+ * labels, and checks whether the two hashes match. */
 static bool lacks_unit_labels(const struct rollout_plan *p, const struct rollout_client *x,
                               struct arena *arena)
 {
@@ -443,8 +444,8 @@ static bool hosts_are_inseparable(const struct wave_builder *b,
         }
         spans_hosts = spans_hosts || !span_equal(host_or_instance(x), host_or_instance(unit));
     }
-    /* Equal labels on all clients are a problem only if there is a single region. Otherwise the
-     * clients of other regions, which are not known here, may have different labels. */
+    /* Identical labels on all clients (`equal`) make the hosts inseparable only if there are no
+     * other regions. Another region's clients are not known here, and may have different labels. */
     return spans_hosts && (missing || (equal && b->regions.n <= 1));
 }
 
@@ -476,11 +477,11 @@ static const char *add_for_configs(struct wave_builder *x)
     return NULL;
 }
 
-/* Adds a small first wave for flags, if a guard requires the rollout. It is called when the plan's
- * own first wave applies only to configs.
+/* Makes flags start with a small wave when the plan's first wave applies only to configs. This is
+ * done only for rollouts that a guard requires.
  *
- * The new wave copies that wave's percentage, capped at 1%. It is left out unless it is smaller
- * than the next flag wave, whose size is `next_share`. */
+ * The added wave has the percentage of the plan's first wave, but at most 1%. Nothing is added if
+ * the next flag wave (of size `next_share`) is already that small. */
 static void replace_first_wave(struct wave_builder *x, int64_t next_share)
 {
     if (!x->asked->guarded || !x->asked->n_waves)
