@@ -305,8 +305,8 @@ void snapshot_handle_rest(struct call *call);
 void call_flagd_send_ready(struct call *call, struct span user);
 void call_flagd_send_changes(struct call *call, struct span user, const struct watch_batch *batch);
 struct flagset_period;
-/* Notifies a flagd client of changed flags: those whose schedule starts or ends within the period
- * `elapsed`. If `elapsed` is NULL, all flags are reported as changed. */
+/* Notifies a flagd client of the flags whose schedule started or ended during the period `elapsed`.
+ * If `elapsed` is NULL, all flags are reported as changed. */
 void call_flagd_send_names(struct call *call, struct span user,
                            const struct flagset_period *elapsed);
 

@@ -14,9 +14,9 @@ static bool is_write_with_conditional_header(const struct call *call,
             http_header_find(head, "if-none-match", &value));
 }
 
-/* Saves what is needed from the request headers until the gRPC message arrives. That is
- * X-Confman-Client, which determines the client's wave in a rollout, and a note of any dry run or
- * conditional header, for which the call must be refused. */
+/* Saves two things from the request headers, for use when the gRPC message arrives:
+ * - X-Confman-Client, which determines the client's wave in a rollout.
+ * - Whether a header asks for a dry run or a conditional write. Such a call will be refused. */
 void call_native_grpc_on_headers(struct call *call, const struct http_request *head)
 {
     struct span client;
@@ -118,8 +118,11 @@ static void on_list_encoded(struct call *call, void *context, const struct encod
         call_finish(call, 0, "");
 }
 
-/* Returns false if the response must be sent at once. That includes a response from a work item
- * other than the protocol handler, because such an item expects the call to end. */
+/* Hands a large Configs/List response to an encoder that can run on a worker thread. Returns false
+ * if the caller must convert and send the response itself.
+ *
+ * Only the protocol handler's responses can be delayed like this. Other work items expect the call
+ * to end as soon as they respond. */
 static bool convert_on_worker(struct call *call, struct span json)
 {
     if (json.len <= LARGE_LIST_BYTES || call->work != &call->handler ||

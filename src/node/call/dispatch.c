@@ -70,13 +70,14 @@ static void run_held_messages(struct call_request *request)
         call_gateway_resume(call);
 }
 
-/* True if the gRPC call must wait for a read index before it starts. This concerns the methods that
- * use this member's state directly:
- * - Watches, snapshots and flagd streams wait if the client's consistency level requires it.
- * - They also wait if the client's staleness limit is exceeded. Without a leader, such a watch or
- *   snapshot is refused at once instead.
- * - Status waits only for the level "linearizable". It ignores the level "home", which clients may
- *   send with every call just to have their writes forwarded. */
+/* True if the gRPC call must wait for a read index before it starts.
+ *
+ * A watch, snapshot or flagd stream waits if its consistency level requires it, or if this member
+ * exceeds its staleness limit. In the second case, a watch or snapshot is refused instead if there
+ * is no leader.
+ *
+ * etcd's Status waits only at the consistency level "linearizable". The level "home" is not enough,
+ * because clients may send it with every call just to have their writes forwarded. */
 static bool method_needs_barrier(struct call *call)
 {
     enum grpc_kind kind = call->method->kind;
@@ -109,8 +110,8 @@ bool call_buffer_message_until_read_index(struct call *call, struct span message
 /* Waits for a read index, and then retries a gRPC message that was denied. The wait lets this
  * member apply a newly granted permission. A second denial is final.
  *
- * Lease keep-alives that the stream has buffered meanwhile are handled next. They may be newer than
- * the read index, so each denied one gets its own wait and retry. */
+ * Then handles the lease keep-alives that arrived on the stream during the wait. The read index may
+ * be too old for them, so a denied keep-alive waits for a new one and is retried. */
 static void run_denied_messages(struct call_request *request)
 {
     struct call *call = request->call;
@@ -464,8 +465,9 @@ static void dispatch(struct call *call, struct request *r, struct span message, 
     e = login_set_request_author(call, r);
     r->plain = is_raw(call);
     if (is_watch(r) && err_http(e) != 429 && err_http(e) < 500) {
-        /* Other errors cancel only this watch, but a temporary one must end the whole stream.
-         * Clients retry after a failed stream, but not after a canceled watch. */
+        /* A permanent error cancels only this watch. Temporary errors (429 and 5xx) skip this
+         * branch and end the whole stream, because clients retry a failed stream but not a canceled
+         * watch. */
         n->subsystems.hooks->watch_request(call->watch, r, e);
         return;
     }

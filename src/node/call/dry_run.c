@@ -40,8 +40,9 @@ static int rest_route(const struct call *call)
 static bool takes_several_steps(const struct call *call, const struct request *r)
 {
     int route = rest_route(call);
-    /* Writing a secret takes two proposals if its encryption keys must be created first. Only the
-     * proposal that creates the keys has the server's own permissions (REQUEST_BY_NODE). */
+    /* Writing a secret takes two proposals if its encryption keys must be created first. Recognize
+     * the proposal that creates the keys by REQUEST_BY_NODE, which the secret's own write does not
+     * use. */
     if (route == ROUTE_SECRET || route == ROUTE_SECRETS)
         return r->auth_revision == REQUEST_BY_NODE;
     if (route == ROUTE_ACCOUNT || route == ROUTE_ROLE)

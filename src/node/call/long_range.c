@@ -143,10 +143,10 @@ static enum err open_parts(struct long_range *x, const struct request *r)
     return e;
 }
 
-/* True if a new large read must wait until a pending compaction has freed its memory. Running reads
- * block the compaction, so overlapping reads could otherwise block it forever.
+/* True if a new large read must wait for a pending compaction to free its memory. A compaction
+ * cannot free memory while a large read runs, so a steady flow of reads could delay it forever.
  *
- * A read does not wait if something other than large reads is blocking the compaction, because
+ * The read does not wait if something other than large reads holds up the compaction, because
  * waiting would not help. */
 static bool has_to_wait(const struct node *n)
 {

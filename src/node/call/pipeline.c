@@ -155,9 +155,9 @@ static bool pass_barrier(struct call_request *request, enum call_consistency con
     }
     request->stage = CALL_AT_BARRIER;
     request->barrier = consistency;
-    /* Set how far the wait for a read index may be extended if the leader is slow but reachable.
-     * The short wait of an ordinary read is never extended; the read uses possibly stale data
-     * instead. Longer waits can extend to CALL_SLOW_LEADER_MS. */
+    /* Set the final deadline for the read index. If the leader is slow but reachable, a wait of
+     * CALL_CONFIRM_MS or more can be extended to CALL_SLOW_LEADER_MS. Ordinary reads have a shorter
+     * wait, which is never extended; they use possibly stale data instead. */
     request->barrier_limit_ms =
         loop_now_ms(n->loop) + (patience_ms < CALL_CONFIRM_MS ? patience_ms : CALL_SLOW_LEADER_MS);
     if (consistency == CALL_AVAILABLE)
@@ -182,12 +182,13 @@ static enum err authorize(struct call_request *request)
     return e;
 }
 
-/* True if the request counts against the rate limit of the prefix that contains item.key.
+/* True if the request counts against the rate limit of the prefix that contains item.key. It counts
+ * only if the caller has some permission on or under the key, so that nobody can use up another
+ * team's limit.
  *
- * It counts only if the caller has some permission on or under the key. Otherwise anyone could use
- * up another team's limit. The permission is looked up only for CALL_ANYONE and CALL_USER, because
- * other verbs are already authorized. A request with credential_optional was authorized by its own
- * API. */
+ * Most requests need no permission lookup here:
+ * - The pipeline has already authorized all verbs except CALL_ANYONE and CALL_USER.
+ * - A request with credential_optional was authorized by its own API. */
 static bool counts_against_prefix(const struct call_request *request, struct call_resource item)
 {
     struct node *n = request->call->node;
@@ -323,11 +324,11 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
     return true;
 }
 
-/* True if a member built the write from its state, or checked it against guards. Such a write must
- * be retried if the state changes before it commits.
+/* True if the write depends on state that a member read before proposing it, either to build the
+ * write or to check guards. It must be retried if that state changes before the commit.
  *
- * The leader holds back only these writes during another member's write turn
- * (node/replica/write_turn.h). Other key-value writes and lock operations are never held back. */
+ * The leader delays such writes during another member's write turn (node/replica/write_turn.h). It
+ * never delays other key-value writes or lock operations. */
 static bool is_planned(const struct call *call, const struct request *r)
 {
     bool keys = r->type == REQUEST_TXN || r->type == REQUEST_PUT || r->type == REQUEST_DELETE;
@@ -560,9 +561,9 @@ void call_suspend(struct call_request *request, int64_t timeout_ms)
 
 void call_resume(struct call_request *request)
 {
-    /* Require a new read index if there is no leader. A request that a commit has woken is still
-     * linearizable and needs none. But without a leader, something other than a commit must have
-     * woken it. */
+    /* A suspended request is normally woken by a commit, and then stays linearizable without a new
+     * read index. If there is no leader, no commit can have woken it, so require a new read
+     * index. */
     if (request->stage == CALL_WAITING && !replica_leader_id(request->call->node))
         expire_read_index(request);
     if (request->stage == CALL_RUNNING || request->stage == CALL_WAITING)

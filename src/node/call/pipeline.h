@@ -236,8 +236,8 @@ enum err call_apply_rate_limits(struct call_request *request) MUST_CHECK;
 /* Charges the write `r` to the rate limits of its key prefixes. Use it if the keys were not yet
  * known when the request was admitted. Fails with ERR_RATE_LIMITED.
  *
- * Nothing is charged twice. A retry after a conflict is free, and so are the prefixes of `counted`,
- * the request that was charged at admission. `counted` may be NULL. */
+ * `counted` is the request that was charged at admission, or NULL. Its prefixes are not charged
+ * again. A retry after a conflict is not charged at all. */
 enum err call_charge_write_to_rate_limits(struct call_request *request,
                                           const struct request *counted,
                                           const struct request *r) MUST_CHECK;

@@ -11,8 +11,8 @@ enum { TXN_REPEATED_BYTES_MAX = 64 << 20 };
  * times. TXN_REPEATED_BYTES_MAX defines the limit. */
 bool txn_result_is_too_large(const struct kv *kv, const struct kv_txn_result *result,
                              struct alloc *alloc);
-/* Predicts the result of txn_result_is_too_large from the current state, ignoring the transaction's
- * own writes. A range that is sorted by value counts all its values, because the sort reads
- * them. */
+/* Predicts, before a transaction runs, whether it would read the same keys too often (see
+ * TXN_REPEATED_BYTES_MAX). The transaction's own writes are ignored. For a range that is sorted by
+ * value, all values count, because the sort reads them. */
 bool txn_result_would_be_too_large(const struct kv *kv, const struct kv_txn *txn,
                                    struct alloc *alloc);
