@@ -55,9 +55,9 @@ static bool deletes_any_key(const struct kv *kv, const struct kv_delete *d, stru
     return kv_range(kv, &range, arena, &found) == ERR_OK && found.count;
 }
 
-/* True if the write disables a built-in Vault auth method. Disabling a method again counts only if
- * that deletes some key. Otherwise a client could repeat the request until the space reserve is
- * used up. */
+/* True if the write disables a built-in Vault auth method. If the method was disabled before, the
+ * write must also delete at least one key. This keeps a client from using up the space reserve by
+ * repeating the request. */
 static bool disables_mount(const struct write *w)
 {
     if (!revokes_mount_tokens(w))
@@ -76,11 +76,12 @@ static bool uses_secret_id(const struct write *w)
     return span_starts(w->put->key, SPAN(KEYS_SECRET_IDS)) && changes_a_field(w);
 }
 
-/* True if the transaction only stores a small, wrapped response of a Vault auth method, and its
- * wrapping token. Other uses of response wrapping could exhaust the space reserve:
- * - The default policy lets every token wrap arbitrary data.
- * - A client can rewrap a response any number of times. Each rewrap deletes a token, so it would
- *   even get the highest priority on a full disk. */
+/* True if the transaction stores only a Vault wrapping token and a small wrapped response from an
+ * auth method. Other uses of response wrapping are excluded, because they could exhaust the space
+ * reserve:
+ * - Wrapping arbitrary data: the default policy allows it for every token.
+ * - Rewrapping: a client can repeat it forever. It also deletes the old token, and token deletions
+ *   get the highest priority on a full disk. */
 static bool wraps_response(const struct write *w)
 {
     const struct kv_op *first = &w->txn->success[0];
@@ -94,9 +95,9 @@ static bool wraps_response(const struct write *w)
 
 /* True if the put changes an existing user, role or configuration of a Vault auth method.
  *
- * The marker of an imported secret (SECRETS_IMPORT_MARK) has the same key prefix, so it also
- * passes. That does not let an import use the space reserve, because the put of the secret itself
- * must qualify separately. */
+ * This key prefix also matches the marker that a secret import writes (SECRETS_IMPORT_MARK). That
+ * is harmless: the import also puts the secret, and every put of a transaction must qualify for the
+ * space reserve. */
 static bool edits_auth_method(const struct write *w)
 {
     return w->old && span_starts(w->put->key, SPAN("confman/vault/data/"));
@@ -147,9 +148,9 @@ static size_t size_without_status(struct span value, struct arena *arena)
     return size;
 }
 
-/* True if the put registers an existing service instance again, and only its health status grows in
- * size. Eureka clients report their health this way. The status has a size limit, so repeated
- * reports cannot keep growing the record. */
+/* True if the put updates a registered service instance, and nothing but its health status gets
+ * larger. Eureka clients report their health by registering again. The status has a size limit, so
+ * repeated reports cannot keep growing the record. */
 static bool reports_status(const struct write *w)
 {
     size_t rest = updates_instance(w) ? size_without_status(w->put->value, w->arena) : 0;
@@ -220,10 +221,10 @@ static bool is_being_rolled_out(const struct kv *kv, struct span key, struct are
     return false;
 }
 
-/* True if the put switches off a flag that is already off, and so is redundant. The put is still
- * useful, and the result is false, in two cases:
- * - It ends a rollout of the flag.
- * - It switches the flag off through an additional field. A flag has several such fields. */
+/* True if the put is redundant, because it switches off a flag that is already off. The put is not
+ * redundant if:
+ * - it ends a rollout of the flag, or
+ * - it sets one more of the several fields that can switch a flag off. */
 static bool was_off(const struct write *w)
 {
     if (!w->old || !flagset_is_flag_switched_off(kv_value(w->old), w->arena))
@@ -322,11 +323,11 @@ static bool rejects_draft(const struct write *w)
     return false;
 }
 
-/* The puts that a full store still accepts; the first matching row applies. class_of_put may lower
- * a row's priority (`class`).
+/* The puts that a full store still accepts. The first matching row applies, and `class` is the
+ * highest priority that the put can get.
  *
- * A `bounded` put is also exempt from prefix quotas, because it can add only a limited amount of
- * data per existing object, such as a flag. */
+ * `bounded` marks puts that add only a limited amount of data per existing object, such as a flag.
+ * They are also exempt from prefix quotas. */
 static const struct rule {
     enum keys_prefix_id keys;
     bool (*fits)(const struct write *w);
@@ -528,9 +529,9 @@ static enum log_priority priority_of_delete(const struct kv *kv, const struct kv
 static enum log_priority priority_of_txn(const struct kv *kv, const struct kv_txn *t,
                                          enum log_priority of_puts, struct arena *arena)
 {
-    /* If the write qualifies for the space reserve, assume that its compares succeed. Otherwise a
-     * conflict would lower its priority, and a full disk would refuse it. The write must get into
-     * the log, so that its compare fails and it is retried. */
+    /* For a write that may use the space reserve, take the priority from the success branch, even
+     * if a compare would fail now. The failure branch has a lower priority, so a full disk would
+     * refuse the write. It should instead enter the log, fail its compare there, and be retried. */
     bool succeeds = of_puts != LOG_PRIORITY_OTHER || kv_compares_hold(kv, t);
     enum log_priority best = LOG_PRIORITY_OTHER;
     for (size_t i = 0; i < (succeeds ? t->n_success : t->n_failure); i++) {
@@ -595,9 +596,9 @@ enum log_priority request_priority_for_log_space_on_full_disk(const struct machi
     };
     if (is_denied(m, *r))
         return LOG_PRIORITY_OTHER;
-    /* A change of users or roles (r->goal) gets emergency priority if it may reduce access. If
-     * `class` is set, as for an edit of a service account, it already reflects the change of roles
-     * and is used instead. */
+    /* A change of users or roles (r->goal) gets emergency priority if it may reduce access. Skip
+     * this for a write that has a reserve class, such as a service account edit. Its class already
+     * takes the role change into account. */
     if (!class && may_reduce_access(r->goal))
         return LOG_PRIORITY_EMERGENCY;
     if (r->type == REQUEST_DELETE)

@@ -21,9 +21,9 @@ struct request_reserve emergency_space_compute_write_priority(const struct machi
  * revocation needs. */
 int64_t emergency_space_limit_for_write_priority(enum reserve_class class);
 
-/* The priority of a command on a full disk, where only preallocated log space is left. A lower
- * value is more urgent. The value is the space that the command must leave free, in units of
- * 1/LOG_PRIORITY_PARTS of a log segment. */
+/* The priority of a command on a full disk, where only preallocated log space is left. Each value
+ * says how much of that space the command must leave free, so more urgent commands have lower
+ * values. The unit is 1/LOG_PRIORITY_PARTS of a log segment. */
 enum log_priority {
     LOG_PRIORITY_OTHER = 40, /* also used for denied commands, and for deletes that match nothing */
     LOG_PRIORITY_DELETE = 32,

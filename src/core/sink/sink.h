@@ -10,9 +10,10 @@
 
 enum {
     SINK_STATUS_BYTES_MAX = 4096,
-    /* Soft limits on the size of a page of changes. A page that reaches one still finishes its
-     * current revision. Only a hard limit splits a revision across pages. The hard limits are
-     * FEED_CHANGES_MAX changes, and SINK_SPLIT times the soft limits on bytes and writes. */
+    /* Soft limits on the size of a page of changes. A page may exceed them to finish its current
+     * revision. A revision is split across pages only at a hard limit:
+     * - FEED_CHANGES_MAX changes;
+     * - SINK_SPLIT times SINK_PAGE_BYTES or SINK_PAGE_WRITES. */
     SINK_PAGE_CHANGES = 3840,
     SINK_PAGE_BYTES = 1 << 20,
     SINK_PAGE_WRITES = 20000, /* writes scanned, including those out of scope */

@@ -334,9 +334,9 @@ static void read_large_revision(struct watch_hub *hub, struct run *r, const stru
     r->next++;
 }
 
-/* Reads the next stretch of history for the lagging watchers in `r`, and puts their events into
- * `news`. It covers at most r->look changes, and stops at the end of a revision. A larger revision
- * is left to read_large_revision. */
+/* Reads up to r->look past changes for the lagging watchers in `r`, and puts their events into
+ * `news`. Only whole revisions are delivered. A single revision with more than r->look changes is
+ * read over several steps instead. */
 static void read_step(struct watch_hub *hub, struct run *r, const struct kv *kv,
                       struct arena *arena, struct watch_news *news)
 {

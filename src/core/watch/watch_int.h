@@ -18,8 +18,8 @@ struct run {
     /* Collects the watchers' events while a revision is read over several steps; otherwise NULL. */
     struct watch_matcher *match;
     struct kv_cursor cursor; /* where to continue reading */
-    /* The store's compaction revision when `cursor` began to read a revision that is too large for
-     * one step. */
+    /* The store's compaction revision when `cursor` started. It is used to detect a compaction
+     * between two steps of the read. */
     int64_t compact;
     /* Memory for reading a revision that is too large for one catch-up step. It is freed in the
      * step after that revision's events are delivered. */

@@ -1,5 +1,6 @@
 /* sink: blocking connections to PostgreSQL, Redis and Kafka, for sinks and imports. libpq and
- * librdkafka are loaded when a connection is opened, which the server never does. */
+ * librdkafka are loaded only when a connection is opened, so the server process never loads
+ * them. */
 #pragma once
 #include "base/buf.h"
 #include "wire/resp/resp.h"

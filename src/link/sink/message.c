@@ -72,9 +72,9 @@ void sink_encode_change_as_json(const struct feed_change *c, struct buf *out)
 /* Finds the numeric field `name` in a JSON message without parsing it. Returns the field's offset,
  * or the message's length if it is missing.
  *
- * A message has the config's value first, then the numeric fields, then string fields. The search
- * runs backwards, because the config's value may contain a field of the same name. A string cannot
- * cause a false match, because its quotes are escaped. */
+ * The search runs backwards, because the config's value comes earlier in the message and may have a
+ * field of the same name. Only strings follow the numeric fields. They cannot match, because quotes
+ * inside them are escaped. */
 static size_t last_field(struct span text, struct span name)
 {
     for (size_t at = text.len; at-- > 0;)

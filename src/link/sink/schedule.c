@@ -2,8 +2,10 @@
 #include "link/sink/sink.h"
 
 /* Schedules the next run of a periodic task. The pause is `duration_multiplier` times the task's
- * duration, but at least interval_ms. The shorter of the last two durations is used, so that one
- * slow run, which may have waited for a lock or an election, does not cause a very long pause. */
+ * duration, but at least interval_ms.
+ *
+ * The duration is the shorter of the last two runs. Otherwise one run that waited for a lock or an
+ * election would cause a very long pause. */
 void sink_schedule_next_task_run(struct sink_schedule *s, int64_t start_ms, int64_t now_ms,
                                  int64_t interval_ms, int64_t duration_multiplier)
 {

@@ -78,8 +78,8 @@ struct sink_entry {
     struct sink_entry *next, *same_hash;
     struct span environment, key;
     bool flag, present;
-    /* Set during a comparison with the cluster once this entry of the target is accounted for, for
-     * example because the cluster has the same version. */
+    /* Used while the sink compares its target with the cluster. True once the comparison has dealt
+     * with this entry, for example by finding the same version in the cluster. */
     bool verified;
     int64_t version, updated_ms;
     uint64_t digest; /* a hash of the value, in the form in which the target stores it */
