@@ -168,11 +168,10 @@ static void respond_with_large_list(struct call_request *request)
     buf_close(&key);
 }
 
-/* Starts to answer a query whose large response will be encoded on the worker thread.
- *
- * The request is suspended while that thread is busy. It gets a new `run` callback, so that it only
- * has to respond when it resumes. The usual callback could make a blocking query wait for another
- * catalog change. */
+/* Starts to answer a query whose large response will be encoded on the worker thread. If that
+ * thread is busy, the query is suspended and later resumed through its `run` callback. This
+ * function replaces that callback with one that only responds. The original one could make a
+ * blocking query wait for yet another catalog change. */
 static void begin_large_list(struct consul_query *q, uint64_t index)
 {
     static const struct call_ops ops = { .run = respond_with_large_list };

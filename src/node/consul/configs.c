@@ -69,7 +69,7 @@ static void respond_with_error(struct call *call, enum err e, const char *detail
     consul_respond(call, &a);
 }
 
-/* Encodes a document as the value of one key. */
+/* Encodes a config document as the value of a single Consul key. */
 struct entry_encoder {
     struct encoder encoder; /* must be first */
     const struct encoder *document;
@@ -162,9 +162,9 @@ static void respond_with_entries(const struct config_query *c, const struct conf
 
 /* Responds to a blocking query if the configs have changed or the wait has expired.
  *
- * X-Consul-Index is the revision of the last write that may have changed the result. It is normally
- * never lower than the client's ?index. But if ?index exceeds the store's revision even after a
- * read barrier, the cluster was restored from a backup, and ?index is ignored. */
+ * X-Consul-Index is the revision of the last write that may have changed the result, or the
+ * client's ?index if that is higher. An ?index that still exceeds the store's revision after a read
+ * barrier is ignored, because it means that the cluster was restored from a backup. */
 static bool respond(struct config_poll *p, const struct config_poll_result *r)
 {
     struct config_query *c = (struct config_query *)p;

@@ -361,8 +361,9 @@ static void end_wait_for_catalog(struct consul_query *q)
     q->unready_ms = 0;
 }
 
-/* Creating or reading a session needs the catalog, for the session's node and checks. A renewal
- * does not wait for it, because the session could expire meanwhile. */
+/* Runs a key, session or event request. Creating or reading a session first waits until the catalog
+ * is ready, because it needs the session's node and checks. Renewing a session does not wait,
+ * because the session could expire meanwhile. */
 static void run_kv_session_or_event_request(struct consul_query *q)
 {
     enum consul_op op = q->call.op;
@@ -575,8 +576,8 @@ static const struct call_ops indirect_lookup_ops = {
     .describe = describe_indirect_lookup, .run = run, .refused = refused, .gone = gone
 };
 
-/* A lookup needs no permission, because its result is filtered to the services that the caller may
- * read. */
+/* Fills in q->request for a catalog lookup. The lookup needs no permission, because its result is
+ * filtered to the services that the caller may read. */
 static void describe_lookup(struct consul_query *q)
 {
     enum consul_op op = q->call.op;
@@ -589,9 +590,9 @@ static void describe_lookup(struct consul_query *q)
             call_acl_resource_for_key(servers ? CALL_USER : CALL_ANYONE, SPAN(CATALOG_SERVICES));
     bool status = op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
     q->request.unmetered = servers || status;
-    /* An anonymous client that connected before the mesh CA was loaded must normally reconnect, so
-     * that it can present a mesh certificate. Status and datacenter requests are served without
-     * that reconnect, because their responses are the same for all callers. */
+    /* Serve status and datacenter requests even to an anonymous client that connected before the
+     * mesh CA was loaded. Such a client must normally reconnect to present its mesh certificate,
+     * but these responses are the same for all callers. */
     const struct call *call = q->owner;
     q->request.credential_optional = (status || op == CONSUL_CATALOG_DATACENTERS) &&
                                      call->from->predates_mesh_ca && !call->from->certificate.len &&
@@ -887,10 +888,10 @@ static void changed(struct node *n, const struct machine_done *d)
 }
 
 /* Proposes a write that raises X-Consul-Index on all members, after the catalog node of a cluster
- * member has changed. These nodes are not in the store, so changing one creates no revision.
+ * member has changed. These nodes are not in the store, so the change itself creates no revision.
  *
- * The write is skipped if this member had received no catalog query before the change. etcd's
- * clients do not expect a membership change to raise the revision. */
+ * etcd's clients do not expect a membership change to raise the revision. The write is therefore
+ * made only if this member had received a Consul catalog query before the change. */
 static void raise_index_after_member_change(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
@@ -930,9 +931,9 @@ static void installed(struct node *n)
 
 /* Wakes the blocking queries that a catalog change affects.
  *
- * If the catalog node of a cluster member has changed, also clears the response cache and answers
- * all blocking catalog queries. Both rely on X-Consul-Index, which such a change raises only later,
- * and only with a quorum. */
+ * A change to the catalog node of a cluster member needs more. It raises X-Consul-Index only later,
+ * and only with a quorum, so neither the response cache nor blocking queries would notice it now.
+ * In that case, this clears the cache and answers all blocking catalog queries. */
 static void on_catalog_changed(struct node *n, const struct catalog *c)
 {
     uint64_t changes = catalog_member_list_change_count(registry_mutable_catalog(n));

@@ -40,7 +40,8 @@ struct consul_query {
     struct call_request request;
     /* The resource to authorize, for requests that access only one. */
     struct call_resource resource;
-    struct consul_topic *topic; /* NULL unless the query is blocked on a topic */
+    /* The group of blocked queries that this one waits in; NULL if it is not blocked. */
+    struct consul_topic *topic;
     struct consul_query *next, *prev;
     /* For a blocking query on a key prefix: the revision of the change that woke the query, or 0 if
      * it is unknown. With it, the query need not scan the prefix for changes. */
@@ -102,7 +103,8 @@ struct consul_blocking_queries {
     /* The auth revision at which the permissions of all blocked queries were last checked. It is
      * reset to 0 to force another check. */
     uint64_t auth_revision;
-    int64_t remote_loaded_revision; /* the last catalog_regions.loaded_revision that was seen */
+    /* The revision at which the other regions' catalogs were loaded; used to detect a reload. */
+    int64_t remote_loaded_revision;
     int64_t next_auth_check_ms;
     /* Groups of blocked queries (topics), keyed by a hash of what they wait for. */
     struct map topics;
@@ -126,8 +128,8 @@ void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kin
  * nothing new waits again for this long. */
 int64_t consul_remaining_blocking_wait_ms(struct consul_query *q);
 /* Returns how much longer the query may wait for this member to catch up with the client's ?index.
- * This wait shares its deadline with the normal blocking wait, so a query must use only one of the
- * two. */
+ * Do not also call consul_remaining_blocking_wait_ms for the same query, because both use the same
+ * deadline field. */
 int64_t consul_remaining_catch_up_wait_ms(struct consul_query *q);
 /* Forgets which keys have changed recently; call it after loading a checkpoint. Blocking queries
  * then assume that any key may have changed up to the checkpoint's revision. This is necessary
@@ -148,23 +150,23 @@ void consul_wake_queries_on_kv_changes(struct node *n, const struct machine_done
 /* Wakes the queries affected by the last change of `c`, which may be a copy of another region's
  * catalog. */
 void consul_wake_affected_queries(struct node *n, const struct catalog *c);
-/* Adjusts `index`, the X-Consul-Index of a read, if `c` is a copy of another region's catalog. Two
- * limits keep blocking queries from missing a change:
- * - The index is at most that of the store's revision. The copy's own revision can be higher,
- *   because it rises with every loaded key. Another member could later report such a high index for
+/* Returns the X-Consul-Index for a read of catalog `c`. For the local catalog that is `index`. For
+ * a copy of another region's catalog, `index` is clamped so that blocking queries miss no change:
+ * - The upper limit is the index for the store's current revision. The copy's own revision rises
+ *   with every loaded key and can run ahead. Another member could later use such a high index for
  *   different data.
- * - For the list of services, the index is at least that of the revision at which the copy was
- *   loaded. A service may have been deleted at any earlier revision. */
+ * - For the list of services, the lower limit is the index at which the copy was loaded. A service
+ *   may have been deleted at any time before the load. */
 uint64_t consul_clamp_index_for_remote_region_read(const struct consul_query *q,
                                                    const struct catalog *c, uint64_t index);
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
 const struct catalog *consul_get_catalog_for_query(const struct consul_query *q);
-/* Shortens a blocking query's wait after this member has installed a checkpoint. The limit is the
- * time since the installation, but at least 1 s, so it roughly doubles with each wait.
+/* Returns `wait_ms`, capped at the time since this member last installed a checkpoint. The cap is
+ * at least 1 s, and roughly doubles with each wait.
  *
- * Installing a checkpoint ends all blocking queries, and their clients retry. The checkpoint may
- * have changed a client's permissions, and thus its result. X-Consul-Index does not reflect
- * permissions, so the retried query would block for its full wait time. */
+ * A checkpoint can change a client's permissions, and thus its result, without changing
+ * X-Consul-Index. Installing it ends all blocking queries, and the clients retry. Without the cap,
+ * a retry would block for its full wait time before it returned the new result. */
 int64_t consul_cap_blocking_wait_after_checkpoint_load(struct node *n, int64_t wait_ms);
 /* Wakes the blocking queries of users whose permissions have changed. Results are filtered by
  * permission, so they may differ now even though the data has not changed. */
@@ -227,7 +229,8 @@ struct consul_api {
     /* True if the response that the worker thread is encoding must not be cached. This is set when
      * the store is replaced, or when the catalog node of a cluster member changes. */
     bool encoding_is_outdated;
-    /* Number of changes to the catalog nodes of cluster members that have been handled. */
+    /* The catalog's count of changes to the member list, as last seen. A different count means that
+     * the catalog node of a cluster member has changed. */
     uint64_t member_changes;
     /* The store's revision when the catalog node of a cluster member last changed. It is reset to 0
      * once X-Consul-Index has been raised for that change. */
@@ -252,7 +255,8 @@ void consul_encode_catalog_response(struct consul_query *q, const struct catalog
 /* Reserves memory for a response that has grown to `bytes`; see call_reserve_response_memory. */
 enum err consul_reserve_response_memory(void *query, size_t bytes) MUST_CHECK;
 void consul_respond(struct call *call, const struct http_answer *a);
-/* Sends a JSON response indented, at once or later. Only consul_respond calls this (pretty.c). */
+/* Indents a JSON response for ?pretty and sends it. A large one is indented on a worker thread and
+ * sent later. Only consul_respond calls this. */
 void consul_respond_with_pretty_json(struct call *call, const struct http_answer *a);
 /* True if the result differs from what the client already has. */
 bool consul_query_result_has_changed(const struct consul_query *q, const struct catalog *c);
@@ -328,7 +332,7 @@ void consul_session_checks_update_on_kv_changes(struct node *n, const struct mac
 bool consul_evaluate_session_health_checks_step(struct node *n);
 void consul_session_checks_tick(struct node *n);
 /* Finds the instance on Consul node `a` that has the health check `check_id`, on which a session
- * depends. Works like catalog_find_instance_by_check_id. `a` may be NULL. */
+ * depends. Returns NULL if there is none, or if `a` is NULL. */
 const struct catalog_instance *
 consul_find_instance_by_session_check_id(struct node *n, const struct catalog_agent *a,
                                          struct span check_id, size_t *check_index,

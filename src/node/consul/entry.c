@@ -284,9 +284,9 @@ static bool put_check(struct call *call)
 /* True if this request may update instance `i` to `address`, the new address of its Consul node.
  * The caller needs write permission on the instance.
  *
- * Another user's concurrent request may have set the node's address. That user then also needs
- * write permission on the instance. It is checked here because the instance may not have existed
- * when the other request was authorized. */
+ * If `address` was set by another user's concurrent request, that user needs the permission as
+ * well. The other request may not have checked it, because the instance may not have existed
+ * yet. */
 static bool may_follow(struct call *call, const struct catalog_instance *i, struct span address)
 {
     const struct consul_query *q = consul_of(call);
@@ -530,9 +530,9 @@ static bool may_put_instances(struct call *call)
 
 /* Authorizes a registration and starts its writes.
  *
- * The permission on the node must be checked last. That check passes for any caller whose request
- * matches the stored node. A different error from a later check would thus tell the caller that it
- * had guessed the node's address or metadata. */
+ * The permission on the Consul node must be checked last, to keep the node's address and metadata
+ * secret. That check passes for anyone who sends the stored values. If a later check could return a
+ * different error, a caller could use it to confirm a guess. */
 static void register_if_allowed(struct call *call)
 {
     struct http_answer a;

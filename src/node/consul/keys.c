@@ -430,9 +430,9 @@ static enum check_state_kind check_state(struct consul_query *q, struct span id)
         c ? catalog_find_agent(c, SPAN(CATALOG_NS), q->session.agent) : NULL;
     const struct catalog_instance *i =
         consul_find_instance_by_session_check_id(n, a, id, &at, &n->turn);
-    /* A node that has no stored "serfHealth" check is normally treated as healthy. That does not
-     * apply when a `confman agent` creates a session for its own node. The check must then exist,
-     * because its failure is what ends the session when the host dies. */
+    /* Treat a missing "serfHealth" check as passing, unless a `confman agent` is creating a session
+     * for its own node. An agent's session needs a real check, whose failure ends the session when
+     * the host dies. */
     if (!i && span_is(id, CONSUL_HOST_CHECK) &&
         !(q->agent_node.len && span_equal(q->session.agent, q->agent)))
         return CHECK_IMPLIED;
@@ -466,8 +466,8 @@ static bool validate_session_checks(struct consul_query *q)
 }
 
 /* Keeps one user from taking all of the `limit` keys allowed below `prefix`. Returns true if the
- * caller owns at least as many keys as remain free. This cannot happen until half of the keys
- * exist, so counting is skipped before then. */
+ * caller owns at least as many keys as can still be created. That is impossible while fewer than
+ * limit/2 keys exist, so the caller's keys are not counted then. */
 bool consul_caller_reached_key_quota(const struct consul_query *q, struct span prefix, size_t limit)
 {
     struct node *n = q->owner->node;

@@ -197,9 +197,9 @@ void consul_session_checks_update_on_kv_changes(struct node *n, const struct mac
 
 /* ---- ending sessions ---- */
 
-/* Ignores a service's check with the ID "serfHealth" (CONSUL_HOST_CHECK), which earlier releases
- * allowed. That ID stands for the node's heartbeat. A user who may only write a service could
- * otherwise control the node's sessions. */
+/* The check ID "serfHealth" (CONSUL_HOST_CHECK) is reserved for a node's heartbeat, but earlier
+ * releases let services use it. This lookup ignores such service checks. Otherwise, permission to
+ * write a service would give control over the node's sessions. */
 const struct catalog_instance *
 consul_find_instance_by_session_check_id(struct node *n, const struct catalog_agent *a,
                                          struct span check_id, size_t *check_index,
@@ -226,8 +226,8 @@ static bool has_failed(struct node *n, const struct session_check *c)
     arena_reset(&index_of(n)->scratch);
     const struct catalog_instance *i =
         consul_find_instance_by_session_check_id(n, a, c->id, &at, &index_of(n)->scratch);
-    /* A missing check counts as failed. The exception is the node's heartbeat check, if it was
-     * never stored. */
+    /* A missing check counts as failed, except for the "serfHealth" check of a node that never had
+     * one. */
     if (!i)
         return c->was_stored || !span_is(c->id, CONSUL_HOST_CHECK);
     return catalog_get_check_status(i, at) == CATALOG_CRITICAL;

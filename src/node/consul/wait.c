@@ -1,5 +1,5 @@
-/* Consul's blocking queries: groups waiting queries by topic and wakes them when their topic
- * changes. */
+/* Consul's blocking queries. Queries that wait for the same data form a group, called a topic, and
+ * are woken together when that data changes. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "core/auth/auth.h"
@@ -310,12 +310,12 @@ void consul_wake_queries_on_remote_catalog_reload(struct node *n)
     consul_recheck_all_queries(n);
 }
 
-/* Wakes a blocking query if its user's permissions have changed. It first waits until two
- * consecutive calls see the same permissions.
+/* Wakes a blocking query once its user's permissions have changed and then stayed the same for two
+ * consecutive calls.
  *
- * The wait is needed below cluster version MACHINE_LEVEL_AUTH_UPDATE, where a role update first
- * revokes the old permissions and then grants the new ones. A query that was woken in between could
- * wrongly return an empty list. */
+ * The delay avoids waking the query in the middle of a role update, when it could wrongly return an
+ * empty list. Below cluster version MACHINE_LEVEL_AUTH_UPDATE, such an update first revokes the old
+ * permissions and then grants the new ones. */
 static void check_permissions(struct node *n, struct consul_query *q)
 {
     uint64_t stamp = auth_permissions_stamp(n->machine.auth, q->request.user);

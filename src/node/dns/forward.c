@@ -25,7 +25,7 @@ struct dns_waiter {
     uint8_t bytes[];
 };
 
-/* One question on its way through the recursors. */
+/* One forwarded DNS query, which is sent to the recursors in turn until one answers. */
 struct dns_exchange {
     struct dns_server *server;
     struct dns_exchange *next, **place;

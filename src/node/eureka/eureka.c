@@ -105,10 +105,10 @@ static void write_cache_key(const struct eureka_query *q, struct buf *out)
     buf_span(out, q->request.user);
 }
 
-/* Returns the catalog revision under which the list of all services is cached. The revision is held
- * constant in two cases:
- * - Before until_ms, so that a large list is not encoded too often.
- * - While the worker thread encodes a list, so that the waiting requests find it in the cache. */
+/* Returns the catalog revision under which the list of all services is cached. This is the current
+ * revision, except in two cases where the previous result is returned again:
+ * - A large list was encoded recently (until_ms), and should not be encoded again yet.
+ * - The worker thread is encoding a list, which the waiting requests must find in the cache. */
 static uint64_t list_revision(struct node *n, const struct catalog *c)
 {
     struct eureka_api *d = n->state.eureka;
@@ -266,10 +266,9 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
                                          : (int64_t)list_revision(n, c)),
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
-    /* Provisional writes change the catalog without a new revision, but must still invalidate the
-     * cached response. So mix in the blocking index for revision 0, which depends only on
-     * provisional writes. If they are dropped instead of committed, this index stays raised until
-     * the namespace's revision advances. */
+    /* Make provisional writes invalidate the cached response, although they create no revision.
+     * With revision 0, the blocking index below depends only on provisional writes. Dropping those
+     * writes does not lower it again until the namespace's revision advances. */
     state[1] ^= catalog_blocking_query_index(c, SPAN(CATALOG_NS), SPAN_NONE, 0) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
@@ -307,8 +306,8 @@ static void run(struct call_request *request)
 }
 
 /* Decodes and submits a Eureka request. A write is authorized before its instance is looked up, so
- * a refusal does not reveal whether the instance exists. registry_submit_catalog_write applies the
- * rate limits and, for a heartbeat, waits for the read index. */
+ * a refusal does not reveal whether the instance exists. Rate limits for writes, and a heartbeat's
+ * wait for a read index, are left to registry_submit_catalog_write. */
 static void decode(struct call *call)
 {
     static const struct call_ops ops = { .run = run, .refused = refused };

@@ -30,8 +30,9 @@ enum {
 
 struct eureka_api {
     struct response_cache shares;
-    /* Encoding thousands of instances is slow. So a large list of all services is cached as of
-     * `revision`, which was current at `revision_ms`, and served unchanged until `until_ms`. */
+    /* A large list of all services is slow to encode, so the cached list is served until `until_ms`
+     * even if the catalog changes. `revision` is the list's catalog revision, and `revision_ms` is
+     * when that revision was last seen to be current. */
     int64_t revision, revision_ms, until_ms;
     /* The large response that the worker thread is encoding, or NULL. Only one is encoded at a
      * time, to limit the memory used for copies of the catalog. */

@@ -24,8 +24,8 @@ static void find_copies(struct eureka_query *q, struct span id, struct span host
     const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
     struct catalog_record r;
     q->n_copies = 0;
-    /* A requested ID that is longer than the stored `id` has the form HOST:ID. Such a request
-     * concerns only that host, so do not search the others. */
+    /* Skip the search if the request names one host, by using an ID of the form HOST:ID. That form
+     * is recognized by being longer than the stored `id`. */
     if (!s || q->call.id.len > id.len)
         return;
     struct catalog_list all = catalog_service_instances_with_id(s, id, SPAN_NONE);
@@ -49,13 +49,12 @@ static struct catalog_write make_write(struct eureka_query *q, const struct cata
 
 static void change_copies(struct eureka_query *q);
 
-/* Called with the result `e` of writing an instance's status override on one host. Finds the other
- * hosts from which the instance is registered. "Not found" on the first host is not an error if
- * there are others.
+/* After an instance's status override was written on one host, with result `e`, finds the other
+ * hosts from which the instance is registered. If there are any, a "not found" in `e` is ignored.
  *
- * Searching after the write ensures that a concurrent registration from a new host gets the
- * override. Either the search finds that registration, or it commits later and inherits the
- * override (see moved_from). */
+ * The search comes after the write so that a concurrent registration from a new host cannot miss
+ * the override. If the registration commits first, the search finds it. If it commits later, it
+ * inherits the override (see moved_from). */
 static enum err find_copies_after_override(struct eureka_query *q, enum err e)
 {
     if (e != ERR_OK && e != ERR_INSTANCE_NOT_FOUND)
@@ -161,10 +160,10 @@ static void on_registered(struct call *call, enum err e)
         finish(call, e);
 }
 
-/* Registers q->record. If `anew` is set, it replaces the old record entirely.
+/* Writes q->record to the catalog. If `anew` is set, it replaces the old record entirely.
  *
- * A registration may be accepted provisionally, but an edit of the stored record needs a quorum. An
- * edit also writes back the unchanged fields, which could be stale by the time of the merge. */
+ * Only a Eureka registration may be accepted without a quorum. Other requests edit the stored
+ * record and write all of it back, so a late merge could bring back outdated fields. */
 static void rewrite(struct eureka_query *q, struct span agent, bool anew, registry_revise *revise)
 {
     struct catalog_write ask = { .op = CATALOG_REGISTER,
@@ -225,12 +224,13 @@ static bool has_foreign_owner(struct eureka_query *q, struct span vip)
     return found;
 }
 
-/* True if `vip`, a name under which Eureka clients look up instances, is taken by a service that
- * the caller may not register. A service takes both its own name and its VIP addresses. If `vip` is
- * still free, it is added to q->claimed.
+/* True if `vip` is taken by a service that the caller may not register. A VIP address is a name
+ * under which Eureka clients look up instances. It is taken if a service has it as its name or as a
+ * VIP address. If `vip` is free, it is added to q->claimed.
  *
- * If the caller's service already uses `vip`, it loses it only to a stronger claim. The other
- * service must be named `vip`, or have been registered by a user with permission for that name. */
+ * If the caller's service already uses `vip`, another service counts in only two cases:
+ * - That service is named `vip`.
+ * - It uses `vip`, and was registered by a user who may register a service of that name. */
 static bool is_foreign_vip(struct eureka_query *q, struct span vip)
 {
     struct node *n = q->owner->node;
@@ -314,9 +314,8 @@ static enum err build_registration(struct call *call, const struct catalog_insta
     }
     if (!reason.len && info.overridden != EUREKA_UP && info.overridden != EUREKA_UNKNOWN)
         reason = span_text(eureka_status_text(info.overridden));
-    /* If the stored instance is already in maintenance mode, leave the mode out of this write.
-     * Re-registering keeps it anyway, and writing it again could undo a concurrent request that
-     * ends it. */
+    /* Do not set maintenance mode if the instance is already in it. A registration keeps the mode
+     * anyway, and setting it again could undo a concurrent request to end the maintenance. */
     bool stays = stored && stored->own == CATALOG_MAINTENANCE;
     write->text = stays ? SPAN_NONE : arena_copy(&call->arena, reason);
     return build_record(q, &info);

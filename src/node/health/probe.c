@@ -218,9 +218,9 @@ static void dial_redirect(void *context)
 {
     struct probe *p = context;
     const char *why = probe_resolve_target(p);
-    /* Hide the redirect's destination if the check's output may not quote responses
-     * (`status_only`). That restriction is decided for each address. If the destination could not
-     * be resolved, the decision for the redirecting host still applies. */
+    /* Keep the redirect's destination out of the check's output if responses may not be quoted
+     * (`status_only`). Resolving the destination has just set that flag. If resolving failed, the
+     * flag still has its value for the host that sent the redirect. */
     struct span to = p->words.status_only ? SPAN("another address") : p->target.authority;
     if (p->resolving)
         loop_timer_set(p->node->loop, &p->lookup,

@@ -75,11 +75,13 @@ static bool is_member_port(struct node *n, const struct catalog_address *a, uint
 
 /* Copies the addresses of the instance and its node to p->owner.
  *
- * Also sets `trusts_home`, which allows probing the node's address even if it is special, such as
- * loopback or link-local. The node must be identified by its IP address rather than by a name, and
- * the address must be loopback or a cluster member's. Other addresses may be forged: earlier
- * releases treated a client-chosen node name that looked like an IP address as the client's real
- * address. */
+ * Special addresses, such as loopback or link-local, may be probed only if `trusts_home` is set.
+ * This function sets it if both of these hold:
+ * - The node is identified by its IP address, not by a name.
+ * - That address is loopback or belongs to a cluster member.
+ *
+ * Any other address may be forged. In earlier releases, a client could give its node a name that
+ * looked like an IP address, and the name was taken for the client's real address. */
 void probe_copy_instance_addresses(struct probe *p, const struct catalog_instance *i)
 {
     const struct catalog_agent *agent = i->agent;
@@ -112,9 +114,9 @@ static bool may_probe_home(const struct probe_owner *o)
 bool probe_target_belongs_to_instance(const struct probe_owner *o, struct span name,
                                       struct catalog_address *a)
 {
-    /* A loopback target means the instance's own host. A host name that resolves to loopback is
-     * accepted only if the instance runs on this member's host. This member resolved the name, and
-     * it may mean something else on another host. */
+    /* A loopback target stands for the instance's own host. If the target is a host name that this
+     * member resolved to loopback, the instance must run on this member's host. On other hosts, the
+     * name may resolve differently. */
     if (means_this_host(a) && may_probe_home(o) && (!name.len || o->is_local)) {
         /* Keep the target's address family, because a local instance may listen on only one of
          * 127.0.0.1 and ::1. */

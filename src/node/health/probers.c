@@ -42,10 +42,10 @@ static bool is_ready_leader(const struct node *n)
 
 /* ---- running probes ---- */
 
-/* True if this member should run the health check. That is normally the case if the check is
- * assigned to this member, or if this member was chosen to confirm a timeout that another member
- * reported. A member that has lost the quorum and accepts provisional writes runs all checks
- * itself. */
+/* True if this member should run the health check. The main cases are:
+ * - The check is assigned to this member.
+ * - This member was chosen to confirm another member's probe timeout.
+ * - This member has no quorum and accepts provisional writes, so it runs all checks itself. */
 static bool is_assigned_here(struct node *n, const struct catalog_check_timer *t)
 {
     const struct catalog *c = n->state.health->catalog;

@@ -120,8 +120,9 @@ static void request_ages(struct node *n, uint64_t id)
     m->answered = !supports_heartbeats(n, id) || !peers_send(n, id, &f);
 }
 
-/* Asks the members when they last received each heartbeat. Members that connect later are asked
- * too, because they may have received heartbeats meanwhile. */
+/* Asks the other members when they last received each TTL check's heartbeat, once per member and
+ * term. This includes members that connect late, because they may have received heartbeats while
+ * disconnected. */
 static void request_all_ages(struct node *n)
 {
     struct heartbeats *h = &n->state.health->heartbeats;

@@ -79,9 +79,8 @@ void registry_purge_expired_instances_step(struct node *n)
      * writes, which it accepted without a quorum. Without the tombstone, merging an older
      * provisional registration would bring the instance back. */
     bool keeps_tombstones = registry_any_member_may_hold_provisional_writes(n);
-    /* Keep the revocation records of expired tokens too, while writes that were accepted without a
-     * quorum may still be merged. The merge uses these records to check whether a write's token was
-     * revoked before it expired. */
+    /* While provisional writes may remain, keep the revocation records of expired tokens. A merge
+     * needs them to check whether the writer's token was revoked before it expired. */
     revocations_keep_expired(n, keeps_tombstones);
     d->lists_due = true;
     if (!replica_clock_is_trusted(n))

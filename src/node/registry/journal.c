@@ -63,9 +63,9 @@ static void load(struct node *n, struct span all)
     slog(damaged ? SLOG_WARN : SLOG_INFO, "read the journal of provisional registry writes",
          "entries=%zu damaged_blocks=%zu",
          provisional_writes_get_stats(registry_get_provisional_writes(n))->entries, damaged);
-    /* The journal file may end in a partly written batch, so the next write must replace the file
-     * instead of appending. An impossible merge count forces that, because the file is replaced
-     * whenever its count is out of date. */
+    /* Make the next write replace the journal file instead of appending, because the file may end
+     * in a partly written batch. The file is replaced whenever `merges` differs from the real
+     * number of merges, so set it to an impossible value. */
     journal_of(n)->merges = UINT64_MAX;
 }
 

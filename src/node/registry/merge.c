@@ -41,12 +41,13 @@ static void on_replied(struct waiter *t, const struct reply *reply)
     merging_of(n)->proposals--;
 }
 
-/* Lets a merge of provisional writes exceed quotas and use a full store's space reserve. The merge
- * must not be refused, because its writes were already acknowledged. Until it commits, the instance
- * also gets no health results, and other members cannot deregister it.
+/* Lets a merge of provisional writes exceed quotas and use a full store's space reserve.
  *
- * By default a merge gets the lowest priority in the reserve, RESERVE_LOGIN. That leaves space for
- * health changes and emergency writes. */
+ * A merge must not be refused, because its writes were already acknowledged. Also, an instance with
+ * unmerged writes gets no health results and cannot be deregistered by other members.
+ *
+ * The default priority in the reserve is the lowest (RESERVE_LOGIN), which leaves space for health
+ * changes and emergency writes. */
 static struct request_reserve reserve_for_merge(struct node *n, const struct request *r)
 {
     enum reserve_class class =
@@ -64,8 +65,8 @@ static void propose(struct node *n, const struct provisional_merge *m)
     *p = (struct merge_proposal){ { .ops = &ops }, n, m->newest, m->losers, m->group.len };
     memcpy(p->group, m->group.data, m->group.len);
     r.author = m->author.len ? m->author : r.author;
-    /* A full store has reserve space for merges. Do not use it while the cluster cannot commit
-     * anything, because each retry would only use up log space. */
+    /* Let the merge use the space reserve, unless the cluster currently cannot commit. Retries of
+     * the merge would then only use up log space. */
     if (request_cost(&r) && !replica_quorum_is_stalled(n))
         r.reserve = reserve_for_merge(n, &r);
     /* Below cluster version MACHINE_LEVEL_RESERVE, a quota or an alarm can refuse the merge, but

@@ -145,23 +145,25 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
     p->copied = j->last;
 }
 
-/* True if a peer's frames may have been delayed by a network partition. TCP delivers such frames
- * when the partition heals. A delayed "I accepted this write 1 s ago" would make an old write look
- * newer than our provisional writes.
+/* True if frames that a peer sent during a network partition may still be arriving. TCP delivers
+ * them when the partition heals. A late "I accepted this write 1 s ago" would make an old write
+ * look newer than our provisional writes.
  *
- * `round_trip_ms` is the send time of our last request that the peer has answered. If that is after
- * the partition, no delayed frames remain, because they arrive before the answer. */
+ * Frames arrive in order, so none are left once the peer has answered a request that we sent after
+ * the partition. `round_trip_ms` is the time at which we sent the last answered request. */
 static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
 {
     return !registry_provisional_write_queue_is_empty(n) &&
            (round_trip_ms <= state(n)->no_leader_ms || round_trip_ms <= state(n)->no_quorum_ms);
 }
 
-/* True if a peer's report of a write's age ("I accepted this write 1 s ago") must be dropped. A
- * report that a network partition has delayed would make the write look newer than it is.
+/* True if frame `f` must be dropped because a network partition may have delayed it. This concerns
+ * a peer's unsolicited report of a write's age ("I accepted this write 1 s ago"). A delayed report
+ * would make the write look newer than it is.
  *
- * Only unsolicited reports are dropped, and only if the merge will get the same age by querying the
- * peer. That holds if the merge's query includes this write, or has not been sent yet. */
+ * A report is dropped only if we will learn the age anyway. Before merging our provisional writes,
+ * we query the peers for such ages. So the report is dropped if that query includes this write, or
+ * has not been sent yet. */
 static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)
@@ -221,13 +223,12 @@ static bool lacks_a_member(struct node *n)
 }
 
 /* Records when a client reported a TTL check's status. Another member may have accepted a different
- * status without a quorum. Before committing that status, it asks for this time to decide which is
- * newer.
+ * status without a quorum. Before merging, that member queries us for this time, to decide which
+ * status is newer.
  *
- * If the status is not passing and some member is unreachable, the time is also broadcast at once,
- * because this member may stop before it is asked. That is never done for a passing status. If the
- * message were delayed, the status would look newer than it is and could override a later
- * failure. */
+ * We may stop before the query comes. So while any member is unreachable, the time of a warning or
+ * critical status is also broadcast at once. The time of a passing status is never broadcast: a
+ * delayed message would make it look too new, and it could override a later failure. */
 void registry_record_ttl_check_update_time(struct node *n, const struct catalog_write *w,
                                            const struct catalog_key_parts *key_parts,
                                            int64_t accepted_ms)

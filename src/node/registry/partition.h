@@ -27,9 +27,9 @@ struct registry_journal {
     struct node *node;
     struct worker *worker; /* NULL after shutdown */
     struct journal_wait *waits;
-    /* The version of the journal file, including any disk write in progress. `newest` is the
-     * sequence number of the last provisional write, and `merges` is the number of merges so far.
-     * The file must be updated when these differ from the values in provisional_stats. */
+    /* How up to date the journal file is, counting any disk write in progress. `newest` is the
+     * sequence number of the last provisional write that it covers, and `merges` is the number of
+     * merges that it reflects. The file needs updating if either differs from provisional_stats. */
     uint64_t newest, merges;
     uint64_t size; /* file size; 0 makes the next job replace the file */
     struct buf batch;
@@ -73,8 +73,8 @@ struct partition_peer {
     /* Our position in the peer's journal of provisional writes: the random ID of the peer's
      * process, and the number of the last entry that we copied. */
     uint64_t process, copied;
-    /* The send time of our newest age query that this peer has answered. An age query asks how long
-     * ago the peer accepted certain writes (merge.c). */
+    /* When we sent the latest query that this peer has answered. These queries ask how long ago the
+     * peer accepted writes that conflict with our provisional writes (merge.c). */
     int64_t answered_ms;
 };
 
@@ -88,17 +88,17 @@ struct partition {
      * registry write, so that the receiver can tell whether that write is newer than its own
      * provisional writes. */
     struct buf ages;
-    /* A random ID, new for each start of the server. Other members copy the writes that we accept
-     * without a quorum, and remember the number of the last one that they copied. They store this
-     * ID with it, because numbers from before and after a restart cannot be compared. */
+    /* A random ID that changes at each start of this server. Other members copy our provisional
+     * writes and remember the sequence number of the last one. The ID lets them detect a restart,
+     * after which that number no longer applies. */
     uint64_t process;
     int64_t no_leader_ms; /* when this member last had no leader */
     int64_t no_quorum_ms; /* when a write last became provisional for lack of a quorum */
     /* Recent counts of heartbeats and successful probes (`good`), and of failed probes (`bad`). If
      * most results are bad, this member suspects its own network and not the instances. */
     uint64_t good, bad;
-    /* On the leader: the time since which it has had contact with all members, and the term in
-     * which that was observed. */
+    /* On the leader: since when all members have been reachable. It is valid only for the Raft term
+     * `complete_term`. */
     int64_t complete_ms;
     uint64_t complete_term;
     unsigned sweeps;
@@ -107,8 +107,8 @@ struct partition {
 /* True if the cluster has other members and its version supports provisional writes. */
 bool registry_supports_writes_without_quorum(const struct node *n);
 struct provisional *registry_get_provisional_writes(struct node *n);
-/* Like registry_get_provisional_writes, for operations that change the catalog.
- * registry_notify_watchers_of_provisional_writes must follow. */
+/* Returns the provisional writes, for an operation that changes the catalog. Afterwards, call
+ * registry_notify_watchers_of_provisional_writes. */
 struct provisional *registry_get_mutable_provisional_writes(struct node *n);
 void registry_notify_watchers_of_provisional_writes(struct node *n);
 bool registry_provisional_write_queue_is_empty(const struct node *n);
@@ -125,13 +125,14 @@ void registry_broadcast_to_peers(struct node *n, const struct peer_frame *f);
 void registry_record_write_time_for_conflict_check(struct node *n, const struct catalog_write *w,
                                                    const struct catalog_key_parts *key_parts,
                                                    int64_t accepted_ms, bool write_was_noop);
-/* Like registry_record_write_time_for_conflict_check, for a TTL check update that is not in the
- * journal. */
+/* Records when this member accepted a TTL check update that it did not journal. A later merge uses
+ * the time to decide whether this update or a provisional one is newer. */
 void registry_record_ttl_check_update_time(struct node *n, const struct catalog_write *w,
                                            const struct catalog_key_parts *key_parts,
                                            int64_t accepted_ms);
 /* True if a member may still have provisional writes to merge. The leader calls it each second. */
 bool registry_any_member_may_hold_provisional_writes(struct node *n);
-/* Returns how long this leader has been in contact with all members, as last observed by
- * registry_any_member_may_hold_provisional_writes. Returns INT64_MAX if it is the only member. */
+/* Returns how long this leader has been in unbroken contact with all members, or INT64_MAX if it is
+ * the only member. Call registry_any_member_may_hold_provisional_writes first, because that is what
+ * checks the contact. */
 int64_t registry_ms_since_all_members_became_reachable(const struct node *n);

@@ -42,8 +42,8 @@ struct remote {
     struct node *node;
     struct mirror mirrors[REGIONS_MAX];
     struct catalog_region items[REGIONS_MAX];
-    /* The remote catalogs that queries may use: those of the first `view.n` mirrors. The other
-     * mirrors are still loading. */
+    /* The other regions' catalogs that queries may use. They are the first `view.n` entries of
+     * `mirrors`; later entries are still loading. */
     struct catalog_regions view;
     size_t n_mirrors;
     bool loaded;      /* The first load is complete. */
@@ -309,8 +309,8 @@ static bool update_avoided(struct remote *r, enum region_health health, struct s
     return s->avoided;
 }
 
-/* Returns how stale our copy of a region's catalog may be. If that is unknown, returns the time
- * since the mirror was opened, which is a lower bound. */
+/* Returns how stale our copy `m` of a region's catalog may be. If the staleness is unknown, returns
+ * a lower bound: the time since we created the copy. */
 static int64_t age_of_copy_ms(const struct remote *r, const struct mirror *m)
 {
     int64_t ms = registry_remote_staleness_ms(r->node, span_text(m->name));
@@ -332,8 +332,8 @@ static void rank(struct remote *r)
         enum region_health health = region_health_status(r->node, name).health;
         int64_t silence = region_ms_since_heartbeat(r->node, name);
         int64_t age = longer(silence, age_of_copy_ms(r, &r->mirrors[i]));
-        /* Rank the region without regard to replication lag, because the cause of the lag may be in
-         * our own region. */
+        /* Treat the region as away only if it is silent or its catalog is read-only. Replication
+         * lag does not count, because our own region may be the cause. */
         int64_t away = longer(silence, region_ms_since_catalog_became_read_only(r->node, name));
         int64_t distance =
             away > CATALOG_AWAY_MS ? away : region_round_trip_us(r->node, name) / DISTANCE_STEP_US;
@@ -390,9 +390,9 @@ static void open_mirrors(struct node *n, struct span self)
     buf_open(&r->loading, &n->alloc);
 }
 
-/* True if the catalog that region `x` has published may date from before `x` was removed from the
- * federation. Only `x` itself can update that catalog, so it may list instances that were
- * deregistered long ago. */
+/* True if region `x` was once removed from the federation, and has not published its services since
+ * it rejoined. Its stored catalog may then list instances that were deregistered long ago, because
+ * no other region can update that catalog. */
 static bool predates_removal(struct node *n, const struct region_table *t,
                              const struct region_info *x)
 {

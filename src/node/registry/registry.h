@@ -14,9 +14,9 @@ struct subsystem;
 /* Returns the service catalog, or NULL if this member has no state yet or is still building the
  * catalog. On NULL, callers respond with HTTP 503 or DNS SERVFAIL. */
 const struct catalog *registry_get_catalog_if_ready(const struct node *n);
-/* Expires the catalog's history of provisional values; call it periodically. After a provisional
- * value is replaced, merged or dropped, the catalog keeps reporting it from that history for
- * `periods` calls. */
+/* Discards old values of provisional writes; call it periodically. The catalog keeps such a value
+ * in a history after it is replaced, merged or dropped. The value is discarded once this function
+ * has been called `periods` more times. */
 void registry_forget_old_provisional_values(struct node *n, unsigned periods);
 /* Returns the catalogs of the other regions, or NULL if this is not a region or they are still
  * loading. */
@@ -67,8 +67,8 @@ struct call_resource registry_acl_resource_for_lookup(struct span ns, struct spa
 bool registry_authorize_read(const struct call_request *request, struct span ns,
                              struct span service);
 /* Returns the consistency level for a registry write. With authentication enabled, the write waits
- * for a read index, which the credential check needs anyway. Otherwise the write is proposed at
- * once, so it commits even if this member can send messages but not receive them. */
+ * for a read index, which is needed to check its credential. Without authentication it does not
+ * wait. It can then commit even if this member can only send messages, not receive them. */
 enum call_consistency registry_consistency_level_for_writes(const struct node *n);
 
 /* ---- writing ---- */

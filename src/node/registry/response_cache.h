@@ -36,8 +36,8 @@ response_cache_find_or_create_entry(struct response_cache *cache, struct alloc *
 bool response_cache_finalize_entry_and_maybe_gzip(struct response_cache *cache,
                                                   struct response_cache_entry *entry,
                                                   bool accepts_gzip);
-/* Called instead of response_cache_finalize_entry_and_maybe_gzip if the response could not be
- * written. */
+/* Discards a new cache entry whose body could not be written. Do not finalize the entry
+ * afterwards. */
 void response_cache_abandon_entry(struct response_cache *cache, struct response_cache_entry *entry);
 void response_cache_clear(struct response_cache *cache);
 /* Returns the entry for `key`, whatever its version, or NULL. */

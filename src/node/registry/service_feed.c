@@ -133,13 +133,13 @@ static void refresh_feed(struct node *n, struct feed *f)
     struct service_sent_state now;
     struct arena scratch, memory;
     struct buf b;
-    /* Send no update until the service's full state has been sent once.
+    /* Skip the update in two cases:
+     * - The service's full state has not been sent yet.
+     * - The service needs other regions' catalogs, and this member is loading them. No change is
+     *   lost, because all feeds are refreshed after the load.
      *
-     * Also send none while the service needs other regions' catalogs that this member is loading.
-     * No change is lost, because all feeds are refreshed after the load.
-     *
-     * Do not wait for catalogs that a joining region has yet to receive. Joining can take long, and
-     * subscribers must learn that their local instances are gone. */
+     * A joining region does send updates before it has received those catalogs. Joining can take
+     * long, and subscribers must learn when local instances are gone. */
     if (!f->has_told || (!registry_remote_catalogs(n) && awaits_remote_catalogs(n, f)))
         return;
     buf_open(&b, &n->alloc);
@@ -189,8 +189,8 @@ static struct span encode_full_state(struct node *n, struct feed *f)
     return buf_all(&all->full_state);
 }
 
-/* Sends the full state to a subscriber that is behind. If the subscriber must wait longer, moves it
- * to the end of the list. */
+/* Sends the service's full state to a subscriber that is waiting for it. If that is not possible
+ * yet, moves the subscriber to the end of the waiting list. */
 static void try_to_catch_up(struct node *n, struct push_feed *u)
 {
     if (!push_has_queue_space(u->stream) || awaits_remote_catalogs(n, u->of)) {

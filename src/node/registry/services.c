@@ -127,8 +127,8 @@ static void refuse_write(struct call *call, enum err e)
         detail = call->rest->service->verb == SERVICE_HEARTBEAT
                      ? "no instance with this ID waits for a heartbeat: register it again"
                      : "no instance is registered with this ID";
-    /* The caller was already authorized for the service in its request. So the write was probably
-     * denied because it would change another service with the same instance or check ID. */
+    /* The caller has permission for the service that it is registering. A denial therefore probably
+     * means that another service already uses the instance ID or a check ID. */
     if (e == ERR_PERMISSION_DENIED && call->rest->service->verb == SERVICE_REGISTER)
         detail = "permission denied: if another service on this host uses this instance ID or "
                  "check ID, choose another ID";
@@ -270,8 +270,8 @@ static const char *complete_registration(struct call *call, struct service_reque
 }
 
 /* Handles a REST request for services. A write is authorized before its instance is looked up, so a
- * refusal does not reveal whether the instance exists. registry_submit_catalog_write applies the
- * rate limits and, for a heartbeat, waits for the read index. */
+ * refusal does not reveal whether the instance exists. Rate limits for writes, and a heartbeat's
+ * wait for a read index, are left to registry_submit_catalog_write. */
 void services_handle_rest(struct call *call)
 {
     struct service_request *s = call->rest->service;

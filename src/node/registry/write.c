@@ -41,10 +41,11 @@ struct registry_work {
     bool journaled; /* True once the write is in the in-memory journal. */
 };
 
-/* Gives the request pipeline the instance's key, for rate limiting only. The key cannot be
- * authorized yet: it contains the service name, which is unknown for an unregistered instance.
- * Permissions are checked later, on the keys that the write changes, or on the instance if it
- * changes none. */
+/* Gives the instance's key to the request pipeline, for rate limiting only.
+ *
+ * Permissions cannot be checked yet, because the key contains the service name, which is unknown
+ * for an unregistered instance. They are checked later on the keys that the write changes. If the
+ * write changes nothing, they are checked on the instance's key. */
 static enum err describe(struct call_request *request)
 {
     struct registry_work *w = request->context;
@@ -150,12 +151,12 @@ static void stored(struct journal_wait *wait, enum err e)
     finish(w, w->repeats_passing ? ERR_OK : e);
 }
 
-/* Suspends a write until this member's provisional writes are merged. This is used if the journal
- * is full, or if the write must not overtake them. The merge may come soon, because this member has
- * a leader or had one recently.
+/* Suspends a write until this member's provisional writes are merged. A write waits like this if
+ * the journal is full, or to keep its place behind earlier provisional writes. Waiting is
+ * worthwhile because this member has a leader or had one recently.
  *
- * If the wait takes too long, the error is ERR_TIMEOUT (outcome unknown), because the write may
- * already have been proposed and could still commit. */
+ * After REQUEST_TIMEOUT_MS, the write fails with ERR_TIMEOUT (outcome unknown), because an earlier
+ * attempt may still commit. */
 static void await_merge(struct registry_work *w)
 {
     enum { RETRY_MS = 100 };
@@ -175,9 +176,9 @@ static void add_to_journal(struct registry_work *w)
                                          .extended = n->machine.level >= MACHINE_LEVEL_CALLERS,
                                          .credential =
                                              credential_encode_id_for_revocation_check(w->call) };
-    /* Record when a write found no quorum. This may be the only sign of a partition that heals
-     * before this member misses its leader. Skip this if the write is provisional only because it
-     * must follow the instance's earlier provisional writes. */
+    /* Remember that there was no quorum at this time. After a short partition, this member may have
+     * no other sign of it, because it never lost its leader. Skip this if the write is provisional
+     * only to keep it behind the instance's earlier provisional writes. */
     if (!provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask) ||
         !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
@@ -378,8 +379,8 @@ static void refused(struct call_request *request, enum err e)
 static void succeed(struct registry_work *w, bool repeat)
 {
     struct node *n = w->call->node;
-    /* Drop the record that a read-modify-write has built, because the conflict tracking below
-     * expects only what the client sent. The built record may contain other health checks. It may
+    /* Drop the instance record that the `revise` callback has built. The conflict tracking below
+     * needs what the client sent, and this record may contain other health checks. The record may
      * also point into the stored value that this write has just replaced. */
     if (w->revise)
         w->ask.record = NULL;
@@ -446,9 +447,9 @@ static void commit(struct registry_work *w, const struct txn *t)
     call_commit(&w->commit, &r);
 }
 
-/* True if this member's state is recent enough to handle the heartbeat. Otherwise records the
- * heartbeat's time and starts waiting for a read index, because another member may have changed the
- * check's status. An up-to-date leader skips the wait in the common case of a "passing"
+/* True if this member's state is recent enough to handle the heartbeat. That normally takes a read
+ * index, because another member may have changed the check's status. This function then records the
+ * heartbeat's time and starts the wait. An up-to-date leader needs no read index for a "passing"
  * heartbeat. */
 static bool heartbeat_is_current(struct registry_work *w)
 {
@@ -562,7 +563,8 @@ static enum call_consistency consistency_of(const struct registry_work *w)
     if (w->ask.op == CATALOG_CHECK_UPDATE)
         return CALL_LOCAL;
     if (may_be_provisional(w) && replica_is_stalled_but_quorum_is_not(w->call->node))
-        /* This member is stalled. Choose the level at which the pipeline refuses the write. */
+        /* This member is stalled while the others have a quorum, so it must refuse the write.
+         * CALL_AVAILABLE makes the pipeline do that. */
         return CALL_AVAILABLE;
     if (registry_get_catalog_if_ready(w->call->node) && must_be_provisional(w))
         return CALL_LOCAL;
