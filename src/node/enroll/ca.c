@@ -215,8 +215,8 @@ static void write_ca(struct enroll_call *c, const char *name, struct span certif
     jsonw_object_end(&c->w);
 }
 
-/* Returns a message about a machine of this cluster that may not yet have a certificate from the CA
- * with this fingerprint, or NULL if there is none. */
+/* Looks for a member or joining machine that may still lack a certificate from the CA with this
+ * fingerprint. Returns an error message that names it, or NULL if there is none. */
 static const char *find_outdated_machine(struct node *n, struct span fingerprint)
 {
     const struct cluster *cluster = replica_members(n);
@@ -306,7 +306,8 @@ static char *list_known_hosts(struct node *n, struct arena *arena)
     return arena_text(arena, arena_take(arena, &b));
 }
 
-/* Returns NULL, or why a certificate for these hosts is rejected. */
+/* Signs a test certificate for `hosts` with the new CA and verifies it. Returns NULL on success, or
+ * else the reason for the failure. */
 static const char *try_hosts(struct enroll_call *c, const struct new_ca *fresh, struct span csr,
                              const char *hosts)
 {

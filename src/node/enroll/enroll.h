@@ -20,8 +20,9 @@ void enroll_handle_rest(struct call *call);
 /* Used to verify a backup: tests whether the cluster CA's private key can be decrypted, and counts
  * the result in `counts`. */
 void enroll_verify_ca_key_can_be_decrypted(struct node *n, struct secrets_verify_counts *counts);
-/* Returns why TLS rejects the certificates of the stored CA. Returns NULL if it accepts them, or
- * if there is no CA whose key can be decrypted. */
+/* Tests whether the stored cluster CA can issue certificates that TLS accepts. Returns the reason
+ * if it cannot, and otherwise NULL. Also returns NULL if there is no CA or its key cannot be
+ * decrypted. */
 const char *enroll_validate_stored_ca(struct node *n);
 /* True if this member is unsealed, but none of the stored encryption keys can decrypt the cluster
  * CA's private key. */

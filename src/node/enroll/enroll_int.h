@@ -84,7 +84,7 @@ struct kv_range_result enroll_list_kv_entries_with_prefix(struct node *n,
 const char *enroll_tls_file_path(struct node *n, const char *file);
 /* Reads a file. The result is empty if it cannot be read. */
 struct span enroll_read_file_at_path(const char *path, struct arena *arena);
-/* Like enroll_read_file_at_path, for a file in --managed-tls-dir. */
+/* Reads a file in --managed-tls-dir. The result is empty if the file cannot be read. */
 struct span enroll_read_tls_file(struct node *n, const char *file, struct arena *arena);
 
 /* ---- rest.c ---- */

@@ -67,9 +67,12 @@ const char *enroll_list_hosts_required_in_own_cert(struct node *n, struct arena 
     return arena_take_text(arena, &b);
 }
 
-/* True if the certificate is due for renewal. It must be in the last third of its lifetime. It must
- * also expire before the CA does, since renewing could not extend it otherwise. Renewal goes ahead
- * even while the members disagree about the time, because an expired certificate would lock this
+/* True if the certificate is due for renewal, because at most a third of --managed-tls-ttl remains.
+ * A certificate that already lasts as long as the CA is never due, since renewing could not extend
+ * it.
+ *
+ * Renewal pauses if our clock has jumped and there is no other voter to compare with. It continues
+ * if the members merely disagree about the time, because an expired certificate would lock this
  * member out. */
 static bool expires_soon(struct renewal *r, const struct x509_cert_info *certificate)
 {
@@ -163,9 +166,9 @@ static bool report(struct renewal *r, int64_t until_s)
     return false;
 }
 
-/* Empties the store key that records this member's certificate. A CA rotation then cannot finish
- * until the certificate is recorded again. The key is not deleted, because a region without any
- * such keys counts as not having joined yet. */
+/* Empties the store key that records this member's certificate, so that a CA rotation cannot finish
+ * until the certificate is recorded again. Deleting the key would be wrong: a region with no
+ * certificate keys at all is treated as not having joined yet. */
 static void withdraw_report(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
@@ -232,9 +235,9 @@ static void renew_if_expired(struct renewal *r, struct span file, const char *ho
 /* Returns the comma-separated hosts to put in this member's renewed certificate. `file` is the
  * current certificate.
  *
- * After --advertise-peer changes, other members still dial the old address that is stored in the
- * membership. That address's host is therefore included too, but only if the current certificate
- * covers it. Otherwise the host might be a typo that the CA would reject. */
+ * After --advertise-peer changes, other members still dial the old host stored in the membership,
+ * so the list includes it. The old host is left out if the current certificate does not cover it,
+ * because it may then be a typo that the CA would reject. */
 static const char *needed_hosts(struct renewal *r, struct span file)
 {
     const struct member *self = cluster_find_member(r->node, r->node->header.member_id);

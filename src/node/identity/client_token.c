@@ -65,8 +65,8 @@ static bool has_expired_itself(struct node *n, const struct kv_version *v,
            mount_was_disabled(n, t, created) || user_was_revoked(n, t->user, created);
 }
 
-/* True if the Vault token, any of its ancestor tokens, or the credential with which the oldest
- * ancestor was obtained is no longer valid. */
+/* True if the Vault token or any of its ancestors is no longer valid. Also true if the login
+ * credential that created the oldest ancestor is no longer valid. */
 static bool has_expired(struct node *n, const struct kv_version *v, const struct bearer_token *t)
 {
     struct bearer_token above = *t;

@@ -36,8 +36,8 @@ uint64_t credential_password_fingerprint(const struct node *n, struct span user)
 int64_t credential_verified_token_expiry_ms(struct call *call, struct span token)
 {
     int64_t expiry_ms = login_token_expiry_ms(call->node, token);
-    /* login_token_expiry_ms adds OIDC_SKEW_S to any token that looks like an OIDC JWT, to allow for
-     * the issuer's clock. Subtract it again unless an issuer's key has verified the token. */
+    /* If the token looks like an OIDC JWT, expiry_ms includes OIDC_SKEW_S of tolerance for the
+     * issuer's clock. Remove the tolerance if no OIDC issuer's key has verified the token. */
     if (expiry_ms && !call->caller.signing_key && oidc_token_looks_like_jwt(call->node, token))
         expiry_ms -= OIDC_SKEW_S * 1000;
     return expiry_ms;

@@ -131,7 +131,8 @@ struct caller {
     /* True if an earlier check of this stream accepted its credential. */
     bool was_authenticated;
     bool lost;      /* a stream's credential was revoked (login_credential_is_revoked) */
-    /* `lost` is due to an expiry, but this member lags and may have missed a renewal. */
+    /* True if the credential seems to have expired, but this member lags behind the cluster and may
+     * have missed its renewal. */
     bool maybe_renewed;
     bool confirmed; /* the credential was checked against up-to-date state */
     bool for_keys;  /* the call is waiting for the OIDC issuer's signing keys */
@@ -190,8 +191,9 @@ enum err login_check_body_size(const struct call *call, size_t bytes) MUST_CHECK
  * password change invalidates both the password and the tokens obtained with it. An OIDC issuer
  * may have withdrawn the signing key. Once true, the result stays true. */
 bool login_credential_is_revoked(struct call *call, struct span user);
-/* Returns the error that ends a stream or wait whose credential is no longer valid. That is
- * ERR_UNHEALTHY if this member may have missed a renewal, so that the client tries again. */
+/* Returns the error that ends a stream or waiting request whose credential is no longer valid:
+ * normally ERR_AUTH_TOKEN. If this member lags and may have missed the credential's renewal,
+ * returns ERR_UNHEALTHY, so that the client tries again. */
 enum err login_error_for_lost_credential(const struct call *call);
 /* True if the user must be refused even with a valid credential. Either the user is a disabled
  * service account, or this region's copy of the users and roles is too stale to be trusted. */
@@ -290,8 +292,8 @@ struct span credential_encode_id_for_revocation_check(struct call *call);
  * revocation. */
 bool credential_id_is_revoked(struct node *n, struct span user, struct span reference,
                               int64_t presented_at_ms);
-/* While `keep` is true, the leader does not delete the revocation records of expired tokens, unless
- * there are many. credential_id_is_revoked needs those records. */
+/* While `keep` is true, the leader keeps the revocation records of expired tokens, unless there are
+ * too many. They show whether a token was revoked before it expired (credential_id_is_revoked). */
 void revocations_keep_expired(struct node *n, bool keep);
 
 /* ---- client_token.c: Vault tokens (core/bearer) ---- */
@@ -305,9 +307,9 @@ enum err client_token_load_if_valid(struct node *n, struct span key,
                                     struct bearer_token *out) MUST_CHECK;
 /* Returns the number of ancestors (parent, grandparent and so on) of the Vault token t. */
 int client_token_count_ancestors(struct node *n, const struct bearer_token *t);
-/* Returns the login credential with which the oldest ancestor of `vault_token` was obtained. A new
- * child of `vault_token` depends on that credential too. The result is valid for this event loop
- * iteration. */
+/* Follows the parents of `vault_token` to the token that a login created, and returns the
+ * credential used in that login. Any new child token depends on the same credential. The result is
+ * valid for this event loop iteration. */
 struct bearer_origin
 client_token_get_original_login_credential(struct node *n, const struct bearer_token *vault_token);
 enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
@@ -328,15 +330,14 @@ enum reconcile_mode {
     RECONCILE_BY_NODE, /* The node makes the change with its own permissions. */
 };
 
-/* auth_start_reconciling brings a user or role to its desired state (the goal) with one atomic
- * command, and then resumes the call. Below cluster version MACHINE_LEVEL_AUTH_UPDATE it proposes
- * one change at a time, revocations first, and other requests can see the intermediate states.
+/* Changes a user or role to match `goal`, and then resumes the call. `goal` and its data must live
+ * as long as the call.
  *
- * It returns true if it finished at once; *e is then ERR_OK if the goal is met, or else the error
- * of the first step. If it returns false, `done` is called later with the result, which is
- * ERR_TOO_MANY_REQUESTS after RECONCILE_STEPS_MAX steps.
+ * Returns true if it finished at once, with the result in *e. Otherwise `done` gets the result
+ * later. After RECONCILE_STEPS_MAX commands it gives up with ERR_TOO_MANY_REQUESTS.
  *
- * The goal and its data must live as long as the call. */
+ * The change is normally one atomic command. Below cluster version MACHINE_LEVEL_AUTH_UPDATE it is
+ * a series of commands, revocations first, and other requests can see the intermediate states. */
 bool auth_start_reconciling(struct call *call, const struct auth_goal *goal,
                             enum reconcile_mode mode, void (*done)(struct call *call, enum err e),
                             enum err *e);

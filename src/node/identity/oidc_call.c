@@ -104,9 +104,9 @@ enum err oidc_start_code_exchange(struct call *call, const struct oidc_authoriza
     return ERR_OK;
 }
 
-/* Makes the call wait for OIDC discovery, unless the issuer endpoint that it needs is already
- * `known`. Returns false if the caller can go ahead, and true if the call has been suspended or
- * answered with an error. */
+/* Makes the call wait for OIDC discovery. If `known` is set, the issuer endpoint that the call
+ * needs is already discovered, and this returns false at once. Otherwise it suspends the call or
+ * responds with an error, and returns true. */
 static bool wait_for_discovery(struct call *call, bool known)
 {
     const struct oidc *o = call->node->state.identity->oidc;

@@ -95,8 +95,8 @@ static void propose_record(const struct oidc *o, const struct record *r)
 }
 
 /* Records in `s` whether an OIDC token's claims `c` match role mapping rule `i`. Returns true if
- * `s` must be stored. If a newer token had the opposite result, the newer token normally wins. With
- * `decides`, this token wins regardless of its age. */
+ * `s` must be stored. If `s` holds the opposite result from a newer token, it is normally left
+ * unchanged. Set `decides` to overwrite it anyway. */
 static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t i, bool decides,
                        int64_t now_s)
 {
@@ -105,7 +105,8 @@ static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t
     bool older = c->issued_s && c->issued_s < s->issued_s;
     bool differs = c->matched[i] != (s->until_s > 0);
     if (older && differs) {
-        /* Claims from the userinfo endpoint are current, however old the token's "iat" is. */
+        /* Keep the newer token's result, unless `decides` is set or the claim came from the
+         * userinfo endpoint. Userinfo claims are current, however old the token is. */
         if (!decides && !c->from_userinfo[i])
             return false;
         /* An older token is overriding the result of a newer one. Move the stored issue time past
@@ -124,11 +125,12 @@ static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t
            s->until_s - before.until_s > REFRESH_S;
 }
 
-/* Clears the rule matches for `role` that were only assumed. Returns true if there were any.
+/* Clears the assumed rule matches for `role`, and returns true if there were any.
  *
- * Records from earlier releases do not say which rule granted a role, so all rules for the role are
- * assumed to have matched. The assumption ends when a token has the claim of one of these rules. As
- * in earlier releases, that token then decides whether the user keeps the role. */
+ * Earlier releases did not record which mapping rule granted a role. When their records are loaded,
+ * every rule for the role is assumed to have matched. This function is called once a token has the
+ * claim of one of these rules. That token then decides whether the user keeps the role, as in
+ * earlier releases. */
 static bool drop_assumed_matches(const struct oidc *o, struct record *r, struct span role)
 {
     bool changed = false;
@@ -154,10 +156,11 @@ static bool merge_token(const struct oidc *o, struct record *r, const struct oid
     int64_t ends_ms = (c->expires_s + OIDC_SKEW_S) * 1000;
     bool changed = false, outlives = c->expires_s * 1000 > r->expires_ms;
     int64_t now_s = loop_wall_ms(o->node->loop) / 1000;
-    /* When a user's tokens disagree about a role, the newest normally wins. This token wins
-     * regardless of its age if it comes from an interactive login, or from an issuer in
-     * --oidc-issuers-file. Those issuers serve workloads, whose claims can differ for each job. A
-     * newer job's token must not override an older job's. */
+    /* When a user's tokens disagree about a role, the newest normally wins. In two cases, the token
+     * being presented wins even if it is older:
+     * - It comes from an interactive login.
+     * - Its issuer is in --oidc-issuers-file. Those issuers serve workloads, whose claims can
+     *   differ for each job, and a newer job's token must not override an older job's. */
     bool decides = by_login || o->is.name[0];
     for (size_t i = 0; i < o->n_rules; i++) {
         if (!c->there[i] && !by_login)
@@ -202,8 +205,8 @@ int64_t oidc_compute_role_changes_from_claims(struct call *call, const struct oi
     struct record r;
     *goal = (struct auth_goal){ .user = goal->user, .roles = grants, .roles_taken = revocations };
     load_record(o, goal->user, &r);
-    /* Propose the record of which rules the token matched before any role changes. A member that
-     * has applied the new roles then also has the record. */
+    /* First store which role mapping rules the token matched, and only then change the roles. Any
+     * member that sees the new roles then also sees the matches. */
     if (merge_token(o, &r, c, call->caller.by_login) && records)
         propose_record(o, &r);
     for (size_t i = 0; i < o->n_rules; i++) {

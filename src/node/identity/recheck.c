@@ -8,7 +8,7 @@
 /* Rechecking the credentials of open streams may use at most 1/RECHECK_TIME_DIVISOR of the event
  * loop's time. */
 enum { RECHECK_TIME_DIVISOR = 20 };
-/* The state of a healthy follower is less stale than this. */
+/* A member whose state is at least this stale may have missed the renewal of a token. */
 enum { HEALTHY_STALENESS_MS = 500 };
 
 /* Returns when a stream must end because its signed token expires. Returns 0 (never) for etcd's
@@ -19,16 +19,16 @@ static int64_t signed_token_expiry_ms(struct call *call)
     if (call->method && call->method->api == GRPC_ETCD && call->asked)
         return 0;
     /* Cache the token's expiry, to avoid parsing the token for each subscription of the stream. The
-     * field normally holds a service account key's expiry, and is unused for a signed token. */
+     * cache borrows `verified.expires_ms`, which otherwise only service account keys use. */
     int64_t *end_ms = &call->caller.verified.expires_ms;
     if (!*end_ms)
         *end_ms = credential_verified_token_expiry_ms(call, call->caller.said);
     return *end_ms;
 }
 
-/* True if a stream's password or simple token is no longer valid. Both count as revoked once
- * authentication has been disabled, because streams do not notice password changes made while it is
- * off. */
+/* True if a stream's password or simple token is no longer valid. That includes the case that
+ * authentication was disabled at some time after the login, because the stream would not have
+ * noticed a password change during that time. */
 static bool password_login_is_revoked(const struct call *call, struct span user)
 {
     const struct logins *l = &call->node->state.identity->logins;
@@ -88,7 +88,8 @@ bool login_credential_is_revoked(struct call *call, struct span user)
     c->maybe_renewed = c->lost && !c->basic && !c->ticket &&
                        replica_staleness_ms(n) >= HEALTHY_STALENESS_MS &&
                        credential_may_have_been_renewed(n, c->said);
-    /* Without a user, the expiry of a signed token has not been considered. */
+    /* Schedule the next recheck for when the credential expires. Skip this for a valid credential
+     * if `user` is empty, because expiry_ms then leaves out a signed token's expiry. */
     if (user.len || c->lost)
         c->recheck_at_ms = expiry_ms ? expiry_ms : INT64_MAX;
     if (c->lost && c->long_lived)
@@ -108,8 +109,8 @@ void login_recheck_before_first_message(struct call *call)
         c->err = login_error_for_lost_credential(call);
 }
 
-/* True if a Vault token was renewed for less than its remaining lifetime. A token with a use count
- * is ignored, because it can neither open a stream nor have children. */
+/* True if this change makes a Vault token expire sooner, as a renewal with a short TTL can. Tokens
+ * with a use count are ignored, because they can neither open streams nor have children. */
 static bool shortens_vault_token(const struct kv_change *change)
 {
     struct bearer_token before, after;
@@ -137,10 +138,10 @@ static bool may_revoke(const struct node *n, const struct kv_change *change)
            span_starts(key, keys_prefix(KEYS_POLICY)) || revocation_is_in_effect(n, v);
 }
 
-/* Rechecks the credentials of all streams. The cost grows with the number of streams and any
- * logged-in user can trigger it, so it has a time budget: it runs at once if the budget allows, and
- * otherwise on a later tick. Until then, login_stream_must_pause withholds data from the streams
- * that it will end. */
+/* Rechecks the credentials of all streams, or postpones that to a later tick if the time budget is
+ * used up. There is a budget because the cost grows with the number of streams, and any logged-in
+ * user can trigger a recheck. While a recheck is postponed, streams with invalid credentials get no
+ * data (login_stream_must_pause). */
 static void recheck_streams(struct node *n)
 {
     struct logins *l = &n->state.identity->logins;

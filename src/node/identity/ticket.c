@@ -119,12 +119,13 @@ static int64_t origin_expiry_ms(struct call *call, struct span user, struct span
 /* Verifies a ticket and sets *user. Returns when its stream must end: 0 if never, BEARER_ENDED if
  * the ticket is invalid.
  *
- * An open stream normally outlives its ticket. Otherwise the client would reconnect with the
- * expired ticket and be refused. OpenFeature's web provider would then stay STALE and, if it has a
- * polling interval, never open another stream.
+ * A stream normally lasts as long as the credential that obtained the ticket, even after the ticket
+ * expires. If it ended with the ticket, the client would reconnect with the expired ticket and be
+ * refused. OpenFeature's web provider would then stay STALE and, if it has a polling interval,
+ * never open another stream.
  *
- * If the ticket does not identify the credential that obtained it, the stream does end when the
- * ticket expires. It could otherwise outlive that credential indefinitely. */
+ * Some tickets do not identify their credential. Their streams end when the ticket expires, so that
+ * they cannot outlive the credential indefinitely. */
 static int64_t verify_ticket(struct call *call, struct span ticket, struct span environment,
                              bool opening, struct span *user)
 {

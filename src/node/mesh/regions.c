@@ -114,9 +114,9 @@ struct span mesh_get_current_crls(struct node *n, struct arena *wiped)
         all.items[i] = m->regions.items[i];
         complete &= sign_lists(n, &all.items[i], serials, wiped) == ERR_OK;
     }
-    /* Sign new revocation lists for the shared issuers if their stored lists are incomplete. That
-     * happens when a region has revoked a certificate, and the home region has not copied the
-     * revocation yet. */
+    /* If the CA record that all regions share lacks some revoked serial numbers, sign new
+     * revocation lists for its issuers. That happens when a region has revoked a certificate, and
+     * the home region has not copied the revocation yet. */
     struct ca_state ca = m->authority;
     for (size_t i = 0; serials.n > ca.n_revoked && i < ca_signer_count(&ca); i++)
         complete &= mesh_sign_crl(n, &ca.signers[i], serials, ca.version + 1, wiped) == ERR_OK;
@@ -150,9 +150,9 @@ static struct ca_region_record *update_begin(struct region_update *u, struct nod
     return u->all.items;
 }
 
-/* Creates the intermediate CA certificates that this region lacks. For each intermediate CA that
- * all regions share, a region needs one of its own under the same root. They are signed with
- * `root_key`, or with the stored root keys if `root_key` is empty. */
+/* Creates the regional issuers (intermediate CAs) that this region lacks. It needs one for each
+ * shared issuer, under the same root. They are signed with `root_key`, or with the stored root keys
+ * if `root_key` is empty. */
 static enum err make_issuers(struct region_update *u, struct span root_key, size_t *made)
 {
     const struct ca_state *a = &u->node->state.mesh->authority;

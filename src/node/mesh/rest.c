@@ -121,13 +121,16 @@ static const struct call_ops ops = {
     .run = run, .committed = committed, .refused = refused, .gone = on_call_gone
 };
 
-/* Handles a request below /v1/mesh. Two requests need no login: fetching the root certificates, and
- * requesting a certificate, which is authorized by a join token, a Kubernetes token or the old
- * certificate. Sidecars need both requests to stay in the mesh, so neither is rate limited, and a
- * renewal also works without a quorum.
+/* Handles a request below /v1/mesh.
  *
- * If there is a quorum, a renewal waits for a read index, so that a lagging member does not renew a
- * certificate that has been revoked. */
+ * Two requests need no login and are not rate limited, because sidecars need them to stay in the
+ * mesh:
+ * - Fetching the root certificates.
+ * - Requesting a certificate. A join token, a Kubernetes token or the old certificate authorizes
+ *   this.
+ *
+ * A renewal waits for a read index, so that a lagging member does not renew a revoked certificate.
+ * Without a quorum, it proceeds anyway. */
 void mesh_handle_rest(struct call *call)
 {
     struct mesh_call *c = ARENA_NEW(&call->arena, struct mesh_call);
