@@ -151,8 +151,8 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     if (out.kind != OUTCOME_WRITES)
         return rejection_text(n, &out);
     struct kv_op *ops = ARENA_ARRAY(&n->turn, struct kv_op, r->txn.n_success + 2);
-    /* Add the two operations that record the batch's progress after the step's changes. If the
-     * transaction puts the fence key, that put must remain the last operation. */
+    /* Order the transaction's operations: first the step's changes, then the two that record the
+     * batch's progress. A put of the fence key, if there is one, must stay last. */
     size_t changes = r->txn.n_success - machine_puts_fence(r);
     memcpy(ops, r->txn.success, changes * sizeof(*ops));
     memcpy(ops + changes, bookkeeping, 2 * sizeof(*ops));

@@ -56,9 +56,9 @@ void audit_submit_searches(struct audit *a);
 struct batches;
 
 struct pace {
-    /* Used to detect whether other clients are active during a bulk write, such as an import. `own`
-     * counts the bulk writes' own requests. `others` is the count of all other requests when it was
-     * last sampled. */
+    /* Request counts that show whether other clients are active during a bulk write, such as an
+     * import. `own` counts the requests made by bulk writes. `others` counts all remaining
+     * requests, as of the last check. */
     uint64_t own, others;
     /* Bulk writes, such as large imports, slow down while other clients send requests. Those
      * clients count as active until this time. */

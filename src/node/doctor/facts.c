@@ -8,8 +8,8 @@
 #include "node/params/slog.h"
 
 enum {
-    /* The counters are sampled every this many seconds. Their growth since the older of two samples
-     * is reported, which covers the last 2.5 to 5 minutes. */
+    /* Seconds between samples of the metrics. Two samples are kept, and the doctor reports the
+     * increase since the older one, which covers the last 2.5 to 5 minutes. */
     SAMPLE_TICKS = 150,
     SYNCS_MIN = 5, /* Disk latency is reported only if there were at least this many log syncs. */
     WARNING_INTERVAL_MS = 86400000,

@@ -51,7 +51,7 @@ struct doctor_member {
     unsigned version; /* the highest cluster version that the member supports; 0 if unknown */
     /* Time since the member's last message. Only the leader knows it; 0 on other members. */
     int64_t silent_ms;
-    /* True if the member that serves the request is the leader, so match_index is known. */
+    /* True if match_index is known, which requires that the doctor runs on the leader. */
     bool tracked;
     uint64_t match_index;
     bool stalled; /* the member has a leader, but does not keep up with the log */
@@ -95,8 +95,8 @@ struct doctor_cluster {
     int64_t managed_ttl_s; /* lifetime of automatically renewed certificates, or 0 */
     unsigned version;
     int64_t revision;
-    /* Expiry times of the current and the former cluster CA, or 0. They are also used to recognize
-     * these CAs among the certificates that members report. */
+    /* Expiry times of the current and the former cluster CA, or 0. If a member reports a
+     * certificate with one of these expiry times, it is assumed to be that CA. */
     int64_t ca_end_s, former_ca_end_s;
     bool auth_enabled;
     /* Whether the cluster CA, which `confman init` creates, exists, and whether it is being

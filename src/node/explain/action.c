@@ -49,11 +49,11 @@ static enum err add_rest(struct can_i_evaluation *x, const char *verb, const cha
     return plan_rest(x, verb, add_request(x, (struct request){ 0 }), detail);
 }
 
-/* Adds `read` to the requests to authorize. Sets x->action.scope to the environment that defines
- * the config or flag, since the user needs a grant there.
+/* Adds `read` to the requests to authorize.
  *
- * That environment may be an ancestor of the queried one, and naming it reveals that the key
- * exists. The scope is therefore set only if the caller of can-i may read the queried key. */
+ * Also sets x->action.scope to the environment where the user needs a grant: the one that defines
+ * the config or flag. This is skipped unless the caller of can-i may read the queried key, because
+ * naming a parent environment would reveal that the key exists there. */
 static void add_read(struct can_i_evaluation *x, struct request read)
 {
     struct request own =

@@ -70,7 +70,8 @@ struct subsystem {
      * - The catalog node of a cluster member has changed.
      * - `c` is a copy of another region's catalog, and was updated. */
     void (*catalog)(struct node *n, const struct catalog *c);
-    /* Called when replica_members may have changed, also before `open`. It must not call Raft. */
+    /* Called when the cluster's membership may have changed. This can happen before the `open`
+     * callback. It must not call Raft. */
     void (*members)(struct node *n);
     /* Called after a command on users, roles or logins was applied, and before the `changed`
      * callback. */
@@ -199,7 +200,8 @@ struct states {
     bool catalog_awaits_members;
     bool stopping;
     bool again; /* the next loop iteration must run without waiting */
-    bool room;  /* output was sent, so waiters for send buffer space may proceed */
+    /* Output was sent, so streams that wait for space in a send queue may continue. */
+    bool room;
 };
 
 /* Special-purpose allocators; most code uses node->alloc. The `storage` allocator is used on the

@@ -23,8 +23,8 @@ struct net_batch *net_batches_get_or_create_current(struct net_batches *b)
 
 void net_batch_post_to_mailbox(struct net_batches *b, struct mailbox *to)
 {
-    /* Call net_batches_get_or_create_current although the batch exists, because it also updates
-     * whether the batch must wipe its memory when freed. */
+    /* Use the getter instead of b->open, because it also refreshes the batch's setting for wiping
+     * freed memory. */
     if (b->open)
         mailbox_post(to, &net_batches_get_or_create_current(b)->letter);
     b->open = NULL;

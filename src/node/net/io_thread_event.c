@@ -238,13 +238,13 @@ void io_thread_report_sent_bytes_to_core_thread(struct net_conn *c)
         if (taken == s->local.written || s->local.finished)
             unlist(s);
     }
-    /* Report the connection's send progress, from which the core thread computes the unsent bytes.
+    /* Report how many bytes were sent, so that the core thread can compute how many are unsent.
      *
-     * `c->written` is 0 if the connection carries only HTTP/2 streams or complete HTTP/1.1
-     * responses. To save events, such a connection reports unsent bytes in only two cases:
-     * - They fill the output buffer.
-     * - The socket is full. The client is then not reading, so the bytes must count against the
-     *   memory limit of streams. */
+     * To save events, unsent bytes are normally not reported for a connection that carries only
+     * HTTP/2 streams or complete HTTP/1.1 responses (`c->written` is 0). There are two exceptions:
+     * - The output buffer is full.
+     * - The socket is full. The client is then not reading, so its unsent bytes must count against
+     *   the memory limit of streams. */
     size_t queued = net_conn_unsent_bytes(c);
     bool reports = c->written || queued >= OUTPUT_BYTES || c->transport->socket_full;
     int64_t taken = c->written - (int64_t)(reports ? queued : 0);

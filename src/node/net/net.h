@@ -154,7 +154,8 @@ void net_adopt_socket(struct net *net, struct net_conn *c, const struct net_sock
 /* Sends the queued responses and closes finished connections, at the end of a loop iteration.
  * Returns true if more work is ready. */
 bool net_flush(struct net *net);
-/* True if the last net_flush sent output, or learned that a network thread had. */
+/* True if the last net_flush sent output itself, or a network thread reported sent output between
+ * the last two flushes. */
 bool net_did_last_flush_send_data(const struct net *net);
 void net_tick(struct net *net);                    /* called every second; enforces timeouts */
 void net_stop_accepting_requests(struct net *net); /* stops accepting new requests */

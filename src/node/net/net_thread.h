@@ -131,8 +131,7 @@ struct net_batches {
     struct net_batch *open; /* the batch being filled; NULL if there is nothing to send */
     struct net_batch *spares;
     int n_spares;
-    /* The batches copy this allocator's setting for wiping freed memory. They never allocate from
-     * it. */
+    /* Batches wipe their freed memory if this allocator does. They never allocate from it. */
     const struct alloc *like;
 };
 
@@ -197,8 +196,8 @@ struct net_thread {
     struct net_batches batches;
     struct net_conn *conns;
     int64_t conn_count;
-    /* True if responses were handed to the network thread for encoding since the last ORDER_RECALL,
-     * which asks it to confirm that it has encoded them. */
+    /* True if the network thread has been given responses to encode, and has not yet been asked to
+     * confirm that it has finished them (ORDER_RECALL). */
     bool lent;
     /* Number of ORDER_RECALL commands that the network thread has not acknowledged. An
      * acknowledgement proves that the thread has encoded the responses handed to it earlier. */
@@ -217,8 +216,8 @@ struct net {
     struct net_thread *threads;
     int n_threads;
     int64_t adopted;
-    /* Whether a network thread has reported sending output: since the last net_flush (`room`), and
-     * between the last two calls of net_flush (`sent`). */
+    /* `room` is set when a network thread reports that it has sent output. Each net_flush copies
+     * `room` to `sent` and clears it. */
     bool room, sent;
     bool ended;
     size_t threads_used, preparsed_bytes;

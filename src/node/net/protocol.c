@@ -25,7 +25,9 @@ static http_error_encoder *error_encoder(const struct transport *t, enum err e)
     const struct net_options *o = t->on->options;
     if (t->encode_error)
         return t->encode_error;
-    if (e != ERR_BODY_TOO_LARGE) /* After other errors, the request's path may be unknown. */
+    /* The request's path selects the API's error format, but is certain to be known only if the
+     * body was too large. */
+    if (e != ERR_BODY_TOO_LARGE)
         return http_build_error;
     return o->find_error_encoder(o->context, http1_refused_head(t->http1)->path);
 }

@@ -127,9 +127,9 @@ void net_stream_evict_if_slow_reader(struct net_stream *s, enum net_eviction evi
         return;
     }
     net_conn_evict_if_slow_reader(s->conn, evict ? NET_EVICT_STALLED : NET_EVICT_NONE);
-    /* Decide whether the client has stopped reading this HTTP/2 stream. The stream is not blamed
-     * while the whole socket is backed up, or while the client is busy reading another monitored
-     * stream. */
+    /* Decide whether the client has stopped reading this HTTP/2 stream. The stream does not count
+     * as stalled while the socket itself has unsent output, or while the client is reading the
+     * backlog of another stream that this function checks. */
     size_t unsent = h2_stream_queued(s->h2);
     /* Ask the HTTP/2 layer whether data was sent. The queue's length is not enough to tell, because
      * new updates may have replaced the sent bytes. */

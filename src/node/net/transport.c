@@ -7,8 +7,9 @@
 /* The first byte of a TLS handshake (RFC 8446 5.1). No HTTP method starts with it. */
 enum { TLS_HANDSHAKE = 22 };
 
-/* A send takes about 20 us. Without a limit per loop iteration, a ping or an event for every
- * connection would delay Raft's heartbeats until the members hold an election. */
+/* Maximum number of small socket writes per loop iteration. Each takes about 20 us. Writing a ping
+ * or event to every connection at once could delay Raft's heartbeats enough to cause an
+ * election. */
 enum { SMALL_SENDS_MAX = 1024 };
 
 static void on_ready(void *context, int fd, int events);
@@ -122,8 +123,9 @@ static void on_decrypted(struct transport *t, enum err e, struct span clear, boo
 {
     transport_mark_dirty(t);
     /* Report the end of the TLS handshake before delivering any request, so that the client's
-     * certificate is checked first. Decrypted data proves that the handshake is over even if
-     * tls_ready is false, as it can be when a broken or partial TLS record follows the request. */
+     * certificate is checked first. Any decrypted data proves that the handshake is over. Testing
+     * tls_ready alone is not enough: it can be false if a broken or partial TLS record follows the
+     * request. */
     if (!t->secured && e == ERR_OK && (clear.len || tls_ready(t->tls)))
         report_secured(t);
     if (t->gone)

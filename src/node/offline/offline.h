@@ -12,7 +12,7 @@
  * that could affect the production cluster, and adds a warning for it. The function is
  * idempotent. */
 void test_copy_disable_production_settings(struct params *p);
-/* Like test_copy_disable_production_settings, but keeps the peer addresses, because this member
- * has just used them to join a cluster. Returns false, and changes nothing, if that cluster is not
- * a test copy or --settings-for-copy is set. */
+/* Call after this member has joined a cluster. If the cluster is a test copy, overrides the
+ * settings that could affect production and returns true. The peer addresses are kept, because the
+ * member has just joined with them. With --settings-for-copy, changes nothing and returns false. */
 bool test_copy_disable_production_settings_after_join(struct params *p);

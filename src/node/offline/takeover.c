@@ -193,9 +193,9 @@ static const char etcd_refusal[] =
     "is etcd's own data directory, and not a fresh one from `etcdutl snapshot restore`. Convert it "
     "with `confman import etcd`, or start one member alone with --force-new-cluster";
 
-/* Without --force-new-cluster, accepts only a freshly restored etcd directory. Once a cluster has
- * run, its members may have stopped at different revisions, so their directories cannot form one
- * cluster again. */
+/* Reads etcd's log, and checks that its data directory may be converted. Without
+ * --force-new-cluster, the directory must be freshly restored. Members that have run may have
+ * stopped at different revisions, so their directories cannot form one cluster again. */
 static enum err check_etcd_log(void *context, uint64_t index)
 {
     struct takeover *t = context;

@@ -15,7 +15,7 @@ bool secret_provider_is_configured(const struct node *n, struct span name);
 enum err secret_provider_resolve_reference(struct call *call, struct span name, struct span path,
                                            struct span *data, const char **why) MUST_CHECK;
 struct referenced_secret;
-/* Like secret_provider_resolve_reference, but never suspends the call and writes no audit record.
- * See struct referenced_secret. */
+/* Authorizes the caller, and reads the environment variable or external Vault secret that `s`
+ * names. Never suspends the call, and writes no audit record. See struct referenced_secret. */
 enum err secret_provider_read_nonblocking(struct call *call,
                                           struct referenced_secret *s) MUST_CHECK;

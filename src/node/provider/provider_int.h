@@ -35,6 +35,6 @@ size_t vault_cache_count(const struct vault_cache *cache);
 /* Gets the JSON of the Vault secret at s->path from the cache. On a miss it queries Vault, sets
  * s->pending and returns an error. */
 enum err vault_cache_get_nonblocking(struct node *n, struct referenced_secret *s) MUST_CHECK;
-/* Like vault_cache_get_nonblocking, but suspends the call when it sets s->pending. The call runs
- * again later. */
+/* Gets the JSON of the Vault secret at s->path from the cache. On a miss it queries Vault, sets
+ * s->pending and suspends the call, which runs again later. */
 enum err vault_cache_get(struct call *call, struct referenced_secret *s) MUST_CHECK;

@@ -60,10 +60,12 @@ void replica_request_periodic_read_index(struct node *n)
 
 /* ---- stalls ---- */
 
-/* Limits on how far a follower's state may lag the cluster's, in multiples of stall_unit_ms. A
- * follower is "behind" if it lags by more than BEHIND units. It is "stalled" if it lags by more
- * than STALLED units and has also been behind for at least BEHIND units of time. That grace period
- * lets it catch up after an election or a process pause. */
+/* Limits on a follower's lag, in multiples of stall_unit_ms:
+ * - The follower is "behind" if its lag exceeds BEHIND.
+ * - It is "stalled" if its lag exceeds STALLED, but only after a grace period.
+ *
+ * The grace period starts when the follower falls behind, and lasts BEHIND units. It lets the
+ * follower catch up after an election or a process pause. */
 enum { BEHIND = 2, STALLED = 5 };
 
 static int64_t stall_unit_ms(const struct node *n)
@@ -94,9 +96,9 @@ bool replica_is_stalled(const struct node *n)
     return n->state.replica->age.stalled && is_behind(n);
 }
 
-/* Detects that this leader cannot commit, because its followers respond but store no entries. The
- * leader is then reported as stalled, but keeps serving reads from its state, because it may be the
- * only member that still does. */
+/* Detects a leader that cannot commit because its followers respond but store no entries. Such a
+ * leader is reported as stalled. It keeps serving reads, because all other members may have stopped
+ * serving them. */
 static void check_commit_progress(struct node *n, int64_t now_ms)
 {
     struct replica *r = n->state.replica;
@@ -160,8 +162,9 @@ bool replica_has_caught_up_once(const struct node *n)
 
 /* ---- the age ---- */
 
-/* Estimates the state's staleness after startup, before any leader has confirmed a commit index.
- * The estimate is the time since the newest write, when the state was certainly up to date. */
+/* Estimates this member's staleness after startup, before any leader has confirmed a commit index.
+ * Returns the age of the newest write in the store, because the state was up to date when that
+ * write was made. */
 static int64_t since_last_write(const struct node *n)
 {
     struct kv_cursor newest = { .revision = kv_revision(n->machine.kv) };

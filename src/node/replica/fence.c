@@ -10,8 +10,9 @@ static void on_read_index(struct waiter *t, enum err e)
     CHECK(f->passed < f->asked);
     if (e == ERR_OK)
         f->passed = f->asked;
-    /* The read index request failed. Retry it if it timed out, because streams are still waiting,
-     * or if a newer barrier has been requested. Otherwise give up on the pending barriers. */
+    /* The read index request failed, so give up on the pending barriers. Two cases are retried
+     * instead: the request timed out (streams are still waiting), or a newer barrier has been
+     * requested meanwhile. */
     else if (e != ERR_TIMEOUT && f->wanted <= f->asked)
         f->wanted = f->passed;
     node_request_loop_iteration(f->node);

@@ -111,9 +111,8 @@ static enum err build_with_added(struct node *n, struct reconfigure *x,
      * added but never started could make the cluster lose its quorum. */
     bool known = n->machine.level >= MACHINE_LEVEL_RECONFIGURE;
     if (!known && !r->member.learner && n->state.replica->cluster.alone && !n->params.hold_level)
-        /* The cluster version is still too old to add a member that starts without a vote
-         * (RAFT_INVITED). A standalone server raises that version just after it starts, so return
-         * an error that makes the request retry. */
+        /* Make the request retry until the cluster version supports RAFT_INVITED, which adds a
+         * member without a vote. A standalone server raises its version just after it starts. */
         return ERR_CHANGE_PENDING;
     unsigned voter = known ? RAFT_INVITED : RAFT_VOTER;
     membership_builder_add(w, x->member, r->member.learner ? 0 : voter, &info);

@@ -77,7 +77,8 @@ static enum err load_members(struct recovered *r, struct raft_member *members, s
     return ERR_OK;
 }
 
-/* True for a login, and for the command with which a login creates its user or only adds roles. */
+/* True if the command is part of a login and takes no access away. That covers the login itself,
+ * and an auth update by the server that only creates the user or adds roles. */
 static bool is_login_without_revocation(const struct request *q)
 {
     if (q->type != REQUEST_AUTH_UPDATE || q->auth_revision != REQUEST_BY_NODE)

@@ -46,14 +46,14 @@ enum err replica_propose(struct node *n, const struct request *r, struct waiter 
  * leader delays competing writes while this member retries (write_turn.h). */
 enum err replica_propose_planned(struct node *n, const struct request *r, struct waiter *t,
                                  uint8_t conflicts) MUST_CHECK;
-/* Extends this member's write turn, if it has one, so that another region has time to retry a write
- * whose compares failed (write_turn.h). The extension ends on a timeout, or when
- * cas_scheduler_on_retried_write_received reports the retry with the same nonzero `write_id`. A
- * turn is extended for one write only. */
+/* Extends this member's write turn, if it has one, while another region retries a write whose
+ * compares failed (write_turn.h). `write_id` identifies the write and must not be 0. The extension
+ * ends when the retry arrives (cas_scheduler_on_retried_write_received), or on a timeout. A turn is
+ * extended for one write only. */
 void replica_extend_cas_retry_window(struct node *n, uint64_t write_id, uint8_t conflicts);
 void cas_scheduler_on_retried_write_received(struct node *n, uint64_t write_id);
-/* When a write keeps conflicting, the leader briefly delays competing writes so that it can be
- * retried (write_turn.h). Returns true if a retry that takes attempt_ms fits into that time. */
+/* True if a retry that takes attempt_ms fits into one write turn, the period in which the leader
+ * holds back competing writes (write_turn.h). */
 bool replica_cas_attempt_fits_in_retry_window(int64_t attempt_ms);
 /* Proposes a transaction with the server's own permissions, without a waiter. Returns the errors of
  * replica_propose. A follower that cannot keep up with the log refuses with ERR_UNHEALTHY. It would
@@ -88,11 +88,11 @@ bool replica_is_caught_up(struct node *n);
  * about five seconds. Other members have newer data, so this member must not serve its state as
  * current. */
 bool replica_is_stalled(const struct node *n);
-/* Like replica_is_stalled, for any member, based on that member's reports of the
- * last few seconds. */
+/* True if member `id` is stalled: it has a leader but cannot keep up with the log. For another
+ * member, this relies on what it has reported in the last few seconds. */
 bool replica_member_is_stalled(const struct node *n, uint64_t id);
-/* True if another member has answered in the last seconds. A frozen process stays connected, but
- * does not answer. */
+/* True if member `id` has answered within the last few seconds. An open connection is not enough,
+ * because a frozen process stays connected. */
 bool replica_is_member_responsive(const struct node *n, uint64_t id);
 /* On the leader: true if the member has answered a Raft message within the election timeout. When a
  * member starts, this becomes true up to a second earlier than replica_is_member_responsive. */

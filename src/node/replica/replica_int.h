@@ -83,15 +83,15 @@ struct staleness_tracker {
 
 /* Tracks how stale this member's state may be (age.c). */
 struct age {
-    /* All entries that were committed by this time have been applied here. */
+    /* Tracks the latest time as of which this member had applied all committed entries. */
     struct staleness_tracker confirmed;
     /* Tracks whether this member applies entries as fast as it receives them. Unlike `confirmed`,
      * it ignores network delay: the leader's commit index counts as current when it arrives. */
     struct staleness_tracker reported;
     /* The last read index received from a leader, and the time at which we requested it. */
     struct raft_known read_index;
-    /* `now_ms` caches loop_lasting_ms(). It is read again when the event loop's time differs from
-     * `turn_ms`. */
+    /* `now_ms` caches loop_lasting_ms() until the event loop's time changes. `turn_ms` is the event
+     * loop's time when `now_ms` was read. */
     int64_t turn_ms, now_ms;
     int64_t behind_ms; /* since when this follower has been behind; 0 if it is not */
     bool stalled;
@@ -111,7 +111,8 @@ struct space {
     bool log_blocked; /* the preallocated log space is used up, and a batch is waiting */
     bool quorum_low;  /* on the leader: too few voters have disk space to form a quorum */
     bool logged;      /* the message that writes are refused has been logged */
-    /* True if, at the last check, this member was out of space except for the space reserve. */
+    /* True if, at the last check, ordinary writes were refused for lack of space, so that the space
+     * reserve was needed. */
     bool was_needed;
     int64_t reserve_used_bytes;
     /* The store's smallest size since it became full. Growth beyond this size counts against the
@@ -129,8 +130,9 @@ struct space {
 struct member_vitals {
     uint64_t id;
     int64_t at_ms, clock_base_ms;
-    /* The value of the leader's counter follower_log_bytes when the member last reported a spare
-     * log segment. The counter's growth since then estimates how much of that segment is used. */
+    /* Used to estimate how much of the member's preallocated log segment is left. This is the value
+     * that the leader's counter follower_log_bytes had when the member last reported having such a
+     * segment. */
     int64_t log_bytes_at;
     uint8_t fitness;
     bool disk_low;
@@ -169,7 +171,9 @@ struct replica {
     /* This node counts down lease TTLs: it is the leader and has applied all entries of earlier
      * terms. */
     bool counting;
-    int64_t counted_ms;        /* while `counting`: when this process was last seen running */
+    /* When the lease countdown last read the clock. A long gap reveals that the process was paused.
+     * Valid only while `counting` is set. */
+    int64_t counted_ms;
     struct raft_update update; /* the latest update: role, term, leader, commit index */
     struct buf commands;       /* pending commands, concatenated */
     VEC(size_t) command_ends;
@@ -205,7 +209,9 @@ struct replica {
     size_t long_step;   /* keys deleted per step of a large delete; smaller in tests */
     bool taking;        /* true while proposer_handle_update is processing Raft's output */
     bool has_new_work;  /* a proposal or read was queued after proposer_process_pending ran */
-    bool level_news;    /* a member connected or changed, so the cluster version may rise */
+    /* True if the leader should check again whether it can raise the cluster version, for example
+     * because a member has connected. */
+    bool level_news;
     bool level_settled; /* startup no longer waits for the cluster version to rise */
     /* When startup began to wait for the cluster version to rise; 0 if it is not waiting. */
     int64_t level_awaited_ms;
@@ -303,9 +309,9 @@ void proposer_process_pending(struct node *n);
 void proposer_fail_all(struct node *n); /* at shutdown, fails all pending requests */
 void proposer_on_checkpoint_installed(
     struct node *n); /* called after a received checkpoint replaced the state */
-/* Reports ERR_TIMEOUT to the waiter and the observer of proposal `p`. Neither is notified again.
- * The observer does not wait for the real outcome, because the process may be killed before that is
- * known. */
+/* Reports ERR_TIMEOUT as the final outcome of proposal `p`, to both its waiter and its observer
+ * callback. The real outcome is not awaited even for the observer, because the process may be
+ * killed before it is known. */
 void proposal_time_out(struct node *n, struct proposal *p);
 void proposer_expire_requests(struct node *n);
 void proposer_on_raft_timer(void *context);
@@ -343,9 +349,8 @@ struct request_reserve store_space_classify_write_for_full_store(struct node *n,
 enum err store_space_admit_write(struct node *n, const struct request *r) MUST_CHECK;
 /* Returns how many more bytes of commands fit in the log without allocating disk space. */
 int64_t store_space_log_bytes_left(const struct node *n);
-/* While disks are full, part of the preallocated log space is kept for more important requests.
- * Returns ERR_NOSPACE if `r` would use that part. Call it after adding `r` to the pending
- * commands. */
+/* Returns ERR_NOSPACE if disks are full and `r` would use preallocated log space that is reserved
+ * for more important requests. Call it after adding `r` to the pending commands. */
 enum err store_space_require_log_space_for_request(struct node *n,
                                                    const struct request *r) MUST_CHECK;
 /* Adds a batch of log records to the estimate of the log space that followers with full disks have
