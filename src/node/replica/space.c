@@ -130,9 +130,8 @@ void store_space_charge_write_to_reserve(struct node *n, const struct request *r
     int64_t cost = cost_in_reserve(n, r);
     if (!cost || !store_space_classify_write_for_full_store(n, r).class)
         return;
-    /* If this is the first write to use the space reserve, record the store's size now. Use of the
-     * reserve is measured as growth from that size, so a later measurement would miss this
-     * write. */
+    /* Use of the space reserve is measured as the store's growth from a starting size. Record that
+     * size before the first write that uses the reserve, or the write would not be counted. */
     if (!space_of(n)->was_needed)
         refill_reserve(n);
     space_of(n)->reserve_used_bytes += cost;

@@ -128,8 +128,8 @@ static bool open_storage(struct node *n, uint64_t cluster, uint64_t member)
     return true;
 }
 
-/* The --auto-join case of establish_identity. `self` is the id that this member gets if the cluster
- * is new. */
+/* Handles --auto-join: opens the data directory, or starts joining if this member has no ID yet. If
+ * the cluster is new, this member gets the ID `self`. */
 static bool auto_join(struct node *n, const struct raft_member *members, size_t *count,
                       uint64_t cluster, uint64_t self, bool exists)
 {
@@ -144,7 +144,8 @@ static bool auto_join(struct node *n, const struct raft_member *members, size_t 
     if (!open_storage(n, added ? n->header.cluster_id : cluster,
                       added ? n->header.member_id : self))
         return false;
-    /* This member joined an existing cluster, so the leader sends it the membership. */
+    /* A member that joined an existing cluster starts with an empty membership. The leader will
+     * send the real one. */
     if (n->header.member_id != self)
         *count = 0;
     return true;

@@ -69,9 +69,9 @@ static void release_write(struct node *n, struct held_write *w)
         proposal_report_failure(n, &w->proposal, e);
 }
 
-/* Proposes the writes that were delayed for a write turn and need not wait any longer. These
- * include the repeatedly conflicting writes of `member`, which has the turn (0 for none). Delayed
- * writes that are marked as refused fail with their error. */
+/* Proposes the delayed writes that need not wait any longer. `member` has the write turn, or is 0;
+ * its repeatedly conflicting writes are always released. A write that is marked as refused fails
+ * instead of being proposed. */
 static void release_writes(struct node *n, uint64_t member)
 {
     struct write_turns *t = &n->state.replica->turns;
@@ -93,7 +93,7 @@ static void release_writes(struct node *n, uint64_t member)
             first = i;
     if (count)
         release_write(n, &released[first]);
-    /* The write with the most conflicts went first. Release the others in order of arrival. */
+    /* Release the remaining writes in order of arrival. */
     for (size_t i = 0; i < count; i++)
         if (i != first)
             release_write(n, &released[i]);
@@ -130,8 +130,8 @@ static void end_turn(struct node *n)
     for (size_t i = 1; i < RAFT_MEMBERS_MAX; i++)
         if (t->backoffs[i].until_ms < oldest->until_ms)
             oldest = &t->backoffs[i];
-    /* Set how long the member must wait for its next write turn. Normally only followers wait.
-     * After a turn that was extended for another region's write, even the leader waits. */
+    /* Make the member back off before its next write turn. The leader is exempt, unless it extended
+     * its turn for another region's write. */
     if (t->extended_for)
         *oldest = (struct turn_backoff){ t->member, now_ms + took_ms };
     else if (t->member != n->header.member_id && delays_other_members(n))

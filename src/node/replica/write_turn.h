@@ -26,10 +26,9 @@ enum {
     WRITE_TURN_CONFLICTS = 3,
     /* Maximum length of a turn, during which the leader delays competing writes for one member. */
     WRITE_TURN_MS = 500,
-    /* How long a follower must wait for its next write turn after its turn has timed out. If the
-     * turn ended in time, the wait is only as long as the turn took. These waits keep a slow
-     * follower from starving other members, so they are skipped if the turn delayed no other
-     * member. */
+    /* A follower whose write turn timed out must wait this long for its next turn, so that it
+     * cannot starve other members. After a normal turn, it waits only as long as the turn took. It
+     * does not wait if the turn delayed no other member. */
     WRITE_TURN_BACKOFF_MS = 2000,
 };
 

@@ -54,9 +54,9 @@ struct region_channel *region_fallback_pick_conn_to_untried_member(struct replic
     return NULL;
 }
 
-/* Sends a heartbeat whose only purpose is to give the peer our writer id, which identifies us as
- * our region's active cluster. Without the id, the peer refuses our requests. The heartbeat claims
- * to be infinitely stale (REGION_NEVER_MS), so that the peer ignores its other fields. */
+/* Sends our writer ID in a heartbeat. The peer refuses our requests until this ID shows that we are
+ * our region's active cluster. The heartbeat's age is set to REGION_NEVER_MS, which makes the peer
+ * ignore the other fields. */
 static void send_heartbeat(struct replication *r, struct fallback *b)
 {
     struct region_frame_heartbeat h = {

@@ -138,8 +138,8 @@ static void update_and_log(struct replication *r, struct smoothed_health *v, str
              SPAN_ARG(name), names[v->standing.health], slog_quote(v->standing.reason));
 }
 
-/* True if a region that is already serving clients reports that it is catching up, but only to copy
- * a prefix that is newly replicated to it. Such a region keeps getting client traffic. */
+/* True if a serving region is catching up only because a new prefix is being copied to it. Such a
+ * region keeps getting client traffic. */
 static bool joins_a_prefix(const struct smoothed_health *v, uint8_t state,
                            struct region_health_status s)
 {
@@ -157,10 +157,11 @@ static void track_read_only(struct remote_region *x, int64_t now_ms)
         x->writable_ms = x->heard_ms;
 }
 
-/* Records when the region became able to publish its services under its current writer id. If the
- * region is reachable only through a third region, only our leader can learn its state. The other
- * members assume that it can publish, because they would otherwise ignore its services until the
- * direct link is back. */
+/* Records when the remote region became able to publish its services under its current writer ID.
+ *
+ * While the direct link is down, only our leader learns the region's state, through a third region.
+ * Followers assume that the region can publish. Otherwise they would ignore its services until the
+ * link is back. */
 static void track_publishing(struct remote_region *x, int64_t now_ms)
 {
     const struct region_group_progress *p =
@@ -202,8 +203,8 @@ const char *region_explain_why_rollout_reports_are_blocked(const struct node *n,
         return NULL;
     if (region_fault_blocks_writes(x->fault))
         return reported_health(REGION_REPORTED_UP, x->fault).reason;
-    /* Joining does not block a region's rollout reports. A new region has no report yet, and an
-     * existing region is only copying an additional prefix. */
+    /* A region in the state "joining" does not count as blocked. Either it is new and has no
+     * rollout report yet, or it is only copying an additional prefix. */
     if (x->state == REGION_REPORTED_UP || x->state == REGION_REPORTED_JOINING)
         return NULL;
     return reported_health(x->state, x->fault).reason;

@@ -377,11 +377,12 @@ void region_on_version_vector_frame(struct replication *r, struct region_channel
     update_staleness(r, p);
 }
 
-/* Proposes the region table gossip received on `c`, if it contains a change.
+/* Proposes the region table gossip received on `c` to Raft, if it contains a change.
  *
- * The leader normally receives the same gossip on its own connections, and proposes it. A follower
- * proposes only gossip that the leader may miss. Such gossip comes from a new, removed or
- * unreachable region, or from a restored cluster at an unlisted address. */
+ * A follower normally leaves this to the leader, which receives the same gossip. But the leader may
+ * miss gossip from these senders, so a follower proposes theirs:
+ * - a new, removed or unreachable region;
+ * - a restored cluster whose address is not in the region table. */
 static void evaluate_gossip(struct replication *r, struct region_channel *c)
 {
     const struct remote_region *x = remote_region_find(r, span_text(c->name));

@@ -33,9 +33,9 @@ enum {
     FIRST_CONTACT_MS = 2000,
 };
 
-/* Returns a hash of the prefixes whose home region is `home` in this member's state, or 0 if there
- * are none. `witness` is the region that confirms the home lease. Prefixes that it does not store
- * are left out, because it cannot confirm their home. */
+/* Returns a hash of the prefixes whose home region is `home`, or 0 if there are none. The region
+ * `witness` confirms the home lease. It can do so only for prefixes that it stores, so the hash
+ * covers only those. */
 static uint64_t hash_homes(const struct replication *r, struct span home, struct span witness)
 {
     const struct region_table *t = region_active_table(r);
@@ -97,10 +97,10 @@ void home_lease_persist_auto_failover_setting(struct replication *r)
 
 /* ---- checking for a disk rollback after startup ---- */
 
-/* True if this member must not yet write as the home region, because it may have started from an
- * old disk image and would then reuse version numbers. It waits until it has compared its
- * replication records with those of each reachable region. The wait also gives it time to learn
- * whether another cluster has replaced this one while it was down. */
+/* True while home region writes must wait for the check for a disk rollback. A member that started
+ * from an old disk image would reuse version numbers. To rule that out, it first compares its
+ * replication records with those of each reachable region. During the wait it can also learn that
+ * another cluster has replaced this one. */
 
 static bool awaits_rollback_check(struct replication *r)
 {
@@ -115,9 +115,9 @@ static bool awaits_rollback_check(struct replication *r)
         awaits = awaits ||
                  (x->ever_heard ? !x->saw_no_rollback && remote_region_is_alive(r, x) : starting);
     }
-    /* Writes wait until the other regions have confirmed that our disk was not rolled back. They do
-     * not wait on standby or during a change of the writer ID, when they are refused anyway with a
-     * more specific error. */
+    /* Delay writes until the other regions confirm that our disk was not rolled back. Skip the
+     * delay on standby and while the writer ID is changing. In both states, writes are refused
+     * anyway with a more specific error. */
     return (awaits || !r->first_tick_ms) && !standby_mode_is_on(r) &&
            !regions_get_reason_for_new_writer_id(r->n->machine.regions) &&
            hash_homes(r, region_own_name(r), region_own_name(r));
@@ -249,8 +249,9 @@ void home_lease_record_grant_from_region(struct replication *r, const struct reg
         g->sent_ms > (uint64_t)now)
         return;
     int64_t until_ms = (int64_t)g->sent_ms - (int64_t)g->age_ms + HOME_LEASE_MS;
-    /* Ignore a lease confirmation that expired in transit. Storing it would make the lease look
-     * recently held, so a home region behind slow links would never report that it cannot write. */
+    /* Ignore a home lease confirmation that has already expired on arrival. Behind slow links, such
+     * confirmations would keep making the lease look recently held. This region would then never
+     * report that it cannot write. */
     if (until_ms <= now)
         return;
     if (until_ms > x->confirmed_until_ms)

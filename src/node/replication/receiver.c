@@ -21,9 +21,8 @@ enum {
 
 struct replication_receiver {
     uint32_t group;
-    /* `origin` is the id under which a region writes this stream's records. If the region has
-     * stopped using that id, `last` is the number of the final record; otherwise it is
-     * UINT64_MAX. */
+    /* `origin` is the stream's writer ID. `last` is UINT64_MAX while that ID is in use, and
+     * afterwards the number of the stream's final record. */
     uint64_t origin, last;
     struct remote_region *source;
     uint64_t id;
@@ -44,8 +43,8 @@ struct replication_receiver {
     uint64_t examined, emergency;
     struct region_relay relay;
     enum alarm_kind trouble;
-    /* Detail for `trouble`: the operation kind, epoch or timestamp of the record that blocks the
-     * stream. */
+    /* A number for the text of the alarm `trouble`. It is the operation kind, epoch or timestamp of
+     * the record that blocks the stream. */
     uint64_t trouble_number;
 };
 

@@ -36,9 +36,9 @@ enum err region_propose_command_with_seal_fingerprint(struct replication *r,
                                                       struct region_command c,
                                                       uint64_t federation_id, struct waiter *waiter)
 {
-    /* Propose nothing on standby. If another cluster seems to have replaced ours, do not propose
-     * gossip either: applying it could make our cluster active again and displace the
-     * replacement. */
+    /* A standby cluster must propose nothing. A cluster that only suspects that it was replaced
+     * must not propose gossip. Applying the gossip could take the region back from the cluster that
+     * replaced it. */
     if (standby_mode_is_on(r) ||
         (c.kind == REGION_DO_GOSSIP && standby_peer_reports_this_cluster_replaced(r)))
         return ERR_REGION_STANDBY;
@@ -236,8 +236,8 @@ static bool is_low_on_space(const struct node *n)
  * low on space compacts anyway, so that it can keep accepting writes. From cluster version
  * MACHINE_LEVEL_RECOVERY on, the values that the run needs are also saved outside the history.
  *
- * A leader that has applied all entries of earlier terms need not search its unapplied log for
- * runs. The start of a run is always applied before any of the run's writes are proposed. */
+ * A run proposes writes only after its start has been applied. So it is enough to check the applied
+ * state, once the leader has applied all entries of earlier terms. */
 static enum err admit_compaction(struct node *n, int64_t revision)
 {
     if (revision > kv_revision(n->machine.kv) && replica_is_leader(n) &&
@@ -410,8 +410,9 @@ static bool begin(struct node *n)
     replication_outbox_load_from_disk(&r->outbox, n->machine.region);
     replica_set_region_hooks(n, &hooks);
     region_conn_set_callbacks(n, &channel_events);
-    /* On the first start after a restore, notify core/region. Skip this if the backup was taken
-     * from a standby cluster, whose local keys were never the region's data. */
+    /* On the first start after a restore, tell anti-entropy that the state came from a backup. Skip
+     * this for a backup of a standby cluster, because its region-local keys never belonged to the
+     * active region. */
     if (n->machine.region &&
         replica_is_first_start_after_restore(n, region_cluster_id(n->machine.region)))
         region_sync_on_backup_restored(r->sync);

@@ -207,9 +207,8 @@ struct region_admin_task_run *region_admin_task_start(struct node *n,
                                                       region_task_callback *done, void *context);
 /* Cancels the task's callback, which will then not be called. */
 void region_admin_task_detach_done_callback(struct node *n, struct region_admin_task_run *r);
-/* Stops the task before its next step. The task's callback runs once the last command that it
- * proposed has been applied. The result that the callback gets does not say whether the task's
- * change took effect. */
+/* Stops the task before its next step. The `done` callback still runs, after the task's last
+ * proposal has been applied. Its result does not show whether the task took effect. */
 void region_admin_task_request_stop(struct node *n, struct region_admin_task_run *r);
 /* Checks whether the task would be refused, without running it. Uses only checks that any member
  * can make. `is_local` is true if this region would run the task. *detail receives an explanation
@@ -281,10 +280,11 @@ unreplicated_writes_query_start(struct node *n, struct span region, size_t write
 /* Cancels the query. Its callback will not be called. */
 void unreplicated_writes_cancel_query(struct node *n, struct unreplicated_writes_query *q);
 
-/* Records that the conflict stored under `conflict_key` is resolved, by writing a marker that is
- * replicated to the other regions. If restoring a backup later brings the conflict back, the marker
- * causes it to be deleted again. Pass false for `has_resulting_value` if another region resolved
- * the conflict, because the value that it chose may not have arrived here yet. */
+/* Writes a replicated marker that says that the conflict at `conflict_key` is resolved. If a
+ * restored backup brings the conflict record back, the marker gets the record deleted again.
+ *
+ * `has_resulting_value` says whether this region has the value that resolved the conflict. Pass
+ * false if another region chose that value, because it may not have arrived yet. */
 void region_replicate_conflict_resolution(struct node *n, struct span conflict_key,
                                           const struct region_conflict *c,
                                           bool has_resulting_value);

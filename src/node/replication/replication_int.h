@@ -48,8 +48,8 @@ struct region_channel {
     bool is_fallback;
     uint8_t version; /* the protocol version that both ends agreed on */
     uint8_t offered; /* the newest protocol version that this end offered */
-    /* True if the peer's last heartbeat showed up-to-date state and a writer id that is still in
-     * use. */
+    /* True if, according to its last heartbeat, the peer is not lagging and its writer ID is still
+     * valid. */
     bool current;
     bool drills;
     /* The regions that the peer has no contact with, as a bit mask of region table indexes. */
@@ -89,13 +89,13 @@ struct region_group_progress {
     struct version_vector has;
     struct region_record_id told; /* the last record that the region had written at told_ms */
     int64_t told_ms;
-    /* The remote region's newest record as of `awaited_ms`. Once this member has applied it, our
-     * copy is known to be complete up to `awaited_ms`, which is then stored in `complete_ms`. */
+    /* `awaited` was the remote region's newest record at the time `awaited_ms`. When this member
+     * applies that record, `complete_ms` advances to `awaited_ms`. */
     struct region_record_id awaited;
     int64_t awaited_ms;
     int64_t complete_ms; /* everything the region wrote before this time is applied here */
-    /* `written` has samples of our own newest record number, oldest first, taken every
-     * WRITTEN_SAMPLE_MS. `written_origin` is the writer ID that the numbers belong to. */
+    /* The number of our region's newest record, sampled every WRITTEN_SAMPLE_MS, oldest sample
+     * first. The records were written under the writer ID `written_origin`. */
     uint64_t written[WRITTEN_SAMPLES], written_origin;
     int64_t sampled_ms;
 };
@@ -115,18 +115,18 @@ struct remote_region {
     char url[REGION_URL_MAX + 1];
     size_t next_url;
     int64_t heard_ms; /* last heartbeat; initially when we began connecting */
-    /* When a heartbeat last arrived on our outbound connection, or when the region came back after
-     * an outage. `heard_ms` also counts inbound connections, so a large gap between the two means
-     * that the link works in only one direction. */
+    /* Time of the last heartbeat on our outbound connection. It is also set when the region comes
+     * back after an outage. If it is much older than the last heartbeat on any connection
+     * (`heard_ms`), the link works in only one direction. */
     int64_t reached_ms;
     int64_t listed_ms;  /* When the region table last listed the remote region. */
     int64_t relayed_ms; /* when a third region last relayed the remote region's gossip, or 0 */
-    /* `writable_ms` is when the region was last known to accept writes to its service catalog, or
-     * 0. A region that has refused such writes counts as read-only until `read_only_until_ms`. This
-     * includes a grace period in which it can publish its services again. */
+    /* `writable_ms` is when the region was last known to accept service catalog writes, or 0. After
+     * refusing such writes, the region counts as read-only until `read_only_until_ms`. That
+     * deadline leaves the region time to publish its services again. */
     int64_t writable_ms, read_only_until_ms;
-    /* `publishing_origin` is the newest writer ID with which the remote region was able to publish
-     * its services. `publishing_ms` is when `publishing_origin` last changed. */
+    /* The remote region became able to publish its services at the time `publishing_ms`, under the
+     * writer ID `publishing_origin`. */
     uint64_t publishing_origin;
     int64_t publishing_ms;
     int64_t compared_ms;
@@ -190,7 +190,9 @@ struct standby {
      * writer id for our region. That means either that another cluster has replaced this one, or
      * that this member merely lags behind its leader. */
     uint64_t superseded;
-    int64_t superseded_ms; /* When `superseded` was set, from loop_lasting_ms. */
+    /* When a peer's region table first suggested that this cluster was replaced. The clock is
+     * loop_lasting_ms. */
+    int64_t superseded_ms;
     /* True once this member is sure that another cluster has replaced this one, and that it is not
      * merely lagging behind its leader. */
     bool confirmed;
@@ -204,8 +206,8 @@ struct standby {
 
 /* The lease that lets this region write as a home region. All times are from loop_lasting_ms. */
 struct home_lease {
-    /* The region table's gossip sequence number, plus 1, when `homes` was computed. `homes` is
-     * recomputed when the number changes. Set it to 0 to force that. */
+    /* Identifies the region table from which `homes` was computed: the table's gossip sequence
+     * number plus 1. Set it to 0 to have `homes` recomputed. */
     uint64_t version;
     /* Hash of the prefixes that have this region as their home; 0 if it needs no lease. */
     uint64_t homes;
@@ -221,9 +223,11 @@ struct trust {
     /* True if, at the last tick, this region's copy of the users and roles was too stale to
      * trust. */
     bool refuses;
-    int64_t current_ms; /* when the users and roles were last current, from loop_lasting_ms */
-    /* This member has applied the other regions' writes up to this time. It is remembered so that
-     * `current_ms` is recomputed only when replication has made progress. */
+    /* When our copy of the users and roles was last known to be up to date. The clock is
+     * loop_lasting_ms. */
+    int64_t current_ms;
+    /* This member has applied the other regions' writes up to this time. The age of our copy of the
+     * users and roles is recomputed only when this time changes. */
     int64_t complete_ms;
     /* The last seen revision of the key that stores when the users and roles were last up to date.
      * `current_ms` is updated from that key only when its revision changes. */
@@ -255,9 +259,9 @@ struct unsaved_loss {
     enum data_loss_kind loss;
     char region[REGION_NAME_MAX + 1];
     uint64_t count; /* number of lost replication records, or 0 if unknown */
-    /* True if `count` may overstate the loss, because the region was sending the existing keys of a
-     * newly replicated prefix. Some lost records may then be copies of old data instead of client
-     * writes. */
+    /* True if `count` may be higher than the number of lost client writes. The region was sending
+     * the existing keys of a newly shared prefix, so some lost records may be only copies of old
+     * data. */
     bool counts_copies;
     int64_t revision; /* the store's revision when the loss was detected */
     int64_t retry_ms;
@@ -309,9 +313,11 @@ struct replication {
     uint64_t last_id;
     uint64_t term; /* the term in which this member leads, or 0 */
     uint64_t proof;
-    /* The last seen values of four counters, kept to detect when they change. `version` counts
-     * changes of the region table, `jumps` resets of version vectors, and `repaired` the entries
-     * that anti-entropy has repaired. */
+    /* The last seen values of these counters, kept to detect changes:
+     * - `version`: changes of the region table;
+     * - `jumps`: resets of version vectors;
+     * - `auth_revision`: changes of users and roles;
+     * - `repaired`: entries that anti-entropy has repaired. */
     uint64_t version, jumps, auth_revision, repaired;
     uint8_t state; /* enum region_reported_state */
     bool running, working, sync_due, advanced, vectors_due;
@@ -441,9 +447,8 @@ void region_on_relayed_gossip_frame(struct replication *r, const struct region_c
 /* True if the region is reachable, directly or through a third region. `remote` may be NULL. */
 bool region_is_reachable_directly_or_by_relay(const struct replication *r,
                                               const struct remote_region *remote);
-/* True if region `remote` is reachable well enough to make the region table change `c`. A route
- * through a third region counts only if that region can also relay the records of the prefix that
- * `c` changes. */
+/* True if the region `remote` is reachable, directly or through a third region. If the region table
+ * change `c` concerns a prefix, the third region must be able to relay that prefix's records. */
 bool region_is_reachable_for_table_change(const struct replication *r,
                                           const struct remote_region *remote,
                                           const struct region_change *c);
@@ -494,8 +499,8 @@ void replication_receiver_on_records_missing(struct replication *r, struct remot
                                              uint64_t subscription_id);
 void replication_receivers_raise_alarms(struct replication *r);
 size_t replication_receivers_queued_bytes(const struct replication *r);
-/* Returns the newest timestamp of a received record that is not applied because it is too far ahead
- * of our clock, or 0 if there is none. */
+/* Received records are held back if their timestamp is too far ahead of our clock. Returns the
+ * newest such timestamp, or 0 if no record is held back. */
 int64_t replication_newest_future_dated_record_ms(struct replication *r);
 
 /* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
@@ -526,8 +531,8 @@ bool standby_peer_reports_this_cluster_replaced(const struct replication *r);
 /* True if any received gossip, even gossip that is not processed yet, suggests that another cluster
  * has taken over our region. */
 bool standby_cluster_may_have_been_replaced(struct replication *r);
-/* True if this cluster was replaced, is now taking its region back, and is still waiting for a new
- * writer ID. Always false if the cluster has lost any of its own records. */
+/* True if this cluster is taking its region back from the cluster that replaced it, and has no new
+ * writer ID yet. Always false if this cluster has lost replication records that it wrote. */
 bool standby_needs_new_writer_id_to_become_active(struct replication *r);
 void standby_detect_rival_cluster_from_heartbeat(struct replication *r, struct region_channel *c,
                                                  const struct region_frame_heartbeat *h);
@@ -535,9 +540,9 @@ void standby_persist_state_and_try_takeover(struct replication *r);
 /* Returns a region that has not consented to our standby takeover, or an empty name. A region
  * consents by reporting that no other cluster acts as our region. */
 struct span standby_find_region_that_blocks_takeover(struct replication *r);
-/* True if our standby takeover is waiting for the consent of `region_name`. A region consents by
- * reporting that no other cluster acts as our region. If any regions report such a cluster, only
- * the first of those regions counts as blocking the takeover. */
+/* True if `region_name` blocks our standby takeover. A region blocks it until it reports that no
+ * other cluster acts as our region. If some regions do report another cluster, the result is true
+ * only for the first of them. */
 bool standby_awaits_takeover_consent_from(struct replication *r, struct span region_name);
 enum err standby_propose_takeover_of_region(struct replication *r, struct waiter *waiter);
 void standby_raise_alarms(struct replication *r);

@@ -86,8 +86,9 @@ static void finish_with_answer(struct replication *r, struct region_forwarded_re
         finish(r, f, a->status == STATUS_UNKNOWN ? ERR_TIMEOUT : ERR_REGION_UNREACHABLE, NULL);
 }
 
-/* Ends a request that no member has served. If a member declined it, that member's response is
- * returned, unless a later attempt is unanswered and may have executed the request. */
+/* Fails a forwarded request that no member has served. If a member declined the request, the caller
+ * gets that member's response. But if a later attempt is still unanswered, the caller gets an
+ * error, because the request may have been executed. */
 static void finish_failed(struct replication *r, struct region_forwarded_request *f)
 {
     struct region_frame frame;
@@ -222,8 +223,8 @@ static bool fits_in_frame(const struct region_frame_request *q)
            q->body.len <= REGION_FRAME_BODY_MAX;
 }
 
-/* Starts forwarding the request `q` to `region`. The returned struct starts as a copy of `how`,
- * which supplies the replication groups, the callback and, for a relayed request, the sender. */
+/* Starts forwarding the request `q` to `region`. `how` is a template for the returned struct. It
+ * holds the replication groups, the callback, and the sender of a relayed request. */
 static struct region_forwarded_request *begin(struct replication *r, struct span region,
                                               const struct region_frame_request *q,
                                               int64_t timeout_ms,
@@ -326,9 +327,8 @@ void region_on_forwarded_response(struct replication *r, uint64_t channel,
     struct region_forwarded_request *f = at < r->forwardings.n ? r->forwardings.items[at] : NULL;
     if (!f || f->id != a->id || f->channel != channel)
         return;
-    /* Try another member only if the member that responded has declined the request, and we chose
-     * that member ourselves. `tried` is 0 if a relaying region chose the member, or if the request
-     * stayed in this region. */
+    /* The response is final unless the member declined the request and we can try another member.
+     * We cannot if the request was relayed or stayed in this region; `tried` is 0 in both cases. */
     if (!f->tried || !is_declined(a) || region_now_ms(r) >= f->deadline_ms) {
         finish_with_answer(r, f, a);
         return;

@@ -38,8 +38,8 @@ struct replacement {
     /* The writer id that this cluster had when it was replaced. The cluster stays on standby while
      * it has this id. Taking the region back changes the id. */
     uint64_t writer_id;
-    /* True if this cluster still has every replication record that it wrote and that other regions
-     * accepted (has_intact_history). */
+    /* True if this cluster has lost none of the replication records that other regions accepted
+     * from it. */
     uint8_t intact;
     struct span gossip; /* the newest region table that this cluster has received */
 };
@@ -155,13 +155,13 @@ static bool has_intact_history(struct replication *r, const struct region_table 
            !region_sync_find_possibly_diverged_groups(r->sync, gossip);
 }
 
-/* Proposes to store in REPLACEMENT_KEY that another cluster has taken over our region. Does nothing
- * if the key is up to date.
+/* Proposes a write of REPLACEMENT_KEY, to record that another cluster has taken over our region.
+ * Does nothing if the key is up to date.
  *
- * The sign of a takeover is that other regions list a different writer ID for our region. A lagging
- * member sees the same sign if its own cluster has changed the ID. Its proposal is harmless: by the
- * time it is applied, the ID that it names is no longer in use. A caught-up leader cannot make this
- * mistake, so only it may set `intact`. */
+ * A takeover is detected when other regions list a different writer ID for our region. A lagging
+ * member can be wrong about this, if its own cluster has changed the ID. Its write is harmless,
+ * because it names a writer ID that is no longer in use. Only a caught-up leader, which cannot be
+ * wrong, may set `intact`. */
 static void store_replacement(struct replication *r)
 {
     struct replacement stored = stored_replacement(r);
@@ -211,11 +211,11 @@ static struct span rival_key(const struct replication *r)
     return ARENA_JOIN(&r->n->turn, keys_prefix(KEYS_FAILOVER), SPAN("/duplicate"));
 }
 
-/* Returns an ID for this cluster's current period on standby: the cluster id and the last writer ID
- * (0 after a restore).
+/* Returns an ID for this cluster's current period on standby. It consists of the cluster ID and the
+ * last writer ID (0 after a restore).
  *
- * A report that another cluster acts as our region is stored with this ID. A takeover or restore
- * changes the ID, which invalidates the stored report. */
+ * When a peer reports that another cluster acts as our region, the report is stored with this
+ * standby ID. The report thus becomes invalid at the next takeover or restore. */
 static struct span standby_id(const struct replication *r)
 {
     uint64_t replaced = is_restored(r) ? 0 : regions_local_writer_id(r->n->machine.regions);
@@ -258,9 +258,9 @@ void standby_detect_if_this_cluster_was_replaced(struct replication *r,
     r->standby = (struct standby){ .superseded = regions_local_writer_id(r->n->machine.regions),
                                    .superseded_ms = loop_lasting_ms() };
     r->tick_ms = 0;
-    /* The peer's region table lists a writer id for our region that is not this cluster's. If we
-     * learn this right after connecting, the cause may be that our disk was rolled back to before
-     * the id changed. If we learn it later, another running cluster has taken over our region. */
+    /* The peer lists another writer ID for our region. On a long-established connection, this means
+     * that another running cluster has taken over our region. On a new connection it proves
+     * nothing: our disk may have been rolled back to an older writer ID. */
     if (region_now_ms(r) - c->up_ms > RIVAL_MS)
         found_rival(r, c);
 }
@@ -275,12 +275,11 @@ static int64_t reported_silence_s(struct replication *r, const struct region_cha
     uint64_t seconds = 0;
     if (!read_tables(r, c, &t, &next))
         t = *region_active_table(r);
-    /* `silences` is indexed by the sender's region table, so we can read it only if we have that
-     * version of the table.
+    /* The heartbeat's `silences` are indexed by the sender's region table. We cannot read them
+     * without that version of the table.
      *
-     * A sender on standby never sends its table. Assume that such a sender has no contact with our
-     * region. Otherwise, if all regions were restored from backups, they would wait for each other
-     * forever. */
+     * A sender on standby never sends its table, so assume that it has no contact with our region.
+     * Otherwise, if all regions were restored from backups, none could ever leave standby. */
     if (t.epoch != h->epoch)
         return h->fault == REGION_FAULT_STANDBY ? INT64_MAX : -1;
     if (h->age_ms > REGION_AWAY_MS && h->fault != REGION_FAULT_STANDBY)
@@ -385,10 +384,10 @@ void standby_persist_state_and_try_takeover(struct replication *r)
         s->store_ms = region_now_ms(r) + NODE_TICK_MS;
         store_replacement(r);
     }
-    /* Gossip suggests that another cluster has replaced ours, but this member may only be lagging
-     * behind its leader. Go on standby once the member's state is more than RIVAL_MS newer than the
-     * gossip. We cannot rely on the write of REPLACEMENT_KEY to put followers on standby, because a
-     * full store can block it. */
+    /* Gossip suggests that another cluster has replaced ours, but this member may only be lagging.
+     * Lag is ruled out once the member is known to have been up to date more than RIVAL_MS after
+     * the gossip arrived. Then go on standby. Do not wait for REPLACEMENT_KEY to be written,
+     * because a full store can block that write. */
     if (standby_peer_reports_this_cluster_replaced(r) &&
         (int64_t)region_get_local_member_staleness_ms(r->n) + RIVAL_MS <
             loop_lasting_ms() - s->superseded_ms)

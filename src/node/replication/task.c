@@ -68,11 +68,11 @@ static bool fail_interrupted_drain(struct replication *r, struct region_admin_ta
     return !t->step;
 }
 
-/* The step of a drain that waits until the other regions have confirmed our records up to
- * t->drained_at. Later records carry only service and rollout status, and are not waited for.
+/* A step of a drain: waits until the other regions have confirmed our records up to t->drained_at.
+ * Later records carry only service and rollout status.
  *
- * A drained region still replicates real data while it sends a prefix's existing keys or changes
- * its writer ID. So t->drained_at is set only after both have finished. */
+ * t->drained_at stays unset while this region is sending a prefix's existing keys or changing its
+ * writer ID, because both produce more records with data. */
 static void drain_wait(struct replication *r, struct region_admin_task_run *t)
 {
     if (fail_interrupted_drain(r, t))
@@ -176,10 +176,9 @@ static bool has_unapplied_task_command(const struct replication *r)
     return applied < r->failed_task_index && applied < replica_last_index(r->n);
 }
 
-/* Ends the drain and resumes writes, unless this region's removal is pending. A pending removal can
- * complete at any moment, and writes that the other regions have not received by then would be
- * lost. A removal may also be in the Raft log without having been applied yet, so this runs only on
- * a leader that has applied all entries of earlier terms. */
+/* Ends the drain and resumes writes. This is refused while the region's removal is pending: the
+ * removal could complete at any moment, and unreplicated writes would be lost. The leader must have
+ * applied all entries of earlier terms, because one of them could be such a removal. */
 static void undo_drain(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);

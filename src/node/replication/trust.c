@@ -96,9 +96,9 @@ static void follow_replication(struct replication *r, struct region_key_placemen
     int64_t at_ms = complete_ms(r, place.home, place.group);
     if (home_region_needs_lease_to_accept_writes(r) && majority_ms < at_ms)
         at_ms = majority_ms;
-    /* Recompute the age of our copy of the users and roles only if replication has advanced
-     * `at_ms`. The clock region_now_ms stops while the machine is suspended, so an age computed
-     * from an old `at_ms` could be too low. */
+    /* `at_ms` is when our copy of the users and roles was last up to date. Convert it to an age
+     * only once, when it changes. A later conversion could give too low an age, because the clock
+     * region_now_ms stops while the machine is suspended. */
     if (at_ms == NEVER_MS || at_ms == t->complete_ms)
         return;
     t->complete_ms = at_ms;
@@ -131,9 +131,11 @@ static void trust_update(struct replication *r)
         return;
     struct region_key_placement place = region_get_key_placement(m->regions, REGION_OWN_RULE);
     follow_stored(r);
-    /* Use the replication progress to update the age of our copy of the users and roles. The
-     * progress proves nothing if this member lags behind its cluster, or if this region is still
-     * joining or may have lost its own writes. */
+    /* Derive the age of our copy of the users and roles from the replication progress. This is
+     * unreliable, and skipped, if:
+     * - this member lags behind its cluster;
+     * - this region may have lost its own writes;
+     * - this region is still joining. */
     if (place.home.len && region_get_local_member_staleness_ms(r->n) <= REGION_AWAY_MS &&
         !may_lack_own_writes(r) && !regions_local_region_is_joining_group(m->regions, place.group))
         follow_replication(r, place);

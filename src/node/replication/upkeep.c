@@ -23,10 +23,10 @@ enum err region_propose_home_region_change(struct replication *r, const struct r
     if (clock_skew_blocks_writes(r))
         return ERR_REGION_CLOCK_SKEW;
     struct region_key_placement place = region_get_key_placement(r->n->machine.regions, m->prefix);
-    /* Refuse a forced failover to this region if authentication is off here, but on in another
-     * region that shares the prefix. If the old home region was removed, compare with all regions
-     * (group 1), because the old home may have been the prefix's only region with authentication
-     * on. */
+    /* A forced failover must not move a prefix from authenticated regions to one without
+     * authentication. Normally we compare our setting with the regions that share the prefix. A
+     * removed home region may have been the only one of them with authentication on. So after a
+     * removal, compare with all regions (group 1). */
     bool removed =
         place.home.len && region_find_index_by_name(region_active_table(r), place.home) < 0;
     uint32_t group = removed ? 1 : place.group;
@@ -149,9 +149,9 @@ static bool may_write_resolved(struct node *n)
            place.may == REGION_WRITABLE;
 }
 
-/* True if receiving `marker` implies having received the write that resolved a conflict on `key`.
- * `marker` is the store key that marks the conflict as resolved. Both keys must have been in the
- * same replication group ever since the marker was written. */
+/* `marker` is the store key that marks a conflict on `key` as resolved. Returns true if both keys
+ * have been in the same replication group since the marker was written. A region that has the
+ * marker then also has the write that resolved the conflict. */
 static bool replicates_with_marker(struct node *n, struct span key, struct span marker)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
@@ -169,9 +169,8 @@ static bool replicates_with_marker(struct node *n, struct span key, struct span 
  * deleted. `marker` is the key that marks the conflict as resolved. `result` is the timestamp of
  * the resolving write, if known.
  *
- * The marker alone is not enough. It reaches all regions, but the value may have reached only
- * regions that are now lost. A conflict record restored from a backup is then the value's only
- * copy. */
+ * A region can have the marker without the value, because markers go to all regions. If the regions
+ * with the value are lost, a conflict record from a backup may hold the last copy. */
 static bool has_resolution(struct node *n, const struct region_conflict *c, struct span marker,
                            struct span result)
 {
@@ -188,9 +187,9 @@ static bool has_resolution(struct node *n, const struct region_conflict *c, stru
 
 /* Writes a replicated marker that says that a conflict is resolved.
  *
- * The marker holds the winning write's timestamp. The conflict's ID alone would be ambiguous: it
- * identifies only the losing write, which may later lose again to another write. If
- * `has_resulting_value` is set, the marker also holds the timestamp of the key's current value. */
+ * A conflict's ID identifies only the losing write, and one write can lose more than once. So the
+ * marker stores the winning write's timestamp, to tell such conflicts apart. With
+ * `has_resulting_value`, it also stores the timestamp of the key's current value. */
 void region_replicate_conflict_resolution(struct node *n, struct span conflict_key,
                                           const struct region_conflict *c, bool has_resulting_value)
 {
