@@ -49,19 +49,17 @@ static bool barrier_needed(const struct routing_call_state *probe)
         region_get_key_placement(n->machine.regions, probe->key).may == REGION_ELSEWHERE;
     if (forwarded || (call->regional && call->regional->from_here))
         return false;
-    /* Wait if the read asks for home consistency, or if this member exceeds its maximum staleness.
-     * Such a read needs the newest region table, because the key may have a new home region or be
-     * replicated to more regions than we know of. */
+    /* Wait for a read index if the read asks for home consistency, or if this member is staler than
+     * the read allows. A newer region table may give the key another home region, or replicate it
+     * to more regions. */
     if (probe->reads && (level == CONSISTENCY_HOME || bounded_needs_leader(call)))
         return true;
     routing_update_caught_up_with_leader(n);
     bool starting = !n->state.federation->caught_up;
-    /* The key is already known to be shared between regions, so an outdated region table rarely
-     * matters. Wait for a read index in only two cases:
-     * - The request needs a global quorum, and this member is still starting. After startup, it is
-     *   enough that the table is checked again when the votes arrive.
-     * - The key's prefix rule is changing, and the session token shows that a newer table
-     *   exists. */
+    /* For a key that is already shared between regions, wait for a read index in only two cases:
+     * - A GLOBAL_QUORUM request arrives while this member is still starting. Later requests need
+     *   not wait, because the region table is checked again when their votes arrive.
+     * - The key's prefix rule is changing, and the session token refers to a newer region table. */
     if (probe->key.len)
         return (starting && level == CONSISTENCY_GLOBAL) ||
                (probe->arriving && session_token_has_newer_region_table(call));

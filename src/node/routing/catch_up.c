@@ -67,8 +67,8 @@ static void read_from_home(struct routing_call_state *x, int64_t timeout_ms,
         return;
     }
     session_track_replication_groups_of_key_range(x, HOME_KEY, SPAN_NONE);
-    /* The call above has set x->key. Clear it, or the client's own request could be forwarded to
-     * the home region of HOME_KEY. */
+    /* Tracking HOME_KEY has also made it the call's routing key. Undo that, or the client's own
+     * request could be forwarded to the home region. */
     x->key = SPAN_NONE;
     x->target = arena_copy(&x->call->arena, home_placement(n).home);
     x->answered = answered;
@@ -170,8 +170,8 @@ static void plan_again(struct call *call)
 
 bool routing_retry_write_after_home_move(struct call *call)
 {
-    /* A single move of the home can fail a write three times: in the old home region, in this
-     * region, and in the new home region. */
+    /* Three regions can each refuse a write once while its home moves: the old home, this region
+     * and the new home. */
     enum { MOVE_RETRIES_MAX = 3 };
     struct routing_call_state *x = routing_get_call_state(call);
     const struct call_request *request = call_running_request(call);

@@ -58,9 +58,9 @@ static void respond(struct call *call, struct json_response *a)
     conflicts_send_api_request_to_other_regions(call, arena_take(&call->arena, &a->body));
 }
 
-/* True if the key's current value is a resent entry of the write that won conflict `c`. Entries are
- * resent when a prefix rule changes. This region may never have had the original write, so the two
- * are matched by time and author. */
+/* True if the key holds a copy of the write that won conflict `c`. Such copies are replicated when
+ * a prefix rule changes. The copy is recognized by its time and author, because this region may
+ * never have received the original write. */
 static bool holds_copy_of_winner(const struct machine *m, const struct region_conflict *c)
 {
     const struct region_table *t = regions_current_table(m->regions);
@@ -256,9 +256,9 @@ static void on_discarded(struct call_request *request, const struct reply *reply
     struct json_response a;
     call_detach_request_without_response(request);
     struct call *call = request->call;
-    /* `has_result` is true if this region is known to have the value that resolved the conflict. It
-     * is false for a forwarded discard request: the sender may have restored the losing write, and
-     * that value may not have arrived here yet. */
+    /* Does this region have the value that resolved the conflict? Assume not if another region
+     * forwarded the discard request. That region may have restored the losing write, and the
+     * restored value may still be on its way. */
     bool has_result = call->rest->regions->verb == REGIONS_DISCARD
                           ? !call->from->relayed
                           : !remote_writer(call->node, c->of.key).len;
@@ -366,9 +366,9 @@ static const char *secret_restore_objection(struct call *call, const struct regi
     if (!span_starts(c->key, keys_prefix(KEYS_SECRET)))
         return NULL;
     const struct kv_version *stored = kv_get(call->node->machine.kv, c->key, 0);
-    /* When the server re-encrypts a secret that USER wrote, it records the author "server for
-     * USER". If that re-encrypted write loses a conflict, it is unknown whether USER's original
-     * change was lost with it, or had already reached the region that won. */
+    /* The author "server for USER" means that the losing write re-encrypted a secret that USER had
+     * changed. We cannot tell whether the winning region received USER's change, so the change may
+     * be lost too. */
     bool for_user = !c->lost.deleted && span_starts(c->lost.author, SPAN("server for "));
     bool reencrypted = for_user || (!c->lost.deleted && span_is(c->lost.author, "server"));
     if (!stored && for_user)
@@ -475,9 +475,9 @@ static void add_mount_bookkeeping(struct call *call, const struct region_conflic
                                      .value = span_text(m->store) } };
 }
 
-/* True if restoring a Vault mount also rewrites the key of conflict `c`, so that `c` needs no
- * restore of its own. Such keys are the mount table's internal keys, and existing entries of the
- * mount accessor index. */
+/* True if conflict `c` is on a bookkeeping key of a Vault mount: an internal key of the mount
+ * table, or an existing entry of the accessor index. Restoring the mount rewrites such keys, so
+ * they need no separate restore. */
 static bool is_restored_with_mount(const struct kv *kv, const struct region_conflict *c)
 {
     return mount_key_is_internal(c->key) ||
@@ -539,10 +539,9 @@ static bool would_replace_cluster_ca(const struct machine *m, const struct regio
     return span_equal(c->key, keys_prefix(KEYS_CLUSTER_CA)) && kv_get(m->kv, c->key, 0);
 }
 
-/* True if every region that receives the restored value will be able to decrypt it. That holds if
- * this region has the encryption keys and has already written them to its replication stream
- * (core/secret/keyring.h). Records are applied in causal order, so the keys then reach each region
- * before the value. */
+/* True if this region has the encryption keys for the value to restore, and has written them to its
+ * replication stream (core/secret/keyring.h). Other regions then apply the keys before the value,
+ * and can decrypt it. */
 static bool has_encryption_keys(struct routing_call_state *x)
 {
     struct node *n = x->call->node;

@@ -222,8 +222,8 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
     x->target = arena_copy(&call->arena, place.home);
     x->answered = on_home_response;
     session_track_replication_groups_of_key_range(x, HOME_KEY, SPAN_NONE);
-    /* The call above has set x->key, by which requests are routed. Clear it, because this write may
-     * be part of a login, and the request that follows the login has its own key. */
+    /* Tracking HOME_KEY has also made it the call's routing key. Undo that: if this write is part
+     * of a login, the client's actual request must still be routed by its own key. */
     x->key = SPAN_NONE;
     forward_http_request_to_target_region(x, &request, r->author, FORWARD_MS);
     return true;

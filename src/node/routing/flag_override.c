@@ -59,9 +59,9 @@ static const struct kv_version *served_override(struct node *n, struct span key)
 
 /* True if the flag stays off when `definition` replaces the flag override.
  *
- * If the override is disabled or serves false, `definition` must also be disabled or serve false. A
- * kill switch alone is then not enough, because it serves the default variant, which can be
- * true. */
+ * A flag can be off in two ways. It is disabled or serves false; or its kill switch is set, and it
+ * serves the default variant, which can be true. If the override is off in the first way,
+ * `definition` must be too. */
 static bool stays_off(struct span definition, const struct kv_version *override,
                       struct arena *arena)
 {
@@ -101,10 +101,9 @@ static bool is_put_below(const struct kv_op *op, enum keys_prefix_id row)
     return op->type == KV_OP_PUT && span_starts(op->put.key, keys_prefix(row));
 }
 
-/* Returns the error to report when a flag could not be switched off locally: `e`, or
- * ERR_HOME_SILENT if the request was first sent to the home region and got no response. In that
- * case the request may have taken effect there, and a 503 would wrongly promise that nothing was
- * written. */
+/* Returns the error for a flag that could not be switched off locally, normally `e`. If an earlier
+ * attempt in the home region got no response, returns ERR_HOME_SILENT. That attempt may have taken
+ * effect, while a 503 would tell the client that nothing was written. */
 static enum err refusal(const struct call *call, enum err e)
 {
     return call->regional->err == ERR_HOME_SILENT ? ERR_HOME_SILENT : e;
@@ -141,9 +140,9 @@ static void append_compare(struct kv_txn *txn, struct kv_compare compare, struct
     txn->compares = all;
 }
 
-/* Adds a compare that fails `txn` if any flag override changes concurrently, so that the request is
- * validated again. The compare is omitted if all flags in `txn` will serve false, because other
- * overrides then cannot affect the validation. */
+/* Makes `txn` fail if any flag override changes before it commits, so that the request is validated
+ * again. A transaction that only makes flags serve false is left as it is, because its validation
+ * does not depend on other overrides. */
 static enum err require_unchanged_overrides(struct call *call, struct kv_txn *txn)
 {
     bool serves = false;
@@ -220,9 +219,10 @@ static bool is_off_for_everybody(struct node *n, const struct kv_version *flag,
            !rollout_find_active_by_changed_key(active, kv_key(flag));
 }
 
-/* True if a region-local override, which keeps a flag off, can be deleted. That is the case if the
- * replicated flag is now off or deleted. It is also the case if the flag was switched off and on
- * again since the override was written, because someone has then enabled it on purpose. */
+/* True if a flag override can be deleted, for one of two reasons:
+ * - The replicated flag is now off or deleted.
+ * - Since the override was written, the replicated flag was switched off and then deliberately on
+ *   again. */
 static bool is_obsolete(struct node *n, const struct kv_version *override, struct span key)
 {
     const struct kv_version *now = stored_flag(n, key), *history[HISTORY_MAX];
@@ -236,9 +236,8 @@ static bool is_obsolete(struct node *n, const struct kv_version *override, struc
     return false;
 }
 
-/* Deletes the region-local override that keeps a flag off. If the replicated flag has been deleted,
- * or is not off for all users, the same transaction also raises an alarm to report that the
- * override has ended. */
+/* Deletes a flag override. Also raises an alarm if the flag will not simply stay off, because it
+ * was deleted or is on for some users. */
 static void end_override(struct node *n, const struct kv_version *override, struct span key)
 {
     struct txn t = { .arena = &n->turn };

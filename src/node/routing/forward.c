@@ -306,7 +306,8 @@ void forward_end_blocking_queries_at_shutdown(struct node *n)
     }
 }
 
-/* Logs a write that the other region has refused with that region's error code. */
+/* If the other region refused a forwarded write, records that region's error code in our audit
+ * log. */
 static void audit_remote_refusal(const struct routing_call_state *x)
 {
     if (x->call->writes && x->answer && x->answer->problem != ERR_OK)
@@ -445,8 +446,8 @@ static struct region_frame_answer size_refusal(const struct call *call, int stat
 static bool is_repeatable(const struct call *call)
 {
     const struct routing_call_state *x = call->regional;
-    /* Assume that a /v1/regions task, such as a drain, has already written something. Its writes do
-     * not set the `proposed` flags that are tested below. */
+    /* An operator task, such as a drain, writes without setting the call's `proposed` flags. So
+     * assume that it has already written something. */
     bool is_task = call->rest && call->rest->regions && !x->restoring && !x->reads;
     return !call->proposed && !x->proposed && !is_task &&
            (!x->forwarding || x->declined || x->reads);

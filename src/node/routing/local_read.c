@@ -43,12 +43,12 @@ static bool is_removed(const struct call *call)
     return region_get_key_placement(call->node->machine.regions, HOME_KEY).may == REGION_ABSENT;
 }
 
-/* Records in `x` which replication groups a key range belongs to. x->key is left empty, because
- * setting it could get the call forwarded to another region. */
+/* Records in `x` which replication groups a key range belongs to. Leaves the routing key x->key
+ * empty, so that the read is not forwarded to another region. */
 static void classify(struct routing_call_state *x, struct span key, struct span range_end)
 {
-    /* Set `x->key` to a placeholder, so that the call below does not fill it with a copy of the
-     * watched key. Those copies would pile up in the arena of a long-lived stream. */
+    /* Set a placeholder key. If x->key were empty, the session tracking below would copy `key` into
+     * the call's arena. On a long-lived watch stream, these copies would pile up. */
     x->key = HOME_KEY;
     x->groups = x->absent = 0;
     x->arriving = x->incomplete = x->unopened = x->homed_elsewhere = false;
@@ -161,10 +161,12 @@ bool routing_admit_xds_stream_if_region_is_fresh(struct call *call)
 
 /* ---- REST ---- */
 
-/* True if the request may subscribe to configs or drafts. Those are shared between regions, so the
- * request's session token must then be checked. Opening a WebSocket always counts, because its
- * later messages have no headers that could carry a token. Opening an SSE stream without a
- * subscription does not count, because each later POST carries its own token. */
+/* True if the request may subscribe to configs or drafts. Regions share those, so the session token
+ * must be checked.
+ *
+ * It is true for every new WebSocket, because only the opening request can carry a session token.
+ * It is false for an SSE stream that opens without a subscription, because each later POST carries
+ * its own token. */
 static bool subscribes_to_shared_keys(const struct call *call)
 {
     const struct push_message *m = call->rest->push;
@@ -183,9 +185,9 @@ static bool reads_own_keys(const struct call *call)
            route == ROUTE_MESH_TRUST;
 }
 
-/* True if the request's query string subscribes to configs or drafts, which regions share. A
- * WebSocket that is opened without a subscription does not count, because it may only ever
- * subscribe to services. Its messages are checked one by one instead. */
+/* True if the request's query string subscribes to configs or drafts, which regions share. False
+ * for a WebSocket that opens without a subscription, because the client might want only services.
+ * Each of its later subscribe messages is checked separately. */
 static bool subscribes_by_query(const struct call *call)
 {
     const struct push_message *m = call->rest->push;
@@ -206,8 +208,8 @@ static bool needs_copy(const struct call *call)
 }
 
 /* True if the request needs the mesh CA, but this region deleted its copy when it left the
- * federation. The usual error would wrongly advise creating a CA. A region that was removed by
- * force still has its copy. */
+ * federation. (A forced removal keeps the copy.) The normal error for a missing CA would wrongly
+ * advise creating one. */
 static bool needs_deleted_mesh_ca(struct call *call)
 {
     const struct mesh_rest_request *m = call->rest->mesh;

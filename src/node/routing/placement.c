@@ -13,8 +13,8 @@
 struct footprint {
     struct node *node;
     struct span homed, home; /* a key with the policy "home", and its home region */
-    /* Either a key with a different home region than `home`, or a written key that is shared but
-     * has no home region. */
+    /* A key that does not have `home` as its home region. It has another home, or it is a shared
+     * key without a home that the request writes. */
     struct span other;
     struct span local;       /* a key that is not replicated between regions */
     bool local_in_range;     /* `local` came from a key range rather than from a single key */
@@ -132,8 +132,8 @@ bool routing_reject_if_keys_span_regions(const struct routing_call_state *routin
 {
     struct call *call = routing->call;
     bool wants_home = routing_requested_consistency_level(call) == CONSISTENCY_HOME;
-    /* Skip requests that will not be forwarded. These include a read with an empty `routing->key`:
-     * it runs in this region, and session.c checks its consistency level. */
+    /* Only requests that may be forwarded need this check. A read without a routing key always runs
+     * in this region, where session.c checks its consistency level. */
     if ((!wants_home && !routing->forwardable) || !routing->groups ||
         (routing->reads && !routing->key.len))
         return false;

@@ -32,9 +32,9 @@ bool global_quorum_supports_request_type(const struct request *r)
            r->type == REQUEST_TXN || concerns_users_or_roles(r);
 }
 
-/* Returns which writes of other regions this member must have applied before it runs `r` at the
- * consistency level GLOBAL_QUORUM. `r` is NULL for a request on confman's own data, such as configs
- * and flags. All of that data has the same home region. */
+/* Returns which writes of other regions this member must apply before it runs the GLOBAL_QUORUM
+ * request `r`. Pass NULL for a request on confman's own data, such as configs and flags, which all
+ * have one home region. */
 static struct global_quorum_requirement need_of(const struct routing_call_state *x,
                                                 const struct request *r)
 {
@@ -82,9 +82,9 @@ static void finish(struct routing_call_state *x)
     call_pop_work_item(x->call, &x->quorum->work);
 }
 
-/* True if a retried write got the response "already done", but its first attempt may have lost a
- * conflict between regions. The client would treat that response as success, although a majority of
- * regions may have kept the write only as a conflict record. */
+/* True if a retried write was answered with "already done", but the original write may have lost a
+ * conflict between regions. The client would take that answer for success, although most regions
+ * may have kept the write only as a conflict record. */
 static bool repeats_lost_write(const struct routing_call_state *x)
 {
     struct call *call = x->call;
@@ -95,9 +95,9 @@ static bool repeats_lost_write(const struct routing_call_state *x)
                                                 &call->node->turn);
 }
 
-/* True if the call's key may have left the replication group `group`, whose votes then no longer
- * count. A pending change of the key's prefix rule is enough, because other regions may already
- * have applied it. */
+/* True if the call's key may have left the replication group `group`, which invalidates that
+ * group's votes. Also true while a change of the key's prefix rule is pending, because other
+ * regions may already have applied the change. */
 static bool prefix_left_group(const struct routing_call_state *x, uint32_t group)
 {
     const struct regions *r = x->call->node->machine.regions;
@@ -107,9 +107,9 @@ static bool prefix_left_group(const struct routing_call_state *x, uint32_t group
                            span_equal(regions_current_table(r)->target.prefix, place.rule)));
 }
 
-/* True if the confirmations that a GLOBAL_QUORUM request has collected from other regions no longer
- * count, because its keys have moved to another replication group. For a read that may span several
- * prefixes, a change to the sharing of any prefix has that effect. */
+/* True if the votes for a GLOBAL_QUORUM request are invalid, because its keys may have moved to
+ * another replication group. A read that may span several prefixes loses its votes when any prefix
+ * rule changes. */
 static bool votes_are_void(const struct routing_call_state *x)
 {
     const struct region_table *t = regions_current_table(x->call->node->machine.regions);

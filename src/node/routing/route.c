@@ -237,8 +237,8 @@ bool routing_caller_is_authenticated(struct call *call)
 
 /* ---- CRDT type checks ---- */
 
-/* The functions below detect that a key is no longer a CRDT, because its prefix is no longer shared
- * between regions. Otherwise an operation such as {"add": 1} would be stored as the key's value. */
+/* A key stops being a CRDT when its prefix is no longer shared between regions. The functions below
+ * detect this, so that a CRDT operation such as {"add": 1} is not stored as a plain value. */
 
 static struct span crdt_type_of(const struct call *call)
 {
@@ -348,9 +348,9 @@ static bool wants_home(const struct call *call)
            (call->rest && call->rest->consistency == CONSISTENCY_HOME);
 }
 
-/* Rejects a request that needs cross-region consistency while its prefix is about to be shared or
- * may have moved to another replication group, and returns true if it did. Other regions may
- * already be writing under the new rule, and the request would miss those writes. */
+/* Rejects a request that needs cross-region consistency if its prefix rule is changing. Returns
+ * true if it did. The prefix may be newly shared, or moving to another replication group. Other
+ * regions may already be writing under the new rule, and the request would miss those writes. */
 static bool refuse_arriving(const struct routing_call_state *probe)
 {
     struct call *call = probe->call;
@@ -617,7 +617,7 @@ static bool await_lease(struct routing_call_state *x, const struct request *r,
     return true;
 }
 
-/* True if `r` is not the client's write, but a key ring update that the server must make first. */
+/* True if `r` is a key ring update that the server makes in preparation for the client's write. */
 static bool prepares_keys(const struct call *call, const struct request *r)
 {
     bool changes_seal = call->rest && call->rest->secret && call->rest->secret->verb >= SECRET_INIT;

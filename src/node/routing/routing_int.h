@@ -134,7 +134,8 @@ struct routing_call_state {
      * region may be able to serve it (DECLINED_HEADER). */
     bool declined;
     void (*consul_done)(struct call *call, enum err e, const struct http_answer *a);
-    void (*caught_up)(struct call *call); /* resumes a call that catches up with the home region */
+    /* Resumes the call once this region has caught up with the home region. */
+    void (*caught_up)(struct call *call);
     /* Copies of `groups` and `session`, saved while a login catches up with the home region. They
      * are restored afterwards, because an unauthenticated caller must not get the home region's
      * session token. */
@@ -149,8 +150,8 @@ struct routing_call_state {
     /* Upper bound on the number of shared keys that are deleted by the write last forwarded to the
      * home region. */
     size_t delegated_deletions;
-    /* True if an attempt to forward this write to the home region was fast enough to fit in a write
-     * turn. Only then is the home region asked for a turn. */
+    /* True if a round trip of this write to the home region was short enough for a write turn. On a
+     * slower link, the home region is not asked to hold back competing writes. */
     bool fits_in_turn;
 };
 
@@ -343,9 +344,9 @@ struct txn;
 /* Returns the store key that the conflict is about. If that is an archived copy of a transit key,
  * returns the store key of the transit key itself. */
 struct span conflict_get_keyring_store_key(const struct region_conflict *c, struct arena *arena);
-/* Returns `restored_value`. For a transit key, min_available_version is first capped at its
- * currently stored value. A restore must not raise that setting, because versions below it can
- * never decrypt again. */
+/* Returns the value to write when conflict `c` is restored, normally `restored_value` unchanged. A
+ * transit key's min_available_version is capped at the current setting. Raising it would make the
+ * lower key versions unusable for good. */
 struct span conflict_cap_restored_min_transit_key_version(struct call *call,
                                                           const struct region_conflict *c,
                                                           struct span restored_value);

@@ -310,9 +310,9 @@ static bool reject_without_authority(struct routing_call_state *x, bool bounded)
     return true;
 }
 
-/* True for a linearizable read with max_staleness_ms=0 of keys that only this region writes. Such a
- * read cannot miss a write. The normal staleness check would still reject it, because the other
- * regions' last heartbeats are always more than 0 ms old. */
+/* True if a read with max_staleness_ms=0 cannot miss a write: it is linearizable, and only this
+ * region writes its keys. Such a read must skip the normal staleness check, which would always fail
+ * because heartbeats are more than 0 ms old. */
 static bool meets_zero_staleness_at_home(const struct routing_call_state *x)
 {
     return !x->call->staleness_ms && !x->call->bounded &&
