@@ -80,9 +80,9 @@ static struct kv_range_result deletion_markers(struct node *n, struct span ring_
     return entries_below(n, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &n->turn), 0);
 }
 
-/* Returns the deletion markers of the transit keys that were deleted at the store key `ring_key`.
- * Markers of the transit key that is stored there now are left out. That key was restored, but an
- * expelled region may have sent its marker afterwards. */
+/* Returns the deletion markers for the store key `ring_key`, except those of the transit key that
+ * is stored there now. A stored key can have a marker if it was deleted and restored, and an
+ * expelled region then sent the marker late. */
 static struct kv_range_result markers_in_force(struct node *n, struct span ring_key)
 {
     struct kv_range_result markers = deletion_markers(n, ring_key);
@@ -377,16 +377,17 @@ void key_archive_remove_deletion_markers(struct node *n, struct txn *t, struct s
         return;
     if (seal_read_ring(n, ring_key, &current) != ERR_OK)
         current.n = 0;
-    /* Remove the restored key's deletion markers, so that its archived versions become usable
-     * again. Also remove the markers of `current`, the key that the restore overwrites. They are
-     * ignored while `current` is stored, but would take effect once it is gone. */
+    /* Remove the deletion markers of two transit keys:
+     * - the restored key, so that its archived versions become usable again;
+     * - `current`, which the restore overwrites. A key's markers are ignored only while the key is
+     *   stored, so these would otherwise take effect now. */
     for (size_t i = 0; i < markers.n && t->n_ops < UNDO_OPS_MAX; i++)
         if (marker_is_of(markers.items[i], &key) || marker_is_of(markers.items[i], &current))
             txn_delete(t, arena_copy(t->arena, kv_key(markers.items[i])), SPAN_NONE);
 }
 
-/* Replicates to the other regions the encryption keys that the state machine has saved locally
- * under KEYRING_NEW. */
+/* Moves newly saved encryption keys from the region-local prefix KEYRING_NEW to the key archive,
+ * which is replicated to the other regions. */
 void key_archive_replicate_new_keys(struct node *n)
 {
     struct secrets *s = n->state.secrets;

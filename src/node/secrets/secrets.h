@@ -135,14 +135,14 @@ void key_archive_add_encryption_keys_to_txn(struct node *n, struct txn *t, struc
 /* Adds to t a deletion marker for the versions of this transit key, so that saved copies which
  * arrive later from another region are ignored. */
 void key_archive_add_deletion_marker(struct node *n, struct txn *t, struct span ring_key);
-/* Adds to `t` the removal of a restored transit key's deletion markers, so that its archived
- * versions become usable again. `restored` is the encoded key ring of that key. Other deleted keys
- * of the same name stay deleted. */
+/* Adds operations to `t` that remove a restored transit key's deletion markers, so that its
+ * archived versions become usable again. `restored` is the key's encoded key ring. Other deleted
+ * transit keys with the same name keep their markers. */
 void key_archive_remove_deletion_markers(struct node *n, struct txn *t, struct span ring_key,
                                          struct span restored);
-/* Returns the id that identifies a transit key in deletion markers. It is the fingerprint of the
- * key's first version. Code that removes the first version must save the id, in hex, in the setting
- * KEY_ARCHIVE_ID_SETTING, which is then used instead. `key` must have at least one version. */
+/* Returns a transit key's ID for deletion markers: the fingerprint of its first version. If that
+ * version was removed, the ID is read from the setting KEY_ARCHIVE_ID_SETTING. Code that removes
+ * the first version must store the ID there, in hex. `key` must have at least one version. */
 uint64_t key_archive_compute_transit_key_id(const struct secret_keys *key);
 #define KEY_ARCHIVE_ID_SETTING "first_fingerprint"
 /* Adds to `t` the deletion of the key archive's entries in [from, end), if there are any. */

@@ -201,9 +201,9 @@ static bool can_decrypt_ring(struct node *n, enum secret_purpose purpose, struct
                              struct span value)
 {
     struct secret_keys keys;
-    /* Require the store key SECRET_SEAL, which holds the root keys; an archived copy of the root
-     * key is not enough. If this key ring were stored while SECRET_SEAL is missing, SECRET_SEAL
-     * could not be created afterwards. */
+    /* The root keys must exist at their store key SECRET_SEAL, and not only in the key archive.
+     * SECRET_SEAL cannot be created once a key ring exists, so the key ring must not be stored
+     * first. */
     bool good = secrets_store_get(n, SPAN(SECRET_SEAL)) &&
                 secret_keys_read(value, &n->turn, &keys) == ERR_OK;
     for (size_t i = 0; good && i < keys.n; i++)

@@ -118,9 +118,9 @@ static struct span token_user_name(struct vault_work *w, const struct bearer_tok
                                 basename(arena_text(w->arena, t->role.len ? t->role : t->user))));
 }
 
-/* Sets call->token_owner for a token with its own policy list. The owner is the token's user, or
- * else the login that the token descends from. If rate limits and audit searches used only token
- * names, a client could evade them by creating new tokens, whose names it chooses. */
+/* Sets call->token_owner, by which rate limits and audit searches group tokens. Token names are not
+ * enough, because a client can create tokens with any name. The owner is the token's user, or else
+ * the login that the token descends from. It is set only for a token with its own policy list. */
 static void set_token_owner(struct vault_work *w, const struct bearer_token *t)
 {
     if (!t->chosen || w->call->token_owner)
@@ -192,9 +192,8 @@ bool vault_authenticate(struct vault_work *w)
     if (!(access & VAULT_LOCAL))
         w->unproven = authenticate(w);
     if (access & VAULT_OPEN) {
-        /* This route needs no token, so discard any credential from the request's headers. If the
-         * route is a password login, its result would otherwise be cached under that unrelated
-         * credential. */
+        /* This route needs no token, so discard any credential from the request's headers.
+         * Otherwise a password login would cache its result under that unrelated credential. */
         w->call->caller.said = SPAN_NONE;
         /* Listing the mounts needs no token, but a valid token changes the result. If the request
          * has a valid token, treat its owner as the caller, so that the owner's rate limit
@@ -315,9 +314,9 @@ static struct vault_match *match_live_and_lost(struct vault_work *w, const struc
 /* Returns the policy rules that decide the token's access to `path`. All of them must allow the
  * request.
  *
- * A rule with a templated path is skipped if the token has no usable value for the template. This
- * must not let a broader rule grant more access. So the path is matched both without and with the
- * skipped rules, and the list has both results. */
+ * A templated rule is skipped if the token has no usable value for its template. A broader rule
+ * could then match instead, and grant more access. To prevent that, a second pass includes the
+ * skipped rules, and the rules from both passes are returned. */
 static const struct vault_match *match_policies(struct vault_work *w, const struct bearer_token *t,
                                                 const char *path, bool folder)
 {
@@ -494,9 +493,8 @@ bool vault_authorize(struct vault_work *w, json_t *given)
             w->by_policy = w->sudo = true;
         else if (!vault_is_allowed(w, given))
             return vault_count_token_use(w) && deny(w, ERR_PERMISSION_DENIED);
-        /* The check above may have set `caller.granted`, because a Vault policy can allow what the
-         * user's roles do not. Authenticate the pipeline's request again, so that it sees this
-         * change. */
+        /* A Vault policy can allow more than the user's roles do. Authenticate the pipeline's
+         * request again, so that it picks up any access that the policy check has just granted. */
         call_set_request_user_from_login(&w->pipeline);
     }
     w->resource.key = w->key ? span_text(w->key) : SPAN_NONE;

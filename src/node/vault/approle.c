@@ -111,8 +111,8 @@ static struct role load_if_has_id(struct vault_work *w, const char *name, const 
 struct role_search {
     struct vault_work *work;
     const char *id;
-    /* `prefix` is the key prefix of the mount's roles. `member` is the text "role_id":"ID", which
-     * lets the search skip other roles without parsing their JSON. */
+    /* `prefix` is the key prefix of the mount's roles. `member` is the JSON text to search for:
+     * "role_id":"ID". Roles without this text are skipped unparsed. */
     struct span prefix, member;
     struct role found;
 };
@@ -187,9 +187,9 @@ static struct role find_by_id(struct vault_work *w, const char *id)
     struct span text = vault_encode_json(w, vault_autorelease(w, vault_json_string(span_text(id))));
     s.member = ARENA_JOIN(w->arena, SPAN("\"role_id\":"), text);
     s.prefix = span_text(vault_mount_prefix(w, &w->mount));
-    /* Scan all roles for the role ID. A login skips the scan if the ID is not in a cached set of ID
-     * hashes. A role update does not build that cache, because its own write would invalidate it at
-     * once. */
+    /* Scan all roles for the role ID. A login first checks a cached set of role ID hashes, and
+     * skips the scan for an unknown ID. A role update always scans, because its write would
+     * invalidate the cache anyway. */
     if (w->route->op != VAULT_APPROLE_LOGIN ||
         filter_has(vault_state(w->node), w->node->machine.kv, s.prefix, text))
         kv_scan(w->node->machine.kv, s.prefix, 0, visit_role, &s);
@@ -281,7 +281,8 @@ static struct region_verdict count_other_writes(struct vault_work *w, struct spa
         if (w->txn->ops[i].type != KV_OP_DELETE || !span_equal(w->txn->ops[i].del.key, prefix))
             others.ops[others.n_ops++] = w->txn->ops[i];
     struct request write = txn_to_request(&others, true);
-    /* Ignore errors here, because they are reported when the write is proposed. */
+    /* Only the counts in `verdict` are needed. Any error is reported later, when the write is
+     * proposed. */
     (void)!machine_check_region_access(&w->node->machine, &write, &verdict);
     return verdict;
 }
@@ -306,9 +307,10 @@ bool vault_delete_secret_ids_in_batches_if_too_many(struct vault_work *w, const 
     if (!w->node->machine.regions)
         return true;
     struct region_verdict others = count_other_writes(w, span_text(prefix));
-    /* Delete secret IDs in advance only if that is needed to fit the transaction into one
-     * replication record. If the transaction is too large even without them, it will be refused, so
-     * they must stay intact. */
+    /* Delete no secret IDs ahead of the main transaction in these cases:
+     * - The transaction is too large even without these deletions. It will be refused, so the
+     *   secret IDs must stay intact.
+     * - The transaction fits in one replication record together with these deletions. */
     if (others.ops >= REGION_OPS_MAX ||
         others.ops + (size_t)vault_count_keys(w, prefix) <= REGION_OPS_MAX)
         return true;
@@ -464,8 +466,8 @@ bool vault_handle_approle_field_request(struct vault_work *w)
     json_t *all = vault_autorelease(
         w, vault_fields_with_defaults(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));
     json_t *one = json_pack("{sO}", field, json_object_get(all, field));
-    /* The paths "policies" and "period", the only ones without a dash, are Vault's old names for
-     * token_policies and token_period. Return their value under the old name too. */
+    /* "policies" and "period" are Vault's old names for token_policies and token_period. For these
+     * two paths, return the value under both names. All other field paths contain a dash. */
     if (reads && !strchr(w->names.word, '-'))
         json_object_set(one, w->names.word, json_object_get(all, w->names.word));
     return reads ? vault_respond_data(w, one) : update_role(w, r, vault_autorelease(w, one));

@@ -308,12 +308,12 @@ static bool restore_versions(struct vault_work *w, struct vault_key *k, json_t *
     return true;
 }
 
-/* Resets min_available_version and min_decryption_version of a restored key to their original
- * values in `minimums`.
+/* Sets min_available_version and min_decryption_version of a restored transit key back to their
+ * original values, given in `minimums`.
  *
- * After a forced failover, version numbers can start far above 1 (core/region/era.h). The backup
- * then has both settings raised, as Vault's format requires. Leaving them raised would make another
- * region's lower versions unusable. */
+ * Vault's backup format makes us raise both settings if the key's version numbers start far above
+ * 1, as after a forced failover (core/region/era.h). If they stayed raised, lower versions from
+ * another region would be unusable. */
 static void restore_minimums(struct vault_key *k, json_t *minimums)
 {
     int64_t first = jsonr_get_integer(minimums, "min_available_version");

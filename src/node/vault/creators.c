@@ -192,9 +192,9 @@ bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t)
     buf_open(&one, w->arena->alloc);
     buf_span(&all, vault_encode_originating_login_of_token(w, t));
     for (const struct vault_creator *c = creators; c && can_store; c = c->next) {
-        /* Store the orphan's former ancestors, so that their "deny" rules still apply. Skip an
-         * ancestor that only has its user's roles. The orphan has the same user, so those rules
-         * apply to it anyway. */
+        /* Store the orphan token's former ancestors, so that their "deny" rules still apply to it.
+         * Skip an ancestor without its own policy list. Its rules come from its user's roles, and
+         * the orphan has the same user. */
         if (!c->token.chosen)
             continue;
         buf_reset(&one);

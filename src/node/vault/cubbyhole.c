@@ -55,8 +55,8 @@ static bool write_entry(struct vault_work *w, const struct vault_token_ref *h, c
     if (!vault_store_get(w, place) &&
         vault_count_keys(w, entry_key(w, h, "")) >= CUBBYHOLE_ENTRIES_MAX)
         return VAULT_BAD(w, "a cubbyhole has at most %d entries", CUBBYHOLE_ENTRIES_MAX);
-    /* Fail if the token has been deleted meanwhile. Cubbyhole entries are removed with their token,
-     * so this one would remain forever. */
+    /* Fail if the token has been deleted meanwhile. An entry is removed together with its token, so
+     * an entry written afterwards would never be removed. */
     if (!secrets_store_get(w->node, h->key))
         return vault_check_err(w, ERR_AUTH_TOKEN);
     txn_require_unchanged(w->txn, w->node->machine.kv, h->key);
@@ -89,9 +89,9 @@ bool vault_handle_cubbyhole_request(struct vault_work *w)
 
 /* ---- response wrapping ---- */
 
-/* Makes the response-wrapping token `t` valid only as long as its creator's user and login
- * credential are. `creator` is the token that requested the wrapping; revoking that token alone
- * does not affect `t`. If the creator is an administrator, `t` depends only on the user. */
+/* Ties the wrapping token `t` to the user and login credential of `creator`, the token that
+ * requested the wrapping. `t` becomes invalid with either of them, but survives the revocation of
+ * `creator` itself. If `creator` has root access, `t` is tied only to the user. */
 static void bind_to_creator(struct vault_work *w, const struct bearer_token *creator,
                             struct bearer_token *t)
 {

@@ -6,13 +6,14 @@
  * check whether the credential that created it was revoked. */
 enum { UNRECORDED_ORIGIN_TTL_MS = 3600 * 1000 };
 
-/* Clears t->origin, the token's login credential, during an upgrade in which older members cannot
- * read that field. Revoking the credential then cannot revoke the token, so the token's lifetime is
- * limited to UNRECORDED_ORIGIN_TTL_MS.
+/* Clears t->origin, the token's login credential, because older members cannot read that field
+ * during an upgrade. The token still expires with the credential, but can no longer be revoked with
+ * it. So the token's lifetime is capped at UNRECORDED_ORIGIN_TTL_MS.
  *
- * A token that depends only on a password or a parent token is exempt from this limit, because a
- * periodic scan fills in its origin after the upgrade. A token that a root caller creates is also
- * exempt. In every case, the token expires no later than its credential. */
+ * The cap does not apply to:
+ * - a token that a root caller creates;
+ * - a token that depends only on a password or a parent token. A periodic scan fills in its origin
+ *   after the upgrade. */
 static void replace_origin_by_deadline(struct vault_work *w, struct bearer_token *t)
 {
     enum bearer_origin_kind kind = t->origin.kind;
@@ -40,9 +41,9 @@ static bool check_origin(struct vault_work *w, struct bearer_token *t)
     return true;
 }
 
-/* Records which of the token's policy names currently match neither a policy nor a role, so that a
- * role created later under such a name grants the token nothing. `inherited` is the same list from
- * the token's creator. */
+/* Sets t->unknown_names to the token's policy names that match neither a policy nor a role. A role
+ * that is created later with such a name grants the token nothing. `inherited` has the creator's
+ * unknown names, which stay unknown for this token. */
 static void record_unknown_names(struct vault_work *w, struct bearer_token *t,
                                  struct span inherited)
 {
@@ -143,11 +144,11 @@ static void assign_policies(struct vault_work *w, const struct vault_login *l,
         t->alias_meta = vault_encode_json(w, l->meta);
 }
 
-/* Ties a token to its auth method, so that disabling the method revokes the token.
+/* Ties a token to its auth method's mount, so that disabling the method revokes the token.
  *
- * A built-in method has no mount record for the token to refer to. Instead, a compare makes the
- * login retry if the method is disabled concurrently. A federated cluster omits the compare,
- * because a write of a region-local token cannot compare a shared key. */
+ * A built-in method has no mount record. Its login is instead made conditional on the method not
+ * being disabled meanwhile. A federation must omit that condition: tokens are region-local, and a
+ * region-local write cannot compare a shared key. */
 static void bind_to_mount(struct vault_work *w, struct bearer_token *t)
 {
     if (w->mount.record)
@@ -268,10 +269,10 @@ static void warn_if_unknown(struct vault_work *w, const char *name)
         vault_warn(w, VAULT_TEXT(w, "Policy \"%s\" does not exist", name));
 }
 
-/* Returns the policy name in the letter case that the new token must store. Case matters because
- * the name also grants the role of that name, and roles are case-sensitive. A caller that may grant
- * only its own policies gets the spelling from `held`, its policy list. So holding "Ops" does not
- * allow granting the role "ops". */
+/* Returns the policy name in the letter case to store in the new token. A policy name also grants
+ * the role of that name, and role names are case-sensitive. A caller that holds only "Ops" must not
+ * be able to grant the role "ops". So if the caller may grant only its own policies (`held`), their
+ * spelling is used. */
 static const char *spell_name(struct vault_work *w, json_t *role, json_t *held, const char *name)
 {
     if (vault_list_contains(held, name) || strcmp(name, "root") == 0 ||
@@ -436,8 +437,8 @@ bool vault_handle_token_role_request(struct vault_work *w)
         return false;
     const char *suffix = jsonr_get_string(role, "path_suffix");
     vault_set_string(role, "name", w->names.name);
-    /* Store the empty list, because Vault returns [] for this field once it was written, and null
-     * before. Validation accepts no other value, since entity aliases are not supported. */
+    /* Entity aliases are not supported, so validation accepts only an empty list. Store it anyway,
+     * so that a read returns [] instead of null, as in Vault. */
     if (json_object_get(w->given, "allowed_entity_aliases"))
         json_object_set_new(role, "allowed_entity_aliases", json_array());
     return (!suffix[0] || vault_check_name(w, suffix)) && vault_validate_role(w, role) &&

@@ -91,12 +91,13 @@ static void insert_version(struct secret_keys *all, const struct secret_key *v)
     all->items[at] = *v;
 }
 
-/* Returns the name of the disabled setting that prevents an export or backup of `other`, or NULL.
- * `other` is an archived transit key that another region created with the same name as `k`.
+/* Checks whether `other` may be exported or backed up. Returns NULL if so, or else the name of the
+ * setting that it lacks. `other` is an archived transit key that another region created under the
+ * name of the current key `k`.
  *
- * For example, an export needs "exportable" on `other`, or "kept_exportable" on `k`. Only the key's
- * config endpoint sets the latter. "exportable" on `k` is not enough, or anyone could expose
- * `other` by creating an exportable key with its name. */
+ * The ordinary settings of `k` do not count, or anyone could expose `other` by creating an
+ * exportable key with its name. But `k` can allow it with a "kept_" setting, such as
+ * "kept_exportable", which only the key's config endpoint sets. */
 static const char *missing_setting(struct vault_work *w, const struct vault_key *k,
                                    const struct vault_key *other, enum vault_disclosure what)
 {

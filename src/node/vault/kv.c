@@ -48,8 +48,8 @@ static bool respond_result(struct vault_work *w)
     buf_grow(&b, a->data.len + 200);
     vault_kv_encode_data(a, w->arena, &b);
     w->out.data_text = vault_move_buf_to_arena(w->arena, &b);
-    /* Respond with 404 and the version's metadata if the version is deleted. That shows as empty
-     * `a->data` after a read, and as unset `a->settings` after a PATCH. */
+    /* A deleted version gets a 404 with its metadata. For such a version, a read returns no data
+     * and a PATCH returns no settings. */
     if (reads ? !a->data.len : a->ask->verb == SECRET_PATCH && !a->settings)
         w->out.status = 404;
     else if (reads && a->ask->unversioned)

@@ -221,8 +221,8 @@ static json_t *record_of(struct vault_work *w, const struct vault_mount *m)
 }
 
 /* Fills in `m` from `d`, a mount that is inactive because it lost a conflict between regions
- * (core/mount). If `d` has no stored record, `m` gets default settings and a UUID that starts with
- * `d->uuid`. The mount's accessor is derived from those first digits, and so stays the same. */
+ * (core/mount). If `d` has no stored record, a default one is generated. Its UUID starts with
+ * `d->uuid`, so that the mount keeps its accessor, which is derived from the start of the UUID. */
 static void from_displaced(struct vault_work *w, const struct mount *d, struct vault_mount *m)
 {
     const char *name = mount_name(d, w->arena);
@@ -490,9 +490,9 @@ static bool path_is_free(struct vault_work *w, const char *path, enum vault_engi
            VAULT_BAD(w, "there are at most %d mounts", SECRET_NAMESPACES_MAX);
 }
 
-/* True if a new mount at `path` cannot keep its data under the name `store`. It may take over the
- * data of an active built-in mount. It must not take over the data of a mount that became inactive
- * by losing a conflict between regions. */
+/* True if the storage name `store` is not available to a new mount at `path`. The storage name of
+ * an active built-in mount is available, and the new mount takes over the data. That of a mount
+ * which lost a conflict between regions is not. */
 static bool store_is_taken(struct vault_work *w, const char *path, const char *store)
 {
     bool displaced = false, live = false;
@@ -585,9 +585,9 @@ static void remove_accessors(struct vault_work *w, const struct vault_mount *m)
     }
 }
 
-/* Returns another Vault auth method whose roles or users are stored under the same key prefix as
- * those of `m`, or NULL. Two methods can share a prefix after conflicting writes in two regions. If
- * `placed` is set, a method is returned only if it is active or has a stored mount record. */
+/* Returns another auth method that stores its roles or users under the same key prefix as `m`, or
+ * NULL. Conflicting writes in two regions can cause this. If `placed` is set, inactive methods
+ * without a mount record are ignored. */
 static const struct mount *sharing_roles(struct vault_work *w, const struct vault_mount *m,
                                          bool placed)
 {
@@ -599,8 +599,8 @@ static const struct mount *sharing_roles(struct vault_work *w, const struct vaul
     return x;
 }
 
-/* Deletes the data that all mounts with the storage name `m->store` share, whatever their type, and
- * frees that name for reuse. */
+/* Deletes the data under the storage name `m->store` that is not specific to one mount type, and
+ * frees the name for reuse. */
 static void remove_store(struct vault_work *w, const struct vault_mount *m)
 {
     if (mount_is_auth_path(m->path))
@@ -628,8 +628,8 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     if (!mount_is_auth_path(m->path) && !seal_is_unsealed(w->node))
         return vault_check_err(w, ERR_SEALED);
     vault_txn_require_unchanged(w, MOUNT_TABLE_VERSION);
-    /* Avoid deleting `prefix` twice: it may be part of the storage name's data, which is deleted
-     * below. Its keys would then count twice against the size limits of a replicated write. */
+    /* Do not delete `prefix` here if it lies within the range that remove_store deletes below. Its
+     * keys would count twice against the size limits of a replicated write. */
     bool removed_with_store =
         !shared && span_starts(span_text(prefix), SPAN(VAULT_RECORDS "data/"));
     if (!removed_with_store && !sharing_roles(w, m, false))
@@ -672,8 +672,8 @@ bool vault_handle_mount_request(struct vault_work *w)
         return VAULT_BAD(w, "auth methods are enabled and disabled at sys/auth");
     if (w->request.method == VAULT_POST)
         return enable(w, path);
-    /* Disable a built-in auth method even if it has no roles and so is reported as missing (`there`
-     * is false). It may have issued tokens that must be revoked. */
+    /* A built-in auth method without roles is reported as missing, but must still be disabled. It
+     * may have issued tokens that must be revoked. */
     if (w->request.method == VAULT_DEL)
         return !(auth ? found : there) || disable(w, &m);
     w->out.repeated = true;

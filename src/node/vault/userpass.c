@@ -50,8 +50,9 @@ bool vault_handle_userpass_user_request(struct vault_work *w)
         return VAULT_BAD(w, "username does not exist");
     if (!password.len && (is_new || w->route->op == VAULT_USERPASS_PASSWORD))
         return VAULT_BAD(w, "missing password");
-    /* A new userpass user would take over the logins of a confman user with the same name on this
-     * mount. Only root may create such a user, and never one named "root". */
+    /* This mount also logs in confman's own users. A userpass user with the same name as one of
+     * them would take over its logins. So only root may reuse a confman user's name, and nobody may
+     * reuse "root". */
     if (is_new && serves_confman_users(w) &&
         auth_who(w->node->machine.auth, span_text(w->names.name)) &&
         (!vault_is_root(w, &w->caller.token) || strcmp(w->names.name, "root") == 0))
