@@ -206,8 +206,8 @@ static bool omits_a_key(struct call *call)
 bool service_accounts_continue_request_on_reply(struct call *call, const struct reply *reply)
 {
     enum err e = ERR_OK;
-    /* The call begins with a read of the user list. Its reply shows that this member is up to date,
-     * so the change can now be validated and submitted. */
+    /* A service account request first reads the user list, which makes sure that this member is up
+     * to date. Once that read is done, validate and submit the change. */
     if (reply->type == REQUEST_USER_LIST) {
         if (omits_a_key(call))
             call_refuse_http(call, ERR_BAD_REQUEST,

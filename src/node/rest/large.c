@@ -335,8 +335,9 @@ static bool deletes_too_much(struct large *x)
         count += c->items[i].deletes;
     if (!count)
         return false;
-    /* Detach `x` from the call during the check. A refusal ends the call, which would otherwise
-     * free `x` at a time that depends on the protocol: either at once or later. */
+    /* Detach `x` from the call during the mass-deletion check, so that only this function frees
+     * `x`. A refusal ends the call, and protocols differ in whether they free its work items at
+     * once or later. */
     call_pop_work_item(x->call, &x->work);
     bool refused = x->node->subsystems.hooks->regions->deletes(x->call, count);
     if (refused)

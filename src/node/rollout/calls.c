@@ -228,9 +228,9 @@ static void write_start(struct request_state *a)
     const char *why =
         rollout_build_start_txn(&a->ask->start, n->machine.kv, &call->arena, &request.txn);
     enum err e = why ? ERR_ROLLOUT_INVALID : request_check(&request, &n->turn);
-    /* Charge the write to the rate limits of the rollout's keys. The limit on the empty prefix has
-     * already been charged for this call. Passing `counted`, a dummy request with an empty key,
-     * prevents a second charge. */
+    /* Charge the write to the per-prefix rate limits of the rollout's keys. The dummy request
+     * `counted` stands for what this call has already been charged: the limit on the empty prefix.
+     * That limit is thus not charged twice. */
     const struct request counted = { .type = REQUEST_RANGE };
     if (e == ERR_OK)
         e = call_charge_write_to_rate_limits(&a->request, &counted, &request);

@@ -274,9 +274,9 @@ static void begin_client(struct client_scan *x, const struct delivery_row *row)
     x->speaks = x->behind = false;
 }
 
-/* Returns true if the client is in one of the rollout's environments, or the rollout applies to all
- * environments. One matching subscription is enough: either `s`, or one visited earlier. The first
- * match is recorded as the client's environment. */
+/* Records the client's environment, if subscription `s` is its first one in an environment of the
+ * rollout. Returns true if the client has had such a subscription so far, or if the rollout applies
+ * to all environments. */
 static bool note_environment(struct client_scan *x, const struct delivery_scope *s)
 {
     struct rollout_client *c = &x->client;

@@ -32,8 +32,8 @@ static struct kv_range_result unchecked_conflicts(struct node *n)
 }
 
 /* True if any of the rollout's keys was last written by `final`, the transaction that completed the
- * rollout. The write is identified by its wall clock time, because a tombstone has no replication
- * metadata. */
+ * rollout. Writes are compared by wall clock time, because a deleted key has no replication
+ * metadata to compare. */
 static bool has_value_in_effect(const struct kv *kv, const struct rollout *r,
                                 const struct region_writer *final)
 {
@@ -64,9 +64,9 @@ static bool read_lost_end(struct node *n, const struct kv_version *v, struct los
     if (!r || r->state.log[0].at_ms != lost.log[0].at_ms || r->state.phase == ROLLOUT_DONE ||
         r->state.phase == lost.phase)
         return false;
-    /* Restore a lost "done" state only if a move of the home region caused the conflict. If the
-     * cause was the removal of a region, the rollout's new values were discarded together with the
-     * state. */
+    /* The write that marked the rollout as done lost a conflict. Write it again only if a move of
+     * the home region caused the conflict. After the removal of a region, the rollout's new values
+     * are lost too, so it is not done. */
     if (lost.phase == ROLLOUT_DONE && !span_is(c.why, "moved"))
         return false;
     if (r->state.phase == ROLLOUT_UNDONE && !has_value_in_effect(kv, r, &c.lost))

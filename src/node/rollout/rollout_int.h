@@ -97,9 +97,9 @@ void rollout_audit_state_transition(struct node *n, const struct request *reques
 
 /* True if `v` is a stored conflict about a rollout's state. */
 bool rollout_kv_is_replication_conflict_record(const struct kv_version *v);
-/* True if a former or concurrent home region has ended the rollout `r`, which is still running
- * here. Sets *next to its final state. The caller keeps *draft_checked_revision between calls; it
- * starts at 0. */
+/* True if the rollout `r` is still running here, but a former or concurrent home region has ended
+ * it. Sets *next to its final state. *draft_checked_revision avoids checking an unchanged draft
+ * again; start it at 0 and keep it between calls. */
 bool rollout_was_ended_by_other_home_region(struct node *n, const struct rollout *r,
                                             int64_t *draft_checked_revision,
                                             struct rollout_state *next);

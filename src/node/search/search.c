@@ -133,9 +133,9 @@ static bool read_flag(struct search *s, struct span json, struct search_item *it
     return contains(s, item->description) || contains(s, item->owner) || contains(s, tags);
 }
 
-/* Returns the user who created the secret's newest version, or an empty span if that is unknown.
- * That is the author of the oldest write that contains the version `newest`. Later writes may only
- * have deleted or re-encrypted versions. */
+/* Returns the user who created the secret's newest version, or an empty span if unknown. The key's
+ * last writer may only have deleted or re-encrypted versions. So this searches the key's history
+ * for the write that added `newest`. */
 static struct span find_author(struct search *s, struct span key, struct secret_version newest,
                                struct secret *scratch)
 {
@@ -223,7 +223,8 @@ static void scan_keys(struct search *s)
                 return;
             }
         }
-        /* A short page means that the scan skipped many deleted keys, so end this step. */
+        /* The range read stopped early because it had to skip many deleted keys. Treat this step's
+         * budget as spent. */
         if (page.n < KEYS_PER_PAGE && !page.over) {
             s->budget = 0;
             set_position(s, span_from(page.next, root.len));
@@ -286,9 +287,9 @@ static struct span address_of(struct search *s, const struct catalog_instance *i
 /* Scans the service's instances, starting at s->next_instance. Returns false if the search must
  * pause before all are scanned.
  *
- * A pause can skip or repeat instances, because the list may change meanwhile. So each service may
- * spend a full STEP_COST, even if that overdraws s->budget. Only a very large service is then
- * interrupted. */
+ * The instance list may change during a pause, so instances could be skipped or counted twice. To
+ * make pauses rare, each service gets a full STEP_COST of work, however little of s->budget is
+ * left. */
 static bool scan_instances(struct search *s, const struct catalog_service *service)
 {
     const struct catalog_tags *tags = NULL;
@@ -318,8 +319,8 @@ static void visit_service(struct search *s, struct span ns, const struct catalog
 {
     struct search_item *item = &s->service;
     struct span name = catalog_service_name(service, s->turn);
-    /* Getting the service's name has parsed its first instance's record. Charge those bytes to this
-     * step's budget. */
+    /* The service's name was parsed from its first instance's record. Charge the record's size to
+     * this step's work budget. */
     if (service->instances.items[0]->record)
         spend_bytes(s, service->instances.items[0]->record->value_size);
     if (!s->next_instance) {

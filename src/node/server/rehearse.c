@@ -44,11 +44,12 @@ static void replace_later_files(struct params *p, const char *cert, const char *
                          p->sinks,
                          p->rollout_metrics_headers_file };
     for (size_t i = 0; i < sizeof(pairs) / sizeof(*pairs); i++) {
-        /* Replace files that do not exist yet with the placeholders `cert` and `key`. If only one
-         * file of a pair is missing, replace both, so that they match.
+        /* Use the placeholders `cert` and `key` for TLS files that do not exist yet. A certificate
+         * must match its key, so replace both even if only one is missing.
          *
-         * If the missing file is in --managed-tls-dir, replace only that file. The server will
-         * generate it, and it will not match the existing file, so validation should fail. */
+         * The exception is a missing file in --managed-tls-dir. The server will generate that file,
+         * so the real pair will not match. Keep the existing file, so that validation reports the
+         * mismatch. */
         if (appears_later(p, pairs[i][1]) && !strstr(pairs[i][1], p->managed_tls_dir))
             snprintf(pairs[i][0], PARAM_TEXT_MAX, "%s", cert);
         if (appears_later(p, pairs[i][0]) && !strstr(pairs[i][0], p->managed_tls_dir))

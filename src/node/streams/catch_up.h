@@ -13,8 +13,8 @@ struct node;
 
 struct watcher_catch_up {
     struct watch_hub *hub;
-    /* Number of consecutive waiting watchers that were examined and could not resume. The scan
-     * pauses when this equals the number of waiting watchers, because all have then been tried. */
+    /* How many waiting watchers in a row could not resume. Once all waiting watchers have been
+     * tried, the scan pauses. */
     size_t idle;
     bool (*has_room)(const struct watcher *w); /* true if the watcher can resume */
     void (*tell)(struct node *n, const struct watch_batch *batch);
@@ -25,9 +25,9 @@ struct watcher_catch_up {
     void (*told)(struct node *n);
 };
 
-/* Returns the revision at which this region rejoined the federation, if the watcher needs earlier
- * history of shared keys. Otherwise returns 0. That history is treated as compacted, because it
- * contains changes that no client made. */
+/* The history of shared keys from before this region rejoined the federation counts as compacted,
+ * because it has changes that no client made. Returns the revision of the rejoin if the watcher
+ * needs that history, and otherwise 0. */
 int64_t watcher_compacted_revision_after_region_rejoin(const struct node *n,
                                                        const struct watcher *w);
 

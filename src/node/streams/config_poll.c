@@ -60,10 +60,11 @@ static bool may_read_config(void *context, struct span name)
     return allowed;
 }
 
-/* Returns the resource on which the caller needs read permission for the poll's prefix in one
- * environment. Even if the list is filtered by permissions, the caller must be allowed to read some
- * part of the prefix in every environment. Otherwise a missing or revoked permission would make the
- * configs look deleted, instead of causing an error. */
+/* Returns the resource to authorize for reading the poll's prefix in one environment.
+ *
+ * A poll that omits unreadable configs still needs permission on some part of the prefix, in every
+ * environment. Otherwise a caller without permission would get no error, and would think that the
+ * configs were deleted. */
 static struct call_resource prefix_resource(struct config_poll *p, struct span environment)
 {
     const struct call_request *request = &p->request;

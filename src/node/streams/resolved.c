@@ -17,11 +17,11 @@ enum {
     RETRY_MS = 50, /* retry interval for a subscriber whose update has to wait */
     /* How long an update may wait in total, for an external secret provider or for free memory. */
     RETRY_MAX_MS = 10000,
-    /* A member without a leader ends its subscriptions, so that clients try another member. A
-     * subscription that began after the leader was lost is kept for this long first. */
+    /* How long a member without a leader keeps a subscription that began during the outage. It then
+     * ends the subscription, so that the client tries another member. */
     STAY_MS = 30000,
-    /* A subscription's first message is sent only if enough memory is free, unless it is at most
-     * this large. Later updates skip that check regardless of their size. */
+    /* If a subscription's first message is larger than this, it is sent only when enough memory is
+     * free. Later messages are not checked. */
     SMALL_VIEW = 64 << 10,
 };
 
@@ -68,9 +68,9 @@ struct resolved_subscriber {
     int64_t waits_since_ms; /* when the pending update first had to wait; 0 if it has not */
     int64_t retry_ms;       /* time of the next attempt to send the update */
     bool forced;            /* send the next message even if no config has changed */
-    /* True if feature flags were sent on the client's stream since this subscription's last update.
-     * The subscription must then send a progress message, because the client applies those flags
-     * only after this subscription has reached the same revision. */
+    /* True if this subscription must send a progress message, because flags were sent on the same
+     * stream since its last update. The client applies those flags only when its configs have
+     * reached the same revision. */
     bool owes_progress;
     bool failed; /* the subscriber was sent an error, and gets no more updates */
 };
@@ -381,9 +381,10 @@ static uint64_t hash_waves(const struct rollout_view *rollouts)
     return hash;
 }
 
-/* True if the client needs a new revision to acknowledge, although its configs are unchanged.
- * Either it has joined or left a rollout, or /v1/deliveries expects a revision that the client was
- * never sent. `waves` is a hash of the client's current rollouts. */
+/* True if the client must be sent a new revision to acknowledge, although its configs are
+ * unchanged. There are two reasons:
+ * - The client has joined or left a rollout. `waves` is a hash of its current rollouts.
+ * - /v1/deliveries waits for the client to acknowledge a revision that it was never sent. */
 static bool needs_newer_revision(const struct resolved_subscriber *v, uint64_t waves)
 {
     const struct subscription *u = v->subscription;
@@ -605,9 +606,9 @@ void resolved_views_invalidate_on_kv_changes(struct node *n, const struct kv_cha
     const struct rollout_set *after = rollout_get_active_rollouts(config_get_rollout_index(n));
     if (before == after)
         return;
-    /* The set of active rollouts has changed. Empty the cache of reads first, which frees the
-     * snapshots that only the cache referred to. Every snapshot in the loop below then has a
-     * subscriber, and so stays allocated during the loop. */
+    /* The active rollouts have changed, so invalidate the snapshots that they affect. Empty the
+     * read cache first. Every remaining snapshot is then held by a subscriber, and cannot be freed
+     * during the loop. */
     evict_all(x);
     for (struct ring *r = x->current.next, *next; r != &x->current; r = next) {
         next = r->next;

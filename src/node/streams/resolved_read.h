@@ -7,8 +7,8 @@
 struct used_secret {
     struct referenced_secret secret;
     enum err err;
-    /* The number of the last message for which this secret got an audit record. Prevents duplicate
-     * records. */
+    /* The ID of the last outgoing message that used this secret, so that the secret is audited only
+     * once per message. */
     uint64_t audited;
 };
 

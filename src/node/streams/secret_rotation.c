@@ -288,9 +288,8 @@ static bool open_for_resume(struct secret_rotation *r, struct node *n, int64_t s
     return true;
 }
 
-/* Notifies a resuming client of any changed secrets, and frees `r`. Each notification has a stagger
- * value, which delays the client's reaction so that not all clients react at once. Here there is
- * only one client, so the value is random instead of evenly spaced. */
+/* Notifies a resuming client of any changed secrets, and frees `r`. The notification carries a
+ * random delay (stagger), so that clients do not all react at once. */
 static void close_after_resume(struct secret_rotation *r)
 {
     if (r->notifications.n)
@@ -314,9 +313,9 @@ void secret_rotation_send_missed_notifications(struct subscription *subscription
     int64_t due = running_revision && subscription->known
                       ? search_subscription(&r, subscription, running_revision)->revision
                       : 0;
-    /* Cap `due`, the revision that the client must acknowledge, at `read_revision` if no secret has
-     * a newer version. Any later change then affected only metadata, and clients are not notified
-     * of those. */
+    /* `due` is the revision that the client must acknowledge. If no secret has a new version after
+     * `read_revision`, later changes affected only metadata. The client is not notified of those,
+     * so it need not acknowledge them. */
     if (unseen && !unseen->revision && due > read_revision)
         due = read_revision;
     if (due)

@@ -1,5 +1,5 @@
-/* Defines the streams subsystem: the order in which locks, watches and subscriptions see events,
- * and their gauges. */
+/* The streams subsystem. It passes events to locks, watches and subscriptions in a fixed order, and
+ * reports their metrics. */
 #include "base/check.h"
 #include "node/streams/resolved.h"
 #include "node/streams/secret_rotation.h"

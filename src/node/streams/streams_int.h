@@ -63,8 +63,9 @@ void watch_stream_init(struct node *n); /* call after the watch hub has been cre
  * anonymous, its credential was revoked or its user is blocked. The idle timeout of an etcd simple
  * token is not treated as a revocation. The name is cached in *cached_user, in the call's arena. */
 struct span stream_get_user(struct call *call, struct span *cached_user);
-/* Called when authentication is disabled. Ends the stream if it was opened on an address that
- * requires authentication, because its access could no longer be revoked or restricted. */
+/* Called when the cluster's authentication is switched off. Ends the stream if its listener
+ * requires authentication. The client's access could otherwise no longer be revoked or
+ * restricted. */
 void stream_end_if_auth_is_required(struct call *call);
 /* Ends the watches that are no longer permitted after an auth change. */
 void watch_stream_reauthorize(struct node *n);

@@ -56,8 +56,9 @@ static void resend_rollout_values(struct subscription *u)
     u->relabeled = 0;
 }
 
-/* Marks a resuming client as out of date if it has received a rollout's changes but does not use
- * them yet. The client uses revision `runs`, and has received everything up to u->seen. */
+/* Marks a resuming client as out of date if it has received a rollout's changes but has not applied
+ * them. `runs` is the last revision that it has applied, and u->seen the last that it has
+ * received. */
 static void note_due(struct subscription *u, int64_t runs)
 {
     struct node *n = u->stream->call->node;
@@ -367,9 +368,9 @@ static const struct view_history *encode_history(struct node *n, struct view *v,
     return past;
 }
 
-/* Sends past changes to a subscription that a rollout affects. The changes of a revision are found
- * by comparing it with the previous revision. If that one is compacted, the client gets a
- * PUSH_COMPACTED notice instead. */
+/* Sends past changes to a subscription that a rollout affects. The changes of revision N are
+ * computed by comparing it with N-1. If N-1 is compacted, the client gets a PUSH_COMPACTED notice
+ * in place of those changes. */
 static void send_rollout_history(struct node *n, struct subscription *u,
                                  const struct watch_batch *batch)
 {

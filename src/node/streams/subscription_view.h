@@ -13,9 +13,8 @@ struct view {
     struct watcher *watchers[PUSH_RANGES_MAX + 1];
     size_t n_watchers;
     struct subscription *first;
-    /* The past changes that were last encoded for a lagging subscriber, cached so that others who
-     * subscribe to the same keys can reuse them. The cache is valid only during the catch-up step
-     * numbered `past_step`. */
+    /* Caches the last encoded batch of history, so that the view's lagging subscribers can share
+     * it. It is valid only during catch-up step number `past_step`. */
     struct view_history *past;
     uint64_t past_step;
     int64_t told; /* the last revision delivered to the view */
@@ -45,9 +44,8 @@ struct subscription {
     struct watcher *behind;
     /* Where the client's acknowledgements are recorded; NULL if the client has no name. */
     struct delivery_sub *known;
-    /* Normally 0. If the client's labels may have changed while it was disconnected, this is the
-     * revision that it resumed from. The change matters because different labels can select
-     * different rollout values. */
+    /* The revision that the client resumed from, if it may have reconnected with different labels;
+     * otherwise 0. Different labels can give it different rollout values. */
     int64_t relabeled;
     bool wants_secrets; /* the client is notified of changed secrets */
     /* Copies of the subscribe message's fields "reads" and "uses_secrets". Their bytes follow this

@@ -3,8 +3,8 @@
 #include "api/rest/change/rollout.h"
 #include "node/streams/subscription_int.h"
 
-/* What changed between the revisions `from` and `revision`, including the active rollouts. It is
- * used for all clients that subscribe to the same keys. */
+/* The changes between the revisions `from` and `revision`, and the rollouts that were active at
+ * each. Clients that subscribe to the same keys share one delta. */
 struct rollout_delta {
     const struct rollout_set *before, *after;
     int64_t from, revision;

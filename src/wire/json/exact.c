@@ -52,8 +52,8 @@ static bool is_number(struct span s)
     return good && i == s.len;
 }
 
-/* True if the number needs no marker to preserve its exact text. That is the case if jansson would
- * print it unchanged, or if it is not a valid JSON number. */
+/* True if the number is passed to jansson as it is, instead of being wrapped in a string. Either
+ * jansson preserves its exact text, or it is invalid and jansson must reject it. */
 static bool is_plain(struct span number)
 {
     size_t negative = number.data[0] == '-';
