@@ -68,7 +68,7 @@ static int convert(const char *path, struct span text, struct buf *json)
     return status;
 }
 
-int cli_read_json_or_yaml_file(const char *path, struct buf *json)
+int cli_read_file_and_convert_to_json(const char *path, struct buf *json)
 {
     struct buf text;
     buf_open(&text, json->alloc);

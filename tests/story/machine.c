@@ -238,7 +238,7 @@ static void catch (struct story *s, struct words *w)
         buf_text(s->out, "none is behind\n");
         return;
     }
-    watch_catch_up(s->hub, s->machine.kv, x, &s->arena, &batch, &compacted);
+    watch_catch_up_one_watcher(s->hub, s->machine.kv, x, &s->arena, &batch, &compacted);
     if (compacted)
         buf_format(s->out, "watch %d was overtaken: compacted=%d\n", (int)x->id,
                    (int)kv_compact_revision(s->machine.kv));

@@ -173,7 +173,7 @@ static bool read_node(struct agent *a)
     struct catalog_address ip;
     (void)!gethostname(host, sizeof(host) - 1);
     a->node = arena_copy(a->arena, span_text(option_text_or(a->options, "node-name", host)));
-    if (!consul_is_node_name(a->node) || !consul_token_is_valid_header_value(a->node))
+    if (!consul_is_valid_node_name(a->node) || !consul_token_is_valid_header_value(a->node))
         return USAGE_ERROR(
             "--node-name must be 1 to 256 ASCII characters without spaces or slashes");
     if (!address)

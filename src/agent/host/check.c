@@ -49,8 +49,8 @@ static bool read_target(const struct catalog_check *c, struct arena *arena,
            probe_parse_target(kind, tcp_resolve_port(c->target, c->type, arena), c->tls, target);
 }
 
-const char *agent_check_validate(const struct agent *a, const struct consul_definition *d,
-                                 bool from_file)
+const char *agent_validate_health_check(const struct agent *a, const struct consul_definition *d,
+                                        bool from_file)
 {
     struct probe_target target;
     struct probe_options options;
@@ -129,7 +129,7 @@ static void close_script(struct check_run *r)
     tcp_close(r->ended_fd);
 }
 
-void agent_check_stop(struct agent_registration *e)
+void agent_stop_health_check(struct agent_registration *e)
 {
     struct check_run *r = e->run;
     loop_timer_clear(e->agent->loop, &e->timer);
@@ -156,7 +156,7 @@ static void finish(struct check_run *r, enum catalog_status status, struct span 
     int64_t ms = e->is.check.interval_ms;
     buf_span(&r->output, text);
     count_result(e, status, buf_all(&r->output));
-    agent_check_stop(e);
+    agent_stop_health_check(e);
     agent_set_timer(e->agent, &e->timer,
                     ms < CATALOG_PROBE_INTERVAL_MS_MIN ? CATALOG_PROBE_INTERVAL_MS_MIN : ms, run,
                     e);
@@ -418,8 +418,8 @@ void agent_schedule_health_check(struct agent_registration *e)
         agent_set_timer(e->agent, &e->timer, e->is.check.ttl_ms, on_ttl_expired, e);
 }
 
-void agent_check_set_ttl_status(struct agent_registration *e, enum catalog_status status,
-                                struct span output)
+void agent_set_status_of_ttl_check(struct agent_registration *e, enum catalog_status status,
+                                   struct span output)
 {
     set_status(e, status, output);
     agent_schedule_health_check(e);

@@ -78,8 +78,8 @@ struct consul_definition agent_build_service_definition_for_sync(const struct ag
     return d;
 }
 
-bool agent_check_differs_from_catalog(const struct agent_registration *e,
-                                      const struct jdoc *catalog_copy)
+bool agent_health_check_differs_from_catalog(const struct agent_registration *e,
+                                             const struct jdoc *catalog_copy)
 {
     return !catalog_copy ||
            !span_equal(jdoc_get_text(catalog_copy, "ServiceID"), e->is.service_id) ||

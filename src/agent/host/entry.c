@@ -61,7 +61,7 @@ void agent_registration_free(struct agent_registration *e)
         i--;
     memmove(a->entries.items + i, a->entries.items + i + 1,
             (--a->entries.n - i) * sizeof(struct agent_registration *));
-    agent_check_stop(e);
+    agent_stop_health_check(e);
     arena_close(&e->arena);
     buf_close(&e->output);
     buf_close(&e->reporter);
@@ -140,7 +140,7 @@ struct agent_registration *agent_registration_put(struct agent *a,
 void agent_registration_remove(struct agent_registration *e)
 {
     struct agent *a = e->agent;
-    agent_check_stop(e);
+    agent_stop_health_check(e);
     /* `complained` suppresses repeated log messages about refused requests. Clear it when the
      * deregistration begins, so that a refused deregistration is logged once. */
     e->complained = e->complained && e->gone;
@@ -268,7 +268,7 @@ static const char *definition_error(const struct loading *l, const struct loaded
     for (const struct loaded *k = l->all.items; k <= one; k++)
         n += k->is->kind == CONSUL_IS_CHECK && span_equal(k->is->service_id, d->service_id);
     return n > CATALOG_CHECKS_MAX ? "a service has at most 32 checks, and the node 31"
-                                  : agent_check_validate(l->agent, d, true);
+                                  : agent_validate_health_check(l->agent, d, true);
 }
 
 static bool read_folders(struct loading *l)
@@ -423,7 +423,7 @@ bool agent_load_saved_registrations(struct agent *a)
         const struct consul_definition *d = &found.items[i];
         if (!agent_registration_get(a, d->kind, d->id) &&
             (!d->service_id.len || agent_registration_get(a, CONSUL_IS_SERVICE, d->service_id)) &&
-            (d->kind != CONSUL_IS_CHECK || !agent_check_validate(a, d, false)))
+            (d->kind != CONSUL_IS_CHECK || !agent_validate_health_check(a, d, false)))
             agent_registration_put(a, d, false)->unsent = d->kind != CONSUL_IS_MAINTENANCE;
         a->sync.unconfirmed = a->sync.unconfirmed || d->provisional;
     }

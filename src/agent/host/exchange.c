@@ -142,7 +142,7 @@ static void move_to_current(void *context)
  * the agent would not notice when that member lost contact with the cluster.
  *
  * No other write is moved, because resent writes could be applied out of order. */
-void agent_move_reads_to_server_with_quorum(struct agent *a, size_t server_index)
+void agent_move_reads_to_member_with_quorum(struct agent *a, size_t server_index)
 {
     char name[TCP_ADDRESS_MAX];
     if (server_index != a->servers.current)
@@ -159,7 +159,7 @@ void agent_move_reads_to_server_with_quorum(struct agent *a, size_t server_index
     agent_dns_prefer_server(a, server_index);
 }
 
-void agent_record_that_server_lacks_quorum(struct agent *a, size_t server_index)
+void agent_record_that_member_lacks_quorum(struct agent *a, size_t server_index)
 {
     char name[TCP_ADDRESS_MAX];
     format_server(&a->servers.items[server_index], name);

@@ -110,8 +110,8 @@ bool agent_response_is_accepted_without_quorum(const struct http1_response *r);
 /* These two functions handle a member's heartbeat response. Call the first if the member reports a
  * quorum; it moves waiting reads from other members to this one. Call the second if the member
  * reports no quorum. */
-void agent_move_reads_to_server_with_quorum(struct agent *a, size_t server_index);
-void agent_record_that_server_lacks_quorum(struct agent *a, size_t server_index);
+void agent_move_reads_to_member_with_quorum(struct agent *a, size_t server_index);
+void agent_record_that_member_lacks_quorum(struct agent *a, size_t server_index);
 /* Returns the connect timeout, after which the next member is tried. */
 int64_t agent_connect_timeout_ms(const struct agent *a);
 /* Returns the HTTP header lines with this node's name and the ACL token. `token` may be empty. */
@@ -163,7 +163,7 @@ void agent_client_finish_response(struct agent_client *c);
 bool agent_http_handle_next_request(struct agent_client *c);
 bool agent_dns_handle_next_query(struct agent_client *c);
 void agent_respond_text(struct agent_client *c, int status, struct span text);
-void agent_relay_response(struct agent_client *c, const struct http1_response *r);
+void agent_forward_response_to_client(struct agent_client *c, const struct http1_response *r);
 void agent_respond_unreachable(struct agent_client *c, const struct upstream_request *request);
 /* Stops trusting the ACL token `credential` if `r` is the error "ACL not found". The agent drops
  * the token's cached responses, and will refuse its writes while the cluster is unreachable. */
@@ -295,7 +295,7 @@ struct agent_registration *maintenance_mode_find_entry(const struct agent *a,
 bool maintenance_mode_is_on_for_node_or_any_service(const struct agent *a);
 /* Updates the agent's record of maintenance mode, for its node and services, from a response to GET
  * /v1/health/node. A service may be in maintenance at the agent but not in the response. Call
- * agent_reconcile_maintenance_with_catalog afterwards to handle such services. */
+ * agent_end_or_resend_missing_maintenance afterwards to handle such services. */
 void maintenance_mode_reconcile_with_catalog(struct agent *a,
                                              const struct http1_response *node_health_response,
                                              const struct jdoc *checks);
@@ -309,7 +309,7 @@ bool agent_detect_cluster_restored_from_backup(const struct agent *a,
  * - If the service must still be looked up with its own ACL token, nothing happens yet.
  *
  * `catalog_services` lists this node's services in the catalog. NULL means that none was lost. */
-void agent_reconcile_maintenance_with_catalog(struct agent *a, const struct jdoc *catalog_services);
+void agent_end_or_resend_missing_maintenance(struct agent *a, const struct jdoc *catalog_services);
 /* Reconciles the agent's copy of one service's maintenance mode with the cluster's. `checks` is a
  * member's response to /v1/agent/checks, requested with that service's own ACL token. */
 void maintenance_mode_reconcile_service_with_catalog(struct agent *a, struct span service_id,
@@ -346,8 +346,8 @@ void agent_resync_service_if_catalog_differs(struct agent_registration *e,
  * catalog under EnableTagOverride (e->kept_tags). The result may point into sync.arena. */
 struct consul_definition
 agent_build_service_definition_for_sync(const struct agent_registration *e);
-bool agent_check_differs_from_catalog(const struct agent_registration *e,
-                                      const struct jdoc *catalog_copy);
+bool agent_health_check_differs_from_catalog(const struct agent_registration *e,
+                                             const struct jdoc *catalog_copy);
 /* True if the node's metadata differs between `register_request_body`, the agent's body for
  * catalog/register, and `server_response`, a member's response to agent/self. */
 bool agent_node_meta_differs_from_catalog(struct agent *a, struct span register_request_body,
@@ -356,12 +356,12 @@ bool agent_node_meta_differs_from_catalog(struct agent *a, struct span register_
 /* ---- check.c ---- */
 
 /* Returns why the agent cannot run the check, or NULL. */
-const char *agent_check_validate(const struct agent *a, const struct consul_definition *d,
-                                 bool from_file);
+const char *agent_validate_health_check(const struct agent *a, const struct consul_definition *d,
+                                        bool from_file);
 void agent_schedule_health_check(struct agent_registration *e);
-void agent_check_stop(struct agent_registration *e);
-void agent_check_set_ttl_status(struct agent_registration *e, enum catalog_status status,
-                                struct span output);
+void agent_stop_health_check(struct agent_registration *e);
+void agent_set_status_of_ttl_check(struct agent_registration *e, enum catalog_status status,
+                                   struct span output);
 /* Deregisters the services that have been critical for longer than their
  * DeregisterCriticalServiceAfter. */
 void agent_reap_critical_services(struct agent *a);
@@ -492,8 +492,8 @@ void agent_sync_send_request_to_server(struct agent *a, const char *method, stru
 struct span agent_sync_build_url_path(struct agent *a, const char *prefix, struct span id);
 struct span agent_sync_build_maintenance_url_path(struct agent *a, struct span service_id,
                                                   bool enable, struct span reason);
-struct span agent_encode_check_update(struct agent *a, enum catalog_status status,
-                                      struct span output);
+struct span agent_encode_health_check_status(struct agent *a, enum catalog_status status,
+                                             struct span output);
 
 /* ---- write.c: clients' writes to /v1/agent/, applied locally once a member accepts them ---- */
 

@@ -44,7 +44,7 @@ void agent_respond_text(struct agent_client *c, int status, struct span text)
     respond(c, status, a.headers, a.header_count, text);
 }
 
-void agent_relay_response(struct agent_client *c, const struct http1_response *r)
+void agent_forward_response_to_client(struct agent_client *c, const struct http1_response *r)
 {
     struct http_header headers[HTTP1_RESPONSE_HEADERS_MAX];
     size_t n = 0;
@@ -307,7 +307,7 @@ static void on_response(struct upstream_request *x, const struct http1_response 
         return;
     }
     if (r) {
-        agent_relay_response(q->client, r);
+        agent_forward_response_to_client(q->client, r);
     } else if (respond_without_member(q)) {
         return;
     } else {

@@ -410,7 +410,7 @@ void maintenance_mode_reconcile_with_catalog(struct agent *a,
     save_history(a);
 }
 
-void agent_reconcile_maintenance_with_catalog(struct agent *a, const struct jdoc *catalog_services)
+void agent_end_or_resend_missing_maintenance(struct agent *a, const struct jdoc *catalog_services)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];

@@ -106,8 +106,8 @@ static struct span end_body(struct agent *a, struct jsonw *w)
     return holder.body;
 }
 
-struct span agent_encode_check_update(struct agent *a, enum catalog_status status,
-                                      struct span output)
+struct span agent_encode_health_check_status(struct agent *a, enum catalog_status status,
+                                             struct span output)
 {
     struct jsonw *w = begin_body(a);
     jsonw_put_string(w, "Status", catalog_status_text(status));
@@ -171,7 +171,7 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
     if (span_is(quorum, "false")) {
         if (!a->no_quorum)
             agent_set_timer(a, &a->sync.beat, 0, beat, a);
-        agent_record_that_server_lacks_quorum(a, x->server);
+        agent_record_that_member_lacks_quorum(a, x->server);
     }
     /* While no member is known to have a quorum, send each heartbeat to the next member in turn, to
      * find one that has. Send all other requests to the member that has just answered, because it
@@ -187,7 +187,7 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
             agent_schedule_anti_entropy(a, 0);
         if (a->no_quorum)
             agent_set_timer(a, &a->sync.after_merge, AFTER_MERGE_MS, compare_after_merge, a);
-        agent_move_reads_to_server_with_quorum(a, x->server);
+        agent_move_reads_to_member_with_quorum(a, x->server);
     } else if (!follows) {
         agent_fail_over_from_server(&a->servers, x->server);
     }
@@ -339,7 +339,7 @@ static const char *lock_node(struct agent *a, const struct jdoc *members)
 
 static void compare_check(struct agent_registration *e, const struct jdoc *listed)
 {
-    e->unsent = e->unsent || agent_check_differs_from_catalog(e, listed);
+    e->unsent = e->unsent || agent_health_check_differs_from_catalog(e, listed);
     e->status_unsent = e->status_unsent ||
                        loop_now_ms(e->agent->loop) - e->sent_ms > STATUS_REPEAT_MS ||
                        !span_is(jdoc_get_text(listed, "Status"), catalog_status_text(e->status)) ||
@@ -390,7 +390,7 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
         else
             remove_foreign_check(a, &list->items[i]);
     if (services)
-        agent_reconcile_maintenance_with_catalog(a, list);
+        agent_end_or_resend_missing_maintenance(a, list);
 }
 
 /* Returns the body of a successful response if it is JSON of this type, or else NULL. */
@@ -716,7 +716,7 @@ void agent_sync_send_registration(struct agent_registration *e)
         body = definition_body(e);
     } else {
         path = agent_sync_build_url_path(a, "agent/check/update/", e->is.id);
-        body = agent_encode_check_update(a, e->status, buf_all(&e->output));
+        body = agent_encode_health_check_status(a, e->status, buf_all(&e->output));
         e->status_unsent = false;
     }
     e->unsent = false;
@@ -810,7 +810,7 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
         e->list_due = hidden ? LIST_CHECKS : LIST_NOTHING;
     }
     maintenance_mode_reconcile_with_catalog(a, r, checks);
-    agent_reconcile_maintenance_with_catalog(a, NULL);
+    agent_end_or_resend_missing_maintenance(a, NULL);
     agent_schedule_catalog_sync(a);
 }
 

@@ -135,7 +135,7 @@ static void apply_update(struct client_write *w, struct agent_registration *e, b
 {
     if (!e || e->is.check.target.len)
         return; /* A reload has removed the check or changed its type in the meantime. */
-    agent_check_set_ttl_status(e, w->status, w->call.output);
+    agent_set_status_of_ttl_check(e, w->status, w->call.output);
     if (!sent)
         return;
     e->status_unsent = false;
@@ -164,7 +164,7 @@ static void apply(struct client_write *w, const struct http1_response *r)
         remove_entry(target_of(w), sent);
     bool saved = is_update(op) || agent_save_registrations(w->agent);
     if (w->client && saved && provisional)
-        agent_relay_response(w->client, r);
+        agent_forward_response_to_client(w->client, r);
     else if (w->client)
         agent_respond_text(w->client, saved ? 200 : 500,
                            saved ? SPAN_NONE
@@ -296,7 +296,7 @@ static void on_response(struct upstream_request *x, const struct http1_response 
     if (accepted || (!r && is_allowed_without_member(w)))
         apply(w, r);
     else if (w->client && r)
-        agent_relay_response(w->client, r);
+        agent_forward_response_to_client(w->client, r);
     else if (w->client)
         agent_respond_unreachable(w->client, x);
     drop_first(a);
@@ -343,7 +343,7 @@ static void send_write(struct client_write *w)
         path = agent_sync_build_maintenance_url_path(a, c->name, c->enable, c->reason);
     } else if (is_update(c->op)) {
         path = agent_sync_build_url_path(a, "agent/check/update/", c->name);
-        body = agent_encode_check_update(a, w->status, c->output);
+        body = agent_encode_health_check_status(a, w->status, c->output);
     } else {
         path = agent_sync_build_url_path(a,
                                          c->op == CONSUL_CHECK_DEREGISTER
@@ -432,9 +432,9 @@ static bool read_registration(struct client_write *w, struct span body, struct h
         return false;
     }
     for (size_t i = service; i < all->n; i++) {
-        const char *why = agent_check_validate(w->agent, &all->items[i], false);
+        const char *why = agent_validate_health_check(w->agent, &all->items[i], false);
         if (why) {
-            consul_format_response(&w->arena, 400, refusal, "Invalid check: %s", why);
+            consul_build_formatted_text_response(&w->arena, 400, refusal, "Invalid check: %s", why);
             return false;
         }
     }

@@ -58,7 +58,7 @@ void health_check_cancel(struct health_check *l)
     }
     l->fd = -1;
     if (l->child)
-        process_signal_tree(l->child, SIGKILL);
+        process_send_signal_to_tree(l->child, SIGKILL);
     l->child = 0;
 }
 

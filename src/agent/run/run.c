@@ -230,7 +230,7 @@ static void finish_if_all_exited(struct running *r);
 static void on_stop_late(void *context)
 {
     struct running *r = context;
-    if (process_signal_group(&r->group, r->child, !r->exited, SIGKILL) && !r->killed)
+    if (process_send_signal_to_group(&r->group, r->child, !r->exited, SIGKILL) && !r->killed)
         cli_error(EXIT_DONE, "run: the program did not exit in time and is killed");
     r->killed = true;
     loop_timer_set(r->loop, &r->stop, loop_clock_us() / 1000 + KILL_MS);
@@ -243,7 +243,7 @@ static void on_drained(void *context)
     int number = r->drained;
     r->drained = 0;
     r->signalled |= number == SIGTERM;
-    (void)process_signal_group(&r->group, r->child, !r->exited, number);
+    (void)process_send_signal_to_group(&r->group, r->child, !r->exited, number);
     if (r->stopping)
         loop_timer_set(r->loop, &r->stop, loop_clock_us() / 1000 + STOP_MS);
 }
@@ -276,7 +276,7 @@ static void defer_change(struct running *r)
     CHECK(r->reload);
     r->deferred = true;
     if (r->overdue)
-        process_signal_tree(r->reload, SIGKILL);
+        process_send_signal_to_tree(r->reload, SIGKILL);
 }
 
 static void on_reload_timeout(void *context)
@@ -539,7 +539,8 @@ static void finish(struct running *r)
 static void finish_if_all_exited(struct running *r)
 {
     bool waits = r->stopping || r->ending;
-    if (r->child && r->exited && !(waits && process_signal_group(&r->group, r->child, false, 0)))
+    if (r->child && r->exited &&
+        !(waits && process_send_signal_to_group(&r->group, r->child, false, 0)))
         finish(r);
 }
 
@@ -551,7 +552,7 @@ static void on_program_exited(struct running *r, int status)
         return;
     /* A shell starts background processes with SIGINT and SIGQUIT ignored. */
     if (!r->signalled)
-        (void)process_signal_group(&r->group, r->child, false, SIGTERM);
+        (void)process_send_signal_to_group(&r->group, r->child, false, SIGTERM);
     if (!r->signalled || !r->stopping)
         loop_timer_set(r->loop, &r->stop, loop_clock_us() / 1000 + STOP_MS);
 }
@@ -777,7 +778,7 @@ static int supervise(struct running *r)
     loop_timer_clear(r->loop, &r->reload_timeout);
     loop_timer_clear(r->loop, &r->access);
     if (r->reload) /* it must not overlap with a command of the next confman run */
-        process_signal_tree(r->reload, SIGTERM);
+        process_send_signal_to_tree(r->reload, SIGTERM);
     service_registration_close(r->served);
     loop_close(r->loop);
     return r->status;

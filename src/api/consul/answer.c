@@ -99,8 +99,8 @@ void consul_respond_agent_service_by_id(struct consul_response_writer *t,
                                         const struct consul_parsed_instance *s)
 {
     if (!s) {
-        consul_format_response(t->arena, 404, t->out, "unknown service ID: %.*s",
-                               SPAN_ARG(t->call->name));
+        consul_build_formatted_text_response(t->arena, 404, t->out, "unknown service ID: %.*s",
+                                             SPAN_ARG(t->call->name));
         return;
     }
     size_t from = t->w.out->len;

@@ -34,7 +34,7 @@ static bool read_meta(struct consul_request_parser *r, const struct jdoc *v, voi
 static bool check_port(struct consul_request_parser *r, int64_t port)
 {
     return (port >= 0 && port <= UINT16_MAX) ||
-           consul_reject(r, 400, "Invalid service port: it is a number from 0 to 65535");
+           consul_reject_request(r, 400, "Invalid service port: it is a number from 0 to 65535");
 }
 
 static const struct member address_members[] = {
@@ -96,7 +96,7 @@ static bool reject_connect(struct consul_request_parser *r, const struct jdoc *v
         sidecar = sidecar || (consul_field_name_matches(v->items[i].name, "SidecarService") &&
                               v->items[i].type != JDOC_NULL);
     return (consul_json_is_empty_or_default(v) && !sidecar) ||
-           consul_reject(
+           consul_reject_request(
                r, 400,
                "Invalid Connect: Consul's mesh is not supported; remove the connect settings, "
                "and see confman mesh --help");
@@ -160,15 +160,16 @@ static const char *meta_error(struct span key, struct span value)
 static bool check_meta(struct consul_request_parser *r, const struct given_service *s)
 {
     if (s->n_meta > CATALOG_META_MAX)
-        return consul_reject(r, 400,
-                             "Invalid Service Meta: Node metadata cannot contain more than %d "
-                             "key/value pairs",
-                             CATALOG_META_MAX);
+        return consul_reject_request(
+            r, 400,
+            "Invalid Service Meta: Node metadata cannot contain more than %d "
+            "key/value pairs",
+            CATALOG_META_MAX);
     for (size_t i = 0; i < s->n_meta; i++) {
         struct span key = s->meta[i].name, value = s->meta[i].value;
         const char *why = meta_error(key, value);
         if (why)
-            return consul_reject(
+            return consul_reject_request(
                 r, 400, "Invalid Service Meta: Couldn't load metadata pair ('%.*s', '%.*s'): %s",
                 SPAN_ARG(key), SPAN_ARG(value), why);
     }
@@ -178,11 +179,12 @@ static bool check_meta(struct consul_request_parser *r, const struct given_servi
 static bool check_weights(struct consul_request_parser *r, const struct given_service *s)
 {
     if (s->passing < 1)
-        return consul_reject(r, 400, "Invalid Weights: Passing must be greater than 0");
+        return consul_reject_request(r, 400, "Invalid Weights: Passing must be greater than 0");
     if (s->warning < 0)
-        return consul_reject(r, 400, "Invalid Weights: Warning must be greater or equal than 0");
+        return consul_reject_request(r, 400,
+                                     "Invalid Weights: Warning must be greater or equal than 0");
     return (s->passing <= 65535 && s->warning <= 65535) ||
-           consul_reject(r, 400, "Invalid Weights: DNS Weight must be between 0 and 65535");
+           consul_reject_request(r, 400, "Invalid Weights: DNS Weight must be between 0 and 65535");
 }
 
 /* True if the address is the IPv4 or IPv6 wildcard address. */
@@ -209,7 +211,8 @@ static bool check_checks(struct consul_request_parser *r, const struct parsed_ch
             return false;
     for (size_t i = 0; i < n; i++)
         if (!consul_is_valid_check_status(list[i].status))
-            return consul_reject(r, 400, "Status for checks must 'passing', 'warning', 'critical'");
+            return consul_reject_request(r, 400,
+                                         "Status for checks must 'passing', 'warning', 'critical'");
     return true;
 }
 
@@ -223,7 +226,7 @@ static void name_checks(struct consul_request_parser *r, const struct given_serv
     record->n_checks = n;
     for (size_t i = 0; i < n; i++) {
         struct catalog_check *c = &record->checks[i];
-        *c = consul_check_to_catalog(&list[i]);
+        *c = consul_convert_to_catalog_check(&list[i]);
         if (!c->id.len)
             c->id = ARENA_JOIN(r->arena, SPAN("service:"), s->id,
                                n > 1 ? arena_format_span(r->arena, ":%zu", i + 1) : SPAN_NONE);
@@ -237,12 +240,13 @@ static void name_checks(struct consul_request_parser *r, const struct given_serv
 static bool check_service(struct consul_request_parser *r, const struct given_service *s)
 {
     if (!s->name.len)
-        return consul_reject(r, 400, "Missing service name");
+        return consul_reject_request(r, 400, "Missing service name");
     if (s->name.len > CATALOG_NAME_MAX || s->id.len > CATALOG_ID_MAX)
-        return consul_reject(r, 400, "Invalid service: a name has at most %d bytes, an ID %d",
-                             CATALOG_NAME_MAX, CATALOG_ID_MAX);
+        return consul_reject_request(r, 400,
+                                     "Invalid service: a name has at most %d bytes, an ID %d",
+                                     CATALOG_NAME_MAX, CATALOG_ID_MAX);
     if (is_wildcard_address(s->address))
-        return consul_reject(r, 400, "Invalid service address");
+        return consul_reject_request(r, 400, "Invalid service address");
     return check_port(r, s->port) && check_weights(r, s) && check_meta(r, s);
 }
 
@@ -256,8 +260,8 @@ bool consul_decode_service_registration(struct consul_request_parser *r, const s
         s.passing = s.warning = 1; /* Go's client sends zeros when no weights were given. */
     size_t n = (s.checks ? s.checks->n : 0) + (s.check != NULL);
     if (n > CATALOG_CHECKS_MAX)
-        return consul_reject(r, 400, "Invalid check: a service has at most %d checks",
-                             CATALOG_CHECKS_MAX);
+        return consul_reject_request(r, 400, "Invalid check: a service has at most %d checks",
+                                     CATALOG_CHECKS_MAX);
     if (n)
         checks = ARENA_ARRAY(r->arena, struct parsed_check, n);
     if (!read_checks(r, &s, n, checks) || !check_service(r, &s) || !check_checks(r, checks, n))
@@ -295,17 +299,18 @@ bool consul_parse_check(struct consul_request_parser *r)
     if (!consul_parse_json_body(r, &doc) || !consul_decode_check_fields(r, doc, &c))
         return false;
     if (!c.name.len)
-        return consul_reject(r, 400, "Missing check name");
+        return consul_reject_request(r, 400, "Missing check name");
     if (!consul_is_valid_check_status(c.status))
-        return consul_reject(r, 400, "Bad check status");
+        return consul_reject_request(r, 400, "Bad check status");
     if (!c.id.len)
         c.id = c.name;
     if (c.id.len > CATALOG_ID_MAX)
-        return consul_reject(r, 400, "Invalid check: an ID has at most %d bytes", CATALOG_ID_MAX);
+        return consul_reject_request(r, 400, "Invalid check: an ID has at most %d bytes",
+                                     CATALOG_ID_MAX);
     if (!consul_validate_check(r, &c) ||
         (c.service_id.len && !consul_validate_service_check_id(r, c.id)))
         return false;
-    r->call->check = consul_check_to_catalog(&c);
+    r->call->check = consul_convert_to_catalog_check(&c);
     r->call->service_id = c.service_id;
     return true;
 }
@@ -328,7 +333,7 @@ bool consul_decode_check_update(struct consul_request_parser *r)
         !consul_decode_object(r, doc, "update", update_members, &u))
         return false;
     if (!u.status.len || !consul_is_valid_check_status(u.status))
-        return consul_reject(r, 400, "Invalid check status: '%.*s'", SPAN_ARG(u.status));
+        return consul_reject_request(r, 400, "Invalid check status: '%.*s'", SPAN_ARG(u.status));
     r->call->status = u.status;
     r->call->output = u.output;
     return true;

@@ -8,7 +8,7 @@
 #include "base/number.h"
 #include "base/time.h"
 
-bool consul_reject(struct consul_request_parser *r, int status, const char *format, ...)
+bool consul_reject_request(struct consul_request_parser *r, int status, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
@@ -181,12 +181,12 @@ static bool read_blocking_parameters(struct consul_request_parser *r)
     int64_t ns;
     c->wait_ms = CONSUL_WAIT_MS;
     if (r->has_index && r->index.len && !consul_parse_uint(r->index, &c->index))
-        return consul_reject(r, 400, "Invalid index");
+        return consul_reject_request(r, 400, "Invalid index");
     c->blocks = c->index > 0;
     if (!r->wait.len)
         return true;
     if (!consul_parse_duration(r->wait, &ns))
-        return consul_reject(r, 400, "Invalid wait time");
+        return consul_reject_request(r, 400, "Invalid wait time");
     if (ns > 0)
         c->wait_ms = ns / 1000000 + (ns % 1000000 > 0);
     if (c->wait_ms > CONSUL_WAIT_MAX_MS)
@@ -205,21 +205,22 @@ static bool read_scope(struct consul_request_parser *r)
                             ? header
                             : SPAN("default");
     if (http_header_find(r->http, "x-consul-partition", &header) && !is_default(header))
-        return consul_reject(
+        return consul_reject_request(
             r, 400, "Invalid header \"X-Consul-Partition\": partitions are not offered here");
     if (r->unsupported)
-        return consul_reject(r, 400, "Invalid query parameter: \"%s\" is not offered here",
-                             r->unsupported);
+        return consul_reject_request(r, 400, "Invalid query parameter: \"%s\" is not offered here",
+                                     r->unsupported);
     if (c->kind == CONSUL_KEYS && !is_default(c->name_space))
-        return consul_reject(
+        return consul_reject_request(
             r, 400,
             "Invalid namespace: keys, sessions and events have only the namespace "
             "\"default\"; remove ?ns= and X-Consul-Namespace, and use a key prefix");
     if (c->kind == CONSUL_PREPARED && !is_default(c->name_space))
-        return consul_reject(r, 400, "Invalid namespace: prepared queries have only \"default\"");
+        return consul_reject_request(r, 400,
+                                     "Invalid namespace: prepared queries have only \"default\"");
     return !span_is(c->name_space, "*") ||
-           consul_reject(r, 400,
-                         "Invalid namespace: \"*\" is not offered here; name one namespace");
+           consul_reject_request(
+               r, 400, "Invalid namespace: \"*\" is not offered here; name one namespace");
 }
 
 static bool read_consistency(struct consul_request_parser *r)
@@ -227,13 +228,14 @@ static bool read_consistency(struct consul_request_parser *r)
     struct consul_call *c = r->call;
     int64_t ns = 0;
     if (r->stale && r->consistent)
-        return consul_reject(r, 400,
-                             "Cannot specify ?stale with ?consistent, conflicting semantics.");
+        return consul_reject_request(
+            r, 400, "Cannot specify ?stale with ?consistent, conflicting semantics.");
     c->consistency = r->stale ? CONSUL_STALE : r->consistent ? CONSUL_CONSISTENT : CONSUL_DEFAULT;
     if (r->consistent || c->kind == CONSUL_LOCAL || c->kind == CONSUL_WRITE)
         return true;
     if (r->max_stale.len && !consul_parse_duration(r->max_stale, &ns))
-        return consul_reject(r, 400, "Invalid max_stale value \"%.*s\"", SPAN_ARG(r->max_stale));
+        return consul_reject_request(r, 400, "Invalid max_stale value \"%.*s\"",
+                                     SPAN_ARG(r->max_stale));
     if (ns > 0) {
         c->consistency = CONSUL_STALE;
         c->max_stale_ms = (ns - 1) / 1000000 + 1;
@@ -249,10 +251,11 @@ static bool read_query(struct consul_request_parser *r)
     struct consul_call *c = r->call;
     enum err e = http_query_each(r->http->query, r->arena, read_parameter, r);
     if (e == ERR_TOO_MANY_OPS)
-        return consul_reject(r, 400, "a query has at most %d tag and %d node-meta parameters",
-                             CONSUL_TAGS_MAX, CONSUL_TAGS_MAX);
+        return consul_reject_request(r, 400,
+                                     "a query has at most %d tag and %d node-meta parameters",
+                                     CONSUL_TAGS_MAX, CONSUL_TAGS_MAX);
     if (e != ERR_OK)
-        return consul_reject(r, 400, "a percent escape in the query is not valid");
+        return consul_reject_request(r, 400, "a percent escape in the query is not valid");
     c->tags = c->n_tags ? ARENA_ARRAY(r->arena, struct span, c->n_tags) : NULL;
     for (size_t i = 0; i < c->n_tags; i++)
         ((struct span *)(uintptr_t)c->tags)[i] = r->tags[i];
@@ -268,7 +271,7 @@ static bool read_query(struct consul_request_parser *r)
         return true;
     c->passing = true;
     return !r->passing.len || consul_parse_bool(r->passing, &c->passing) ||
-           consul_reject(r, 400, "Invalid value for ?passing");
+           consul_reject_request(r, 400, "Invalid value for ?passing");
 }
 
 /* Rejects a write that asks for a dry run, because Consul's API has none. A GET can be a write too,
@@ -277,7 +280,8 @@ static bool check_dry_run(struct consul_request_parser *r)
 {
     bool reads = r->call->kind != CONSUL_WRITE && http_method_in_list("GET", r->http->method);
     return reads || !http_wants_dry_run(r->http, r->arena) ||
-           consul_reject(r, 400, "Consul's API has no dry_run; remove it to make the change");
+           consul_reject_request(r, 400,
+                                 "Consul's API has no dry_run; remove it to make the change");
 }
 
 /* ---- the request parsers that route.def names in its `read` column ---- */
@@ -291,8 +295,8 @@ static bool consul_parse_nothing(struct consul_request_parser *r)
 static bool consul_parse_id(struct consul_request_parser *r)
 {
     return r->call->name.len > 0 ||
-           consul_reject(r, 400, "Missing %s ID",
-                         r->call->op == CONSUL_SERVICE_DEREGISTER ? "service" : "check");
+           consul_reject_request(r, 400, "Missing %s ID",
+                                 r->call->op == CONSUL_SERVICE_DEREGISTER ? "service" : "check");
 }
 
 /* Reads the ID of a check to deregister. Maintenance is represented as a check, so deregistering
@@ -319,11 +323,11 @@ static bool consul_parse_maintenance(struct consul_request_parser *r)
 {
     struct consul_call *c = r->call;
     if (c->op == CONSUL_SERVICE_MAINTENANCE && !c->name.len)
-        return consul_reject(r, 400, "Missing service ID");
+        return consul_reject_request(r, 400, "Missing service ID");
     if (!r->has_enable || !r->enable.len)
-        return consul_reject(r, 400, "Missing value for enable");
+        return consul_reject_request(r, 400, "Missing value for enable");
     return consul_parse_bool(r->enable, &c->enable) ||
-           consul_reject(r, 400, "Invalid value for enable: \"%.*s\"", SPAN_ARG(r->enable));
+           consul_reject_request(r, 400, "Invalid value for enable: \"%.*s\"", SPAN_ARG(r->enable));
 }
 
 static bool consul_parse_heartbeat(struct consul_request_parser *r)
@@ -343,14 +347,14 @@ static bool read_filter(struct consul_request_parser *r, const struct filter_fie
     r->call->filter = consul_filter_compile(r->filter, fields, r->arena, &why);
     r->call->filter_text = r->filter;
     return r->call->filter ||
-           consul_reject(r, 500, "Failed to create boolean expression evaluator: %s", why);
+           consul_reject_request(r, 500, "Failed to create boolean expression evaluator: %s", why);
 }
 
 /* Rejects the request if the path lacks its final name. `what` describes that name for the error
  * message, or is NULL if no name is required. */
 static bool require_name(struct consul_request_parser *r, const char *what)
 {
-    return !what || r->call->name.len > 0 || consul_reject(r, 400, "Missing %s", what);
+    return !what || r->call->name.len > 0 || consul_reject_request(r, 400, "Missing %s", what);
 }
 
 #define READ_FILTERED(name, missing, fields)                                                       \
@@ -420,7 +424,7 @@ static bool refuse_method(struct consul_request_parser *r, const char *methods)
         buf_u8(&b, *c == ' ' ? ',' : (uint8_t)*c);
     }
     struct span allow = arena_take(r->arena, &b);
-    consul_reject(r, 405, "method %.*s not allowed", SPAN_ARG(r->http->method));
+    consul_reject_request(r, 405, "method %.*s not allowed", SPAN_ARG(r->http->method));
     http_answer_add_header(r->refusal, "allow", allow);
     return false;
 }
@@ -450,17 +454,20 @@ static bool read_path(struct consul_request_parser *r)
     if (path.len > 1 && memmem(path.data, path.len, "//", 2))
         return redirect(r);
     if (!span_starts(path, SPAN("/v1/")))
-        return consul_reject(r, 404, "Invalid URL path: not a recognized HTTP API endpoint");
+        return consul_reject_request(r, 404,
+                                     "Invalid URL path: not a recognized HTTP API endpoint");
     if (http_decode(span_from(path, 4), false, r->arena, &path) != ERR_OK)
-        return consul_reject(r, 400, "a percent escape in the path is not valid");
+        return consul_reject_request(r, 400, "a percent escape in the path is not valid");
     for (c->op = 0; c->op < CONSUL_OPS; c->op++)
         if (route_matches(rows[c->op].path, path, &c->name))
             break;
     if (c->op == CONSUL_OPS)
-        return consul_reject(r, 404, "Invalid URL path: not a recognized HTTP API endpoint");
+        return consul_reject_request(r, 404,
+                                     "Invalid URL path: not a recognized HTTP API endpoint");
     c->kind = rows[c->op].kind;
     if (c->kind == CONSUL_ABSENT)
-        return consul_reject(r, 501, "/v1/%.*s is not offered by this server", SPAN_ARG(path));
+        return consul_reject_request(r, 501, "/v1/%.*s is not offered by this server",
+                                     SPAN_ARG(path));
     const char *methods = rows[c->op].methods;
     return http_method_in_list(methods, r->http->method) || refuse_method(r, methods);
 }
@@ -509,8 +516,8 @@ void consul_build_text_response(int status, struct span text, struct http_answer
     http_answer_add_header(out, "content-type", SPAN("text/plain; charset=utf-8"));
 }
 
-void consul_format_response(struct arena *arena, int status, struct http_answer *out,
-                            const char *format, ...)
+void consul_build_formatted_text_response(struct arena *arena, int status, struct http_answer *out,
+                                          const char *format, ...)
 {
     va_list args;
     va_start(args, format);
@@ -543,7 +550,7 @@ void consul_build_error_response(enum err e, const char *detail, struct arena *a
         { ERR_UNHEALTHY, 500, "No cluster leader" },
     };
     if (detail && e == ERR_TIMEOUT) {
-        consul_format_response(arena, 500, out, "No cluster leader: %s", detail);
+        consul_build_formatted_text_response(arena, 500, out, "No cluster leader: %s", detail);
         return;
     }
     for (size_t i = 0; i < sizeof(known) / sizeof(known[0]); i++)
@@ -558,5 +565,6 @@ void consul_build_error_response(enum err e, const char *detail, struct arena *a
                  "with a longer key prefix, a filter or a smaller transaction";
     if (!detail && e == ERR_ANSWERS_FULL)
         detail = "the server is sending too many large responses; try again later";
-    consul_format_response(arena, err_http(e), out, "%s", detail ? detail : err_text(e));
+    consul_build_formatted_text_response(arena, err_http(e), out, "%s",
+                                         detail ? detail : err_text(e));
 }

@@ -188,7 +188,7 @@ static const char *unsupported_error(const struct consul_request_parser *r,
 bool consul_validate_service_check_id(struct consul_request_parser *r, struct span id)
 {
     return !span_is(id, CONSUL_HOST_CHECK) ||
-           consul_reject(
+           consul_reject_request(
                r, 400, "Invalid check: the ID \"" CONSUL_HOST_CHECK "\" is reserved for the node");
 }
 
@@ -209,13 +209,13 @@ bool consul_validate_check(struct consul_request_parser *r, const struct parsed_
     else
         why = unsupported_error(r, c);
     if (why)
-        return consul_reject(r, 400, "Invalid check: %s", why);
+        return consul_reject_request(r, 400, "Invalid check: %s", why);
     return !c->foreign ||
-           consul_reject(r, 400, "Invalid check: %s checks are not offered here: use a TTL",
-                         c->foreign);
+           consul_reject_request(r, 400, "Invalid check: %s checks are not offered here: use a TTL",
+                                 c->foreign);
 }
 
-struct catalog_check consul_check_to_catalog(const struct parsed_check *check)
+struct catalog_check consul_convert_to_catalog_check(const struct parsed_check *check)
 {
     const char *type;
     struct span target = target_of(check, &type);

@@ -36,7 +36,7 @@ bool consul_validate_service_check_id(struct consul_request_parser *r, struct sp
 /* True if s is empty, "passing", "warning" or "critical". */
 bool consul_is_valid_check_status(struct span s);
 /* Converts a validated check to the catalog's form. */
-struct catalog_check consul_check_to_catalog(const struct parsed_check *check);
+struct catalog_check consul_convert_to_catalog_check(const struct parsed_check *check);
 /* Writes the JSON field "Definition" of the check `c`, which is NULL for a built-in check. Headers,
  * the body and parts of the URL may hold credentials, and are left out unless `include_credentials`
  * is set. */

@@ -89,7 +89,7 @@ enum { CONSUL_READABLE_BYTES_MAX = 3000 };
  * always passes. */
 #define CONSUL_HOST_CHECK "serfHealth"
 /* True if the name is a valid node name, which can be part of a store key without escaping. */
-bool consul_is_node_name(struct span name);
+bool consul_is_valid_node_name(struct span name);
 
 /* A parsed request. The spans point into the arena. */
 struct consul_call {
@@ -241,9 +241,9 @@ bool consul_parse_duration(struct span s, int64_t *ns) MUST_CHECK;
 
 /* Builds a text/plain response. */
 void consul_build_text_response(int status, struct span text, struct http_answer *out);
-__attribute__((format(printf, 4, 5))) void consul_format_response(struct arena *arena, int status,
-                                                                  struct http_answer *out,
-                                                                  const char *format, ...);
+__attribute__((format(printf, 4, 5))) void
+consul_build_formatted_text_response(struct arena *arena, int status, struct http_answer *out,
+                                     const char *format, ...);
 /* Builds the response for an internal error code, with Consul's text where Consul has an
  * equivalent. */
 void consul_build_error_response(enum err e, const char *detail, struct arena *arena,

@@ -28,8 +28,8 @@ struct consul_request_parser {
     const struct jdoc *field; /* the field that could not be decoded, or NULL */
 };
 
-__attribute__((format(printf, 3, 4))) bool consul_reject(struct consul_request_parser *r,
-                                                         int status, const char *format, ...);
+__attribute__((format(printf, 3, 4))) bool
+consul_reject_request(struct consul_request_parser *r, int status, const char *format, ...);
 /* Accepts the same spellings as Go's strconv.ParseBool. */
 bool consul_parse_bool(struct span s, bool *out) MUST_CHECK;
 /* Parses an unsigned decimal integer. */

@@ -11,7 +11,7 @@ bool consul_reject_wrong_json_type(struct consul_request_parser *r, const struct
         [JDOC_NULL] = "null",     [JDOC_BOOL] = "bool",   [JDOC_NUMBER] = "number",
         [JDOC_STRING] = "string", [JDOC_ARRAY] = "array", [JDOC_OBJECT] = "object"
     };
-    return consul_reject(
+    return consul_reject_request(
         r, 400, "Request decode failed: json: cannot unmarshal %s into field %s of type %s",
         types[v->type], name, expected_type);
 }
@@ -41,8 +41,8 @@ static bool read_duration(struct consul_request_parser *r, const struct jdoc *v,
         return true;
     }
     if (v->type == JDOC_STRING && !consul_parse_duration(v->text, &ns))
-        return consul_reject(r, 400, "Request decode failed: time: invalid duration \"%.*s\"",
-                             SPAN_ARG(v->text));
+        return consul_reject_request(
+            r, 400, "Request decode failed: time: invalid duration \"%.*s\"", SPAN_ARG(v->text));
     if (v->type != JDOC_STRING && !consul_decode_int(r, v, name, &ns))
         return false;
     *ms = ns / NS_PER_MS + (ns % NS_PER_MS > 0);
@@ -108,8 +108,8 @@ bool consul_check_body_token_matches_request(struct consul_request_parser *r, co
     (void)into;
     if (r->for_agent || v->type != JDOC_STRING || !v->text.len || is_request_token(r, v->text))
         return true;
-    return consul_reject(r, 400,
-                         "Invalid Token: it is not the request's; send it in X-Consul-Token");
+    return consul_reject_request(
+        r, 400, "Invalid Token: it is not the request's; send it in X-Consul-Token");
 }
 
 bool consul_json_is_empty_or_default(const struct jdoc *v)
@@ -164,7 +164,7 @@ static bool read_field(struct consul_request_parser *r, const struct member *m,
         return true;
     case SHAPE_EMPTY:
         return consul_json_is_empty_or_default(v) ||
-               consul_reject(r, 400, "Invalid %s: it is not offered here", m->name);
+               consul_reject_request(r, 400, "Invalid %s: it is not offered here", m->name);
     case SHAPE_IGNORED:
         return true;
     case SHAPE_CUSTOM:
@@ -197,8 +197,9 @@ bool consul_decode_object(struct consul_request_parser *r, const struct jdoc *v,
         while (m->name && !consul_field_name_matches(item->name, m->name))
             m++;
         if (!m->name)
-            return consul_reject(r, 400, "Request decode failed: json: unknown field \"%.*s\"",
-                                 SPAN_ARG(item->name));
+            return consul_reject_request(r, 400,
+                                         "Request decode failed: json: unknown field \"%.*s\"",
+                                         SPAN_ARG(item->name));
         if (!read_field(r, m, item, into))
             return false;
     }
@@ -215,13 +216,13 @@ bool consul_parse_json_body(struct consul_request_parser *r, const struct jdoc *
     if (span_starts(body, SPAN("\xef\xbb\xbf")))
         body = span_from(body, 3);
     if (!http_trim(body).len)
-        return consul_reject(r, 400, "Request decode failed: EOF");
+        return consul_reject_request(r, 400, "Request decode failed: EOF");
     enum err e = jdoc_read(body, r->arena, &doc, &fault);
     if (e == ERR_BODY_NOT_JSON)
-        return consul_reject(r, 400, "Request decode failed: %s at byte %zu", fault.why,
-                             fault.place);
+        return consul_reject_request(r, 400, "Request decode failed: %s at byte %zu", fault.why,
+                                     fault.place);
     if (e != ERR_OK)
-        return consul_reject(r, 413, "Request decode failed: %s", err_text(e));
+        return consul_reject_request(r, 413, "Request decode failed: %s", err_text(e));
     *out = doc;
     return true;
 }

@@ -67,22 +67,24 @@ static bool decode_check(struct consul_request_parser *r, const struct jdoc *v,
     if (!consul_decode_check_fields(r, v, &c))
         return false;
     if (!c.name.len)
-        return consul_reject(r, 400, "Missing check name");
+        return consul_reject_request(r, 400, "Missing check name");
     if (!consul_is_valid_check_status(c.status))
-        return consul_reject(r, 400, "Bad check status");
+        return consul_reject_request(r, 400, "Bad check status");
     if (c.id.len > CATALOG_ID_MAX)
-        return consul_reject(r, 400, "Invalid check: an ID has at most %d bytes", CATALOG_ID_MAX);
+        return consul_reject_request(r, 400, "Invalid check: an ID has at most %d bytes",
+                                     CATALOG_ID_MAX);
     if (span_is(c.id, CONSUL_HOST_CHECK) || span_is(c.id, "_node_maintenance") ||
         span_starts(c.id, SPAN("_service_maintenance:")))
-        return consul_reject(r, 400, "Invalid check: the ID \"%.*s\" is reserved", SPAN_ARG(c.id));
+        return consul_reject_request(r, 400, "Invalid check: the ID \"%.*s\" is reserved",
+                                     SPAN_ARG(c.id));
     if (c.ttl_ms < 0 || c.interval_ms < 0 || c.timeout_ms < 0 || c.hide_after_ms < 0)
-        return consul_reject(r, 400, "Invalid check: a time of a check is negative");
+        return consul_reject_request(r, 400, "Invalid check: a time of a check is negative");
     if (c.args.n && (!c.script.len || !span_equal(c.script, c.args.items[0])))
-        return consul_reject(r, 400,
-                             "Invalid check: Args must name a program, and excludes Script");
+        return consul_reject_request(
+            r, 400, "Invalid check: Args must name a program, and excludes Script");
     if (!consul_validate_check(r, &c))
         return false;
-    out->check = consul_check_to_catalog(&c);
+    out->check = consul_convert_to_catalog_check(&c);
     out->id = c.id;
     out->service_id = c.service_id;
     out->args = c.args.items;
@@ -95,7 +97,8 @@ static bool decode(struct consul_request_parser *r, const struct jdoc *v,
 {
     out->token = text_of(v, "Token", NULL);
     if (!consul_token_is_valid_header_value(out->token))
-        return consul_reject(r, 400, "Invalid Token: it must be printable ASCII without spaces");
+        return consul_reject_request(r, 400,
+                                     "Invalid Token: it must be printable ASCII without spaces");
     if (out->kind == CONSUL_IS_CHECK)
         return decode_check(r, v, out);
     if (out->kind == CONSUL_IS_MAINTENANCE) {
@@ -233,8 +236,8 @@ static bool add(struct source *s, enum consul_definition_kind kind, const struct
                                               .text = extras[i].value };
     }
     if (out->n == CONSUL_DEFINITIONS_MAX)
-        return consul_reject(&s->r, 400, "a host has at most %d services and checks",
-                             CONSUL_DEFINITIONS_MAX);
+        return consul_reject_request(&s->r, 400, "a host has at most %d services and checks",
+                                     CONSUL_DEFINITIONS_MAX);
     if (out->n == out->cap) {
         const struct consul_definition *old = out->items;
         out->cap = 2 * out->cap + 4;
@@ -334,8 +337,8 @@ static bool add_service(struct source *s, const struct jdoc *v)
     struct consul_definition service = s->out->items[s->out->n - 1];
     size_t n = collect_checks(s, v, checks, CATALOG_CHECKS_MAX + 1);
     if (n > CATALOG_CHECKS_MAX)
-        return consul_reject(&s->r, 400, "Invalid check: a service has at most %d checks",
-                             CATALOG_CHECKS_MAX);
+        return consul_reject_request(&s->r, 400, "Invalid check: a service has at most %d checks",
+                                     CATALOG_CHECKS_MAX);
     for (size_t i = 0; i < n; i++)
         if (!add_check(
                 s, checks[i], &service,
@@ -353,7 +356,7 @@ static bool add_setting(struct source *s, const struct jdoc *field)
     s->place = field->mark;
     if (!services && !checks &&
         !(s->kind == CONSUL_SAVED_FILE && is_named(field, "maintenance", NULL)))
-        return consul_reject(
+        return consul_reject_request(
             &s->r, 400,
             "\"%.*s\" is not supported: the files may have only service, services, "
             "check and checks, and the agent's settings are options",
@@ -415,7 +418,7 @@ static bool parse_json(struct source *s, struct span text, struct jdoc **out)
     if (jdoc_read(text, s->r.arena, out, &fault) == ERR_OK)
         return true;
     s->place = text.data == s->text.data ? fault.place : 0;
-    return consul_reject(&s->r, 400, "Request decode failed: %s", fault.why);
+    return consul_reject_request(&s->r, 400, "Request decode failed: %s", fault.why);
 }
 
 static bool parse_hcl(struct source *s, struct jdoc **out)
@@ -436,7 +439,7 @@ static bool parse_hcl(struct source *s, struct jdoc **out)
             skip = 5 + (int)number_digits(span_text(why + 5), &line);
         skip = skip && strncmp(why + skip, ": ", 2) == 0 ? skip + 2 : 0;
         s->out->line = (size_t)line;
-        consul_reject(&s->r, 400, "%s", why + skip);
+        consul_reject_request(&s->r, 400, "%s", why + skip);
     }
     if (ok)
         mark_hcl(*out, root, places, s->r.arena);
@@ -467,7 +470,8 @@ static bool read_source(struct source *s)
     if (s->kind != CONSUL_HCL_FILE)
         mark_json(root, s->text);
     if (root->type != JDOC_OBJECT)
-        return consul_reject(&s->r, 400, "the file must be an object such as {\"service\": {...}}");
+        return consul_reject_request(&s->r, 400,
+                                     "the file must be an object such as {\"service\": {...}}");
     unwrap_blocks(root);
     for (uint32_t i = 0; i < root->n; i++)
         if (!add_setting(s, &root->items[i]))

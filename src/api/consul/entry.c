@@ -72,8 +72,8 @@ static bool check_same_node(struct consul_request_parser *r, struct span given)
     for (size_t i = 0; same && i < node.len; i++)
         same = http_lower(given.data[i]) == http_lower(node.data[i]);
     return same || !given.len ||
-           consul_reject(r, 500, "check node \"%.*s\" does not match node \"%.*s\"",
-                         SPAN_ARG(given), SPAN_ARG(node));
+           consul_reject_request(r, 500, "check node \"%.*s\" does not match node \"%.*s\"",
+                                 SPAN_ARG(given), SPAN_ARG(node));
 }
 
 /* Parses one check. If its Definition has a target, the cluster's members probe it. */
@@ -86,12 +86,12 @@ static bool read_external_check(struct consul_request_parser *r, const struct jd
         return false;
     c.is.id = c.is.id.len ? c.is.id : c.is.name;
     if (!c.is.id.len)
-        return consul_reject(r, 400, "Missing check name");
+        return consul_reject_request(r, 400, "Missing check name");
     if (!consul_is_valid_check_status(c.is.status))
-        return consul_reject(r, 400, "Bad check status");
+        return consul_reject_request(r, 400, "Bad check status");
     if (c.is.service_id.len && !consul_validate_service_check_id(r, c.is.id))
         return false;
-    out->check = consul_check_to_catalog(&c.is);
+    out->check = consul_convert_to_catalog_check(&c.is);
     out->check.type = SPAN_NONE;
     out->check.hide_after_ms = NEVER_HIDE_MS;
     if (c.definition && !consul_json_is_empty_or_default(c.definition)) {
@@ -101,7 +101,7 @@ static bool read_external_check(struct consul_request_parser *r, const struct jd
         how.name = c.is.name;
         how.notes = c.is.notes;
         how.status = c.is.status;
-        out->check = consul_check_to_catalog(&how);
+        out->check = consul_convert_to_catalog_check(&how);
         /* If the check has no address or URL to probe, clear its type so that it is stored but
          * never run, as in Consul. */
         if (!out->check.target.len) {
@@ -112,7 +112,7 @@ static bool read_external_check(struct consul_request_parser *r, const struct jd
         if ((out->check.target.len || how.foreign || how.args.n) && !consul_validate_check(r, &how))
             return false;
         if (how.interval_ms < 0 || how.timeout_ms < 0 || how.hide_after_ms < 0)
-            return consul_reject(r, 400, "Invalid check: a time of a check is negative");
+            return consul_reject_request(r, 400, "Invalid check: a time of a check is negative");
     }
     out->check.output = c.output;
     out->service_id = c.is.service_id;
@@ -124,8 +124,8 @@ static bool read_checks(struct consul_request_parser *r, const struct given_entr
 {
     size_t many = g->checks ? g->checks->n : 0, n = many + (g->check != NULL);
     if (n > CATALOG_CHECKS_MAX)
-        return consul_reject(r, 400, "Invalid check: at most %d checks at once",
-                             CATALOG_CHECKS_MAX);
+        return consul_reject_request(r, 400, "Invalid check: at most %d checks at once",
+                                     CATALOG_CHECKS_MAX);
     out->checks = ARENA_ARRAY(r->arena, struct consul_external_check, n + 1);
     out->n_checks = n;
     for (size_t i = 0; i < n; i++)
@@ -169,7 +169,7 @@ static const struct member entry_members[] = {
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-bool consul_is_node_name(struct span name)
+bool consul_is_valid_node_name(struct span name)
 {
     for (size_t i = 0; i < name.len; i++)
         if (name.data[i] <= ' ' || name.data[i] == '/')
@@ -180,10 +180,11 @@ bool consul_is_node_name(struct span name)
 static bool check_node_name(struct consul_request_parser *r, struct span node)
 {
     if (!node.len)
-        return consul_reject(r, 500, "Must provide node");
-    return consul_is_node_name(node) ||
-           consul_reject(r, 400, "Invalid node name: 1 to %d bytes without blanks and slashes",
-                         CATALOG_NAME_MAX);
+        return consul_reject_request(r, 500, "Must provide node");
+    return consul_is_valid_node_name(node) ||
+           consul_reject_request(r, 400,
+                                 "Invalid node name: 1 to %d bytes without blanks and slashes",
+                                 CATALOG_NAME_MAX);
 }
 
 static bool read_entry(struct consul_request_parser *r, struct given_entry *g,
@@ -204,7 +205,7 @@ static bool read_registration(struct consul_request_parser *r, struct given_entr
                               struct consul_entry *out)
 {
     if (!g->address.len && !g->skips_node)
-        return consul_reject(r, 500, "Must provide address if SkipNodeUpdate is not set");
+        return consul_reject_request(r, 500, "Must provide address if SkipNodeUpdate is not set");
     out->skips_node = g->skips_node;
     out->facts = g->facts;
     out->facts.address = g->address;
@@ -217,7 +218,7 @@ static bool read_registration(struct consul_request_parser *r, struct given_entr
     }
     const char *fault = catalog_validate_record(&out->facts, SPAN_NONE);
     if (fault)
-        return consul_reject(r, 400, "Invalid node: %s", fault);
+        return consul_reject_request(r, 400, "Invalid node: %s", fault);
     out->has_service = g->service && g->service->type != JDOC_NULL;
     return (!out->has_service || consul_decode_service_registration(r, g->service)) &&
            read_checks(r, g, out);
@@ -247,9 +248,10 @@ bool consul_parse_catalog_deregister(struct consul_request_parser *r)
     if (!read_entry(r, &g, &out))
         return false;
     if (!g.service_id.len && !g.check_id.len && describes_part(&g))
-        return consul_reject(r, 400,
-                             "Request decode failed: the body has fields of a registration; give "
-                             "ServiceID or CheckID, or only Node to deregister the whole node");
+        return consul_reject_request(
+            r, 400,
+            "Request decode failed: the body has fields of a registration; give "
+            "ServiceID or CheckID, or only Node to deregister the whole node");
     out->service_id = g.service_id;
     /* As in Consul, CheckID is ignored if ServiceID is set. */
     out->check_id = g.service_id.len ? SPAN_NONE : g.check_id;

@@ -8,12 +8,13 @@ enum { UUID_DIGITS = 32 };
 bool consul_parse_event(struct consul_request_parser *r)
 {
     if (!r->call->name.len)
-        return consul_reject(r, 400, "Missing name");
+        return consul_reject_request(r, 400, "Missing name");
     if (memchr(r->call->name.data, '/', r->call->name.len))
-        return consul_reject(r, 400, "Invalid name: an event name cannot contain a slash");
+        return consul_reject_request(r, 400, "Invalid name: an event name cannot contain a slash");
     if (r->http->body.len > CONSUL_EVENT_MAX)
-        return consul_reject(r, 413, "Request body(%zu bytes) too large, max size: %d bytes.",
-                             r->http->body.len, CONSUL_EVENT_MAX);
+        return consul_reject_request(r, 413,
+                                     "Request body(%zu bytes) too large, max size: %d bytes.",
+                                     r->http->body.len, CONSUL_EVENT_MAX);
     return true;
 }
 

@@ -7,15 +7,15 @@
 
 static bool too_large(struct consul_request_parser *r, size_t bytes)
 {
-    return consul_reject(r, 413, "Request body(%zu bytes) too large, max size: %d bytes.", bytes,
-                         CONSUL_VALUE_MAX);
+    return consul_reject_request(r, 413, "Request body(%zu bytes) too large, max size: %d bytes.",
+                                 bytes, CONSUL_VALUE_MAX);
 }
 
 static bool read_number(struct consul_request_parser *r, struct span text, uint64_t *out)
 {
     return consul_parse_uint(text, out) ||
-           consul_reject(r, 500, "strconv.ParseUint: parsing \"%.*s\": invalid syntax",
-                         SPAN_ARG(text));
+           consul_reject_request(r, 500, "strconv.ParseUint: parsing \"%.*s\": invalid syntax",
+                                 SPAN_ARG(text));
 }
 
 static bool read_put(struct consul_request_parser *r, struct consul_kv_op *op)
@@ -26,7 +26,7 @@ static bool read_put(struct consul_request_parser *r, struct consul_kv_op *op)
     if (r->has_flags && !read_number(r, r->flags, &op->flags))
         return false;
     if (r->has_cas + r->has_acquire + r->has_release > 1)
-        return consul_reject(r, 400, "Conflicting flags: %.*s", SPAN_ARG(r->http->query));
+        return consul_reject_request(r, 400, "Conflicting flags: %.*s", SPAN_ARG(r->http->query));
     if (r->has_cas) {
         op->verb = COORDINATE_CAS;
         return read_number(r, r->cas, &op->index);
@@ -36,8 +36,8 @@ static bool read_put(struct consul_request_parser *r, struct consul_kv_op *op)
         op->session =
             consul_lowercase_session_id(r->has_acquire ? r->acquire : r->release, r->arena);
         return consul_is_uuid(op->session) ||
-               consul_reject(r, 500,
-                             "failed session lookup: index error: UUID must be 36 characters");
+               consul_reject_request(
+                   r, 500, "failed session lookup: index error: UUID must be 36 characters");
     }
     op->verb = COORDINATE_SET;
     return true;
@@ -46,7 +46,7 @@ static bool read_put(struct consul_request_parser *r, struct consul_kv_op *op)
 static bool read_delete(struct consul_request_parser *r, struct consul_kv_op *op)
 {
     if (r->call->recurse && r->has_cas)
-        return consul_reject(r, 400, "Conflicting flags: %.*s", SPAN_ARG(r->http->query));
+        return consul_reject_request(r, 400, "Conflicting flags: %.*s", SPAN_ARG(r->http->query));
     op->verb = r->call->recurse ? COORDINATE_DELETE_TREE
                : r->has_cas     ? COORDINATE_DELETE_CAS
                                 : COORDINATE_DELETE;
@@ -58,7 +58,7 @@ bool consul_parse_kv(struct consul_request_parser *r)
     struct consul_call *c = r->call;
     bool get = span_is(r->http->method, "GET"), put = span_is(r->http->method, "PUT");
     if (!c->name.len && (put || (!c->recurse && !c->keys)))
-        return consul_reject(r, 400, "Missing key name");
+        return consul_reject_request(r, 400, "Missing key name");
     if (get)
         return true;
     struct consul_kv_op *op = ARENA_NEW(r->arena, struct consul_kv_op);
@@ -107,7 +107,7 @@ static bool decode_value(struct consul_request_parser *r, struct span text, stru
     bool good = base64_decode(text, false, &b);
     *out = arena_take(r->arena, &b);
     if (!good)
-        return consul_reject(r, 400, "Failed to parse body: illegal base64 data");
+        return consul_reject_request(r, 400, "Failed to parse body: illegal base64 data");
     return out->len <= CONSUL_VALUE_MAX || too_large(r, out->len);
 }
 
@@ -118,15 +118,15 @@ static bool read_op(struct consul_request_parser *r, const struct jdoc *v, size_
     if (!consul_decode_object(r, v, "operation", op_members, &g))
         return false;
     if (!g.kv)
-        return consul_reject(r, 400, "Operation %zu is not of KV: others are not offered here",
-                             place);
+        return consul_reject_request(
+            r, 400, "Operation %zu is not of KV: others are not offered here", place);
     *out = (struct consul_kv_op){ .verb = consul_kv_parse_txn_verb(g.verb),
                                   .key = g.key,
                                   .session = consul_lowercase_session_id(g.session, r->arena),
                                   .flags = g.flags,
                                   .index = g.index };
     if (out->verb == COORDINATE_VERBS) {
-        consul_reject(
+        consul_reject_request(
             r, 409,
             "{\"Results\":null,\"Errors\":[{\"OpIndex\":%zu,\"What\":\"unknown KV verb\"}]}",
             place);
@@ -144,8 +144,8 @@ bool consul_parse_txn(struct consul_request_parser *r)
     if (doc->type != JDOC_ARRAY)
         return consul_reject_wrong_json_type(r, doc, "operations", "api.TxnOps");
     if (doc->n > COORDINATE_OPS_MAX)
-        return consul_reject(r, 413, "Transaction contains too many operations (%u > %d)", doc->n,
-                             COORDINATE_OPS_MAX);
+        return consul_reject_request(r, 413, "Transaction contains too many operations (%u > %d)",
+                                     doc->n, COORDINATE_OPS_MAX);
     struct consul_kv_op *ops = ARENA_ARRAY(r->arena, struct consul_kv_op, doc->n + 1);
     for (uint32_t i = 0; i < doc->n; i++)
         if (!read_op(r, &doc->items[i], i, &ops[i]))

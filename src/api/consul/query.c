@@ -208,9 +208,10 @@ static bool read_definition(struct consul_request_parser *r)
     g.is.tags = (struct prepared_texts){ g.tags.items, g.tags.n };
     g.is.datacenters = (struct prepared_texts){ g.datacenters.items, g.datacenters.n };
     if (unsupported_field(&g))
-        return consul_reject(r, 400, "Invalid %s: it is not offered here", unsupported_field(&g));
+        return consul_reject_request(r, 400, "Invalid %s: it is not offered here",
+                                     unsupported_field(&g));
     if (find_fault(&g))
-        return consul_reject(r, 400, "Invalid prepared query: %s", find_fault(&g));
+        return consul_reject_request(r, 400, "Invalid prepared query: %s", find_fault(&g));
     buf_open(&b, r->arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
@@ -220,10 +221,10 @@ static bool read_definition(struct consul_request_parser *r)
     c->query_name = g.is.name;
     c->id = catalog_escape_name(g.is.id, r->arena); /* escaping converts the ID to lower case */
     if (c->definition.len > PREPARED_BYTES_MAX)
-        return consul_reject(r, 413, "Invalid prepared query: it has more than %d bytes",
-                             PREPARED_BYTES_MAX);
+        return consul_reject_request(r, 413, "Invalid prepared query: it has more than %d bytes",
+                                     PREPARED_BYTES_MAX);
     return !g.is.is_template || prepared_query_has_only_known_variables(c->definition) ||
-           consul_reject(
+           consul_reject_request(
                r, 400,
                "Invalid prepared query: a template can use only ${name.full}, ${name.prefix} "
                "and ${name.suffix}");
@@ -232,7 +233,7 @@ static bool read_definition(struct consul_request_parser *r)
 bool consul_parse_query_definition(struct consul_request_parser *r)
 {
     if (r->call->op == CONSUL_QUERY && !prepared_query_text_is_uuid(r->call->name))
-        return consul_reject(r, 400, "Invalid prepared query ID: it must be a UUID");
+        return consul_reject_request(r, 400, "Invalid prepared query ID: it must be a UUID");
     return !http_method_in_list("POST PUT", r->http->method) || read_definition(r);
 }
 
@@ -240,7 +241,8 @@ bool consul_parse_query_execute(struct consul_request_parser *r)
 {
     bool connect = false;
     if (r->connect.len && (!consul_parse_bool(r->connect, &connect) || connect))
-        return consul_reject(r, 400, "Invalid query parameter: \"connect\" is not offered here");
+        return consul_reject_request(r, 400,
+                                     "Invalid query parameter: \"connect\" is not offered here");
     return !r->limit.len || consul_parse_uint(r->limit, &r->call->limit) ||
-           consul_reject(r, 400, "Bad limit: it must be a number");
+           consul_reject_request(r, 400, "Bad limit: it must be a number");
 }

@@ -17,8 +17,8 @@ static bool read_lock_delay(struct consul_request_parser *r, const struct jdoc *
 {
     int64_t ns = 0;
     if (v->type == JDOC_STRING && v->text.len && !consul_parse_duration(v->text, &ns))
-        return consul_reject(r, 400, "Request decode failed: time: invalid duration \"%.*s\"",
-                             SPAN_ARG(v->text));
+        return consul_reject_request(
+            r, 400, "Request decode failed: time: invalid duration \"%.*s\"", SPAN_ARG(v->text));
     if (v->type != JDOC_STRING && !consul_decode_int(r, v, "LockDelay", &ns))
         return false;
     ns = ns < 0 ? 0 : ns;
@@ -60,7 +60,8 @@ static bool read_service_checks(struct consul_request_parser *r, const struct jd
                                   &list[i]))
             return false;
         if (!list[i].len)
-            return consul_reject(r, 400, "Request decode failed: ServiceChecks: an ID is missing");
+            return consul_reject_request(r, 400,
+                                         "Request decode failed: ServiceChecks: an ID is missing");
     }
     s->service_checks = list;
     s->n_service_checks = v ? v->n : 0;
@@ -73,13 +74,14 @@ static bool check_ttl(struct consul_request_parser *r, struct span ttl)
     if (!ttl.len)
         return true;
     if (!consul_parse_duration(ttl, &ns))
-        return consul_reject(r, 500, "Session TTL '%.*s' invalid: time: invalid duration \"%.*s\"",
-                             SPAN_ARG(ttl), SPAN_ARG(ttl));
+        return consul_reject_request(r, 500,
+                                     "Session TTL '%.*s' invalid: time: invalid duration \"%.*s\"",
+                                     SPAN_ARG(ttl), SPAN_ARG(ttl));
     if (ns == 0)
         return true;
     return (ns / NS_PER_MS >= CONSUL_TTL_MIN_MS && ns / NS_PER_MS <= CONSUL_TTL_MAX_MS) ||
-           consul_reject(r, 500, "Invalid Session TTL '%lld', must be between [10s=24h0m0s]",
-                         (long long)ns);
+           consul_reject_request(
+               r, 500, "Invalid Session TTL '%lld', must be between [10s=24h0m0s]", (long long)ns);
 }
 
 /* True if Checks or NodeChecks is null, as Ansible sends it. In Consul, null removes the default
@@ -117,7 +119,8 @@ bool consul_parse_session(struct consul_request_parser *r)
         return false;
     bool deletes = span_is(g.behavior, "delete");
     if (g.behavior.len && !deletes && !span_is(g.behavior, "release"))
-        return consul_reject(r, 500, "Invalid Behavior setting '%.*s'", SPAN_ARG(g.behavior));
+        return consul_reject_request(r, 500, "Invalid Behavior setting '%.*s'",
+                                     SPAN_ARG(g.behavior));
     if (!check_ttl(r, g.ttl))
         return false;
     struct texts checks = g.node_checks.given ? g.node_checks : g.checks;
@@ -128,7 +131,8 @@ bool consul_parse_session(struct consul_request_parser *r)
     if (!g.node_checks.given && (!checks.given || adds) && !has_null_checks(doc))
         checks = with_host_check(checks, r->arena);
     if (checks.n + n_service_checks > COORDINATE_CHECKS_MAX)
-        return consul_reject(r, 400, "a session names at most %d checks", COORDINATE_CHECKS_MAX);
+        return consul_reject_request(r, 400, "a session names at most %d checks",
+                                     COORDINATE_CHECKS_MAX);
     r->call->session = (struct consul_session){ .name = g.name,
                                                 .deletes = deletes,
                                                 .lock_delay_ms = g.delay_ms,
@@ -153,14 +157,15 @@ bool consul_parse_session_id(struct consul_request_parser *r)
 {
     r->call->name = consul_lowercase_session_id(r->call->name, r->arena);
     if (!r->call->name.len)
-        return consul_reject(r, 400, "Missing session");
+        return consul_reject_request(r, 400, "Missing session");
     return consul_is_uuid(r->call->name) ||
-           consul_reject(r, 500, "failed session lookup: index error: UUID must be 36 characters");
+           consul_reject_request(r, 500,
+                                 "failed session lookup: index error: UUID must be 36 characters");
 }
 
 bool consul_parse_session_node(struct consul_request_parser *r)
 {
-    return r->call->name.len > 0 || consul_reject(r, 400, "Missing node name");
+    return r->call->name.len > 0 || consul_reject_request(r, 400, "Missing node name");
 }
 
 /* ---- responses ---- */

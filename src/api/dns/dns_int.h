@@ -78,7 +78,7 @@ bool dns_zone_find_address_of_other_ip_family(const struct dns_lookup *l,
                                               const struct catalog_instance *i,
                                               const struct catalog_address *primary,
                                               struct catalog_address *out);
-bool dns_zone_same_address(const struct catalog_address *a, const struct catalog_address *b);
+bool dns_zone_ip_addresses_equal(const struct catalog_address *a, const struct catalog_address *b);
 /* Returns the instance's registered host name in DNS wire format, or an empty span if the name is
  * invalid. */
 struct span dns_zone_encode_instance_host_name(const struct dns_lookup *l,

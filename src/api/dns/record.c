@@ -16,7 +16,7 @@ bool dns_zone_put_address_record(const struct dns_lookup *l, struct dns_ref owne
     return false;
 }
 
-bool dns_zone_same_address(const struct catalog_address *a, const struct catalog_address *b)
+bool dns_zone_ip_addresses_equal(const struct catalog_address *a, const struct catalog_address *b)
 {
     return a->host == b->host && a->host != CATALOG_HOST_NAME &&
            memcmp(a->bytes, b->bytes, a->host == CATALOG_IPV4 ? 4 : 16) == 0;
@@ -312,7 +312,7 @@ enum dns_code dns_zone_lookup_reverse(struct dns_lookup *l)
         l->view->catalog, SPAN(CATALOG_NS), span_of(text, catalog_format_address(&a, text)));
     const struct catalog_instance *i =
         agent ? NULL : catalog_find_instance_by_address(l->view->catalog, SPAN(CATALOG_NS), &a);
-    if (i && (!i->service || dns_zone_same_address(&i->agent->address, &a)))
+    if (i && (!i->service || dns_zone_ip_addresses_equal(&i->agent->address, &a)))
         agent = i->agent;
     if (agent && !dns_zone_client_may_see_host_address(l, agent))
         return DNS_REFUSED;

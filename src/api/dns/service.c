@@ -164,7 +164,7 @@ static bool find_tagged_address(const struct dns_lookup *l, const struct catalog
                                 const struct catalog_address *primary, struct catalog_address *out)
 {
     return dns_zone_find_address_of_other_ip_family(l, i, primary, out) ||
-           (i->agent->itself && dns_zone_same_address(primary, &i->agent->address) &&
+           (i->agent->itself && dns_zone_ip_addresses_equal(primary, &i->agent->address) &&
             dns_zone_find_address_of_other_ip_family(l, i->agent->itself, primary, out));
 }
 

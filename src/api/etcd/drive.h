@@ -119,7 +119,7 @@ static inline const char *drive_watch(struct drive *d, const struct watch_reques
         return NULL;
     struct watch_batch batch;
     bool compacted;
-    watch_catch_up(d->hub, d->m.kv, d->newest, &d->arena, &batch, &compacted);
+    watch_catch_up_one_watcher(d->hub, d->m.kv, d->newest, &d->arena, &batch, &compacted);
     if (!compacted && batch.n)
         drive_batch(d, &batch, NULL);
     return NULL;

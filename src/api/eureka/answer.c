@@ -472,7 +472,7 @@ static void copy_listed(struct response_writer *t, const struct catalog_instance
     struct eureka_remainder *r = t->remainder;
     struct eureka_listed_instance *x = ARENA_NEW(t->arena, struct eureka_listed_instance);
     *x = (struct eureka_listed_instance){ .deleted = deleted, .begins_app = !t->open };
-    eureka_snapshot_instance(i, t->arena, &x->copy);
+    eureka_take_instance_snapshot(i, t->arena, &x->copy);
     r->bytes += sizeof(*x) + x->copy.record.len + x->copy.service.len + x->copy.id.len +
                 x->copy.maintenance_reason.len;
     if (info) {

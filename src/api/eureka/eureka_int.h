@@ -18,8 +18,8 @@ struct eureka_instance_snapshot {
     bool modified; /* true if the health or maintenance has changed since the registration */
 };
 
-void eureka_snapshot_instance(const struct catalog_instance *i, struct arena *arena,
-                              struct eureka_instance_snapshot *out);
+void eureka_take_instance_snapshot(const struct catalog_instance *i, struct arena *arena,
+                                   struct eureka_instance_snapshot *out);
 void eureka_info_from_snapshot(const struct eureka_instance_snapshot *snapshot, struct arena *arena,
                                struct eureka_info *out);
 

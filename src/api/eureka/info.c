@@ -283,8 +283,8 @@ static struct span name_of(const struct catalog_record *r, struct span agent, st
     return told.len ? told : id;
 }
 
-void eureka_snapshot_instance(const struct catalog_instance *i, struct arena *arena,
-                              struct eureka_instance_snapshot *out)
+void eureka_take_instance_snapshot(const struct catalog_instance *i, struct arena *arena,
+                                   struct eureka_instance_snapshot *out)
 {
     const struct kv_version *all[] = { i->record, i->health, i->maintenance }, *last = i->record;
     struct span reason;
@@ -375,7 +375,7 @@ bool eureka_get_effective_status(const struct catalog_instance *i, struct arena 
         return false;
     if (catalog_instance_status(i) <= CATALOG_WARNING)
         return true; /* a healthy instance is UP, so its record need not be parsed */
-    eureka_snapshot_instance(i, arena, &copy);
+    eureka_take_instance_snapshot(i, arena, &copy);
     CHECK(catalog_decode_record(copy.record, arena, &r));
     *out = status_of(&copy, &r);
     return true;
@@ -421,7 +421,7 @@ void eureka_info_from_instance(const struct catalog_instance *i, struct arena *a
                                struct eureka_info *out)
 {
     struct eureka_instance_snapshot copy;
-    eureka_snapshot_instance(i, arena, &copy);
+    eureka_take_instance_snapshot(i, arena, &copy);
     eureka_info_from_snapshot(&copy, arena, out);
 }
 

@@ -157,7 +157,7 @@ static inline void drive_watch(struct drive *d)
     struct watcher *w = watch_add(d->hub, &spec, kv_revision(d->m.kv));
     if (w->synced)
         return;
-    watch_catch_up(d->hub, d->m.kv, w, &d->arena, &batch, &compacted);
+    watch_catch_up_one_watcher(d->hub, d->m.kv, w, &d->arena, &batch, &compacted);
     if (compacted)
         drive_event(
             rest_watch_encode_compacted_event(kv_compact_revision(d->m.kv), REST_SSE, &d->arena));

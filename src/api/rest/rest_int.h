@@ -82,9 +82,10 @@ bool rest_is_client_library_request(const struct http_request *http);
 bool rest_list_caller_may_read_key(const struct rest_call *call, struct span key);
 /* The same for the config or flag (`kind`) that a name stands for in the environments of
  * call->chain. An inherited value is not listed if an unreadable one overrides it. */
-bool rest_list_caller_may_read_name(const struct rest_call *call, const struct kv *kv,
-                                    const struct rollout_view *view, enum keys_prefix_id kind,
-                                    struct span name, struct alloc *alloc);
+bool rest_list_caller_may_read_effective_value(const struct rest_call *call, const struct kv *kv,
+                                               const struct rollout_view *view,
+                                               enum keys_prefix_id kind, struct span name,
+                                               struct alloc *alloc);
 /* Writes "filtered": true if the list is filtered. */
 void rest_mark_list_if_acl_filtered(struct jsonw *w, const struct rest_call *call);
 
@@ -190,7 +191,7 @@ void rest_write_id_field(struct jsonw *w, const char *name, uint64_t id); /* hex
 
 struct flag_result;
 /* OFREP's members; the native answers have the same ones and more. */
-void flag_result_write(struct jsonw *w, struct span name, const struct flag_result *r);
+void flag_result_write_json_fields(struct jsonw *w, struct span name, const struct flag_result *r);
 /* OFREP's answer, for a network thread to write. False: the caller has to. */
 bool flag_result_defer_encoding(const struct rest_call *call, struct span name,
                                 const struct flag_result *r, struct http_answer *out);

@@ -115,12 +115,12 @@ static json_t *read_scalar(struct field_parser *r, const struct field *f, const 
         return !s.len || number_read(s, &n) ? json_integer(n)
                                             : fail(r, NULL, "expected a whole number from 0");
     if (!choices.len)
-        return vault_json_string(s);
+        return vault_json_string_from_span(s);
     if (!s.len && choices.data[0] != '|')
         return json_null();
     while (choices.len)
         if (span_equal(span_cut(&choices, '|'), s))
-            return vault_json_string(s);
+            return vault_json_string_from_span(s);
     return fail(r, NULL,
                 arena_format(r->arena, "offered here only as %s",
                              arena_text(r->arena, span_from(f->values, f->values.data[0] == '|'))));
@@ -140,7 +140,7 @@ static void add_item(struct field_parser *r, uint8_t type, json_t *list, struct 
     else if (type == 'p')
         vault_list_insert_sorted(list, span_text(vault_lowercase(arena_text(r->arena, item))));
     else
-        json_array_append_new(list, vault_json_string(item));
+        json_array_append_new(list, vault_json_string_from_span(item));
 }
 
 static json_t *read_list(struct field_parser *r, uint8_t type, json_t *value)
@@ -188,7 +188,8 @@ static json_t *read_map(struct field_parser *r, json_t *value)
         add_pair(r, map, key, json_is_null(one) ? "" : scalar_text(r, one));
     }
     for (size_t i = 0; i < json_array_size(from); i++) {
-        struct span pair = span_text(vault_string_at(from, i)), name = span_cut(&pair, '=');
+        struct span pair = span_text(vault_get_string_from_array(from, i)),
+                    name = span_cut(&pair, '=');
         add_pair(r, map, arena_text(r->arena, name), pair.len ? (const char *)pair.data : NULL);
     }
     json_decref(from);
@@ -268,7 +269,7 @@ static json_t *default_of(struct field f)
 {
     if (span_is(f.values, "null") || f.type == 'o' || f.type == 'a')
         return json_null();
-    return f.type == 's'            ? vault_json_string(span_cut(&f.values, '|'))
+    return f.type == 's'            ? vault_json_string_from_span(span_cut(&f.values, '|'))
            : f.type == 'b'          ? json_boolean(f.values.len)
            : f.type == 'm'          ? json_object()
            : strchr("idtw", f.type) ? json_integer(0)
@@ -365,7 +366,8 @@ static enum err add_query_param(void *context, struct span name, struct span val
     struct query *q = context;
     struct field f;
     if (find_field(q->fields, name, &f))
-        json_object_setn_new(q->out, (const char *)name.data, name.len, vault_json_string(value));
+        json_object_setn_new(q->out, (const char *)name.data, name.len,
+                             vault_json_string_from_span(value));
     return ERR_OK;
 }
 

@@ -12,7 +12,7 @@ static const char *parse_versions(json_t *list, struct secret_ask *a)
                                          : "No version number provided";
     for (; a->n_numbers < json_array_size(list); a->n_numbers++)
         if (a->n_numbers == SECRET_VERSIONS_MAX ||
-            !number_read(span_text(vault_string_at(list, a->n_numbers)),
+            !number_read(span_text(vault_get_string_from_array(list, a->n_numbers)),
                          &a->numbers[a->n_numbers]) ||
             !a->numbers[a->n_numbers])
             return "versions are at most 100 numbers, from 1";
@@ -179,7 +179,7 @@ static void write_settings(struct jsonw *w, const struct secret_settings *s, str
 {
     jsonw_put_bool(w, "cas_required", s->check_required);
     jsonw_put_string(w, "delete_version_after",
-                     vault_duration_text(s->delete_after_ms / 1000, false, arena));
+                     vault_format_duration(s->delete_after_ms / 1000, false, arena));
     jsonw_put_number(w, "max_versions", s->versions_max);
 }
 

@@ -1,7 +1,7 @@
 /* JSON and string helpers for the Vault API. */
 #include "api/vault/vault.h"
 
-const char *vault_string_at(json_t *list, size_t i)
+const char *vault_get_string_from_array(json_t *list, size_t i)
 {
     const char *text = json_string_value(json_array_get(list, i));
     return text ? text : "";
@@ -17,7 +17,7 @@ bool vault_field_equals(json_t *object, const char *name, const char *text)
     return strcmp(jsonr_get_string(object, name), text) == 0;
 }
 
-json_t *vault_json_string(struct span text)
+json_t *vault_json_string_from_span(struct span text)
 {
     return json_stringn_nocheck(text.len ? (const char *)text.data : "", text.len);
 }
@@ -35,7 +35,7 @@ void vault_set_number(json_t *object, const char *name, int64_t number)
 bool vault_list_contains(json_t *list, const char *text)
 {
     for (size_t i = 0; i < json_array_size(list); i++)
-        if (strcmp(vault_string_at(list, i), text) == 0)
+        if (strcmp(vault_get_string_from_array(list, i), text) == 0)
             return true;
     return false;
 }
@@ -44,10 +44,11 @@ void vault_list_insert_sorted(json_t *list, struct span text)
 {
     size_t at = json_array_size(list);
     int order = 1;
-    while (at && (order = span_compare(text, span_text(vault_string_at(list, at - 1)))) < 0)
+    while (at &&
+           (order = span_compare(text, span_text(vault_get_string_from_array(list, at - 1)))) < 0)
         at--;
     if (order)
-        json_array_insert_new(list, at, vault_json_string(text));
+        json_array_insert_new(list, at, vault_json_string_from_span(text));
 }
 
 char *vault_lowercase(char *text)
@@ -66,7 +67,7 @@ struct span vault_move_buf_to_arena(struct arena *arena, struct buf *b)
     return out;
 }
 
-const char *vault_duration_text(int64_t seconds, bool brief, struct arena *arena)
+const char *vault_format_duration(int64_t seconds, bool brief, struct arena *arena)
 {
     long long h = seconds / 3600, m = seconds / 60 % 60, s = seconds % 60;
     if (brief && !s && h)

@@ -159,8 +159,8 @@ bool vault_is_empty_value(json_t *value); /* null, false, 0, "", [], [""], {} */
 
 bool vault_has_field(json_t *object, const char *name);
 bool vault_field_equals(json_t *object, const char *name, const char *text);
-const char *vault_string_at(json_t *list, size_t i); /* "": no string */
-json_t *vault_json_string(struct span text);
+const char *vault_get_string_from_array(json_t *list, size_t i); /* "": no string */
+json_t *vault_json_string_from_span(struct span text);
 void vault_set_string(json_t *object, const char *name, const char *text);
 void vault_set_number(json_t *object, const char *name, int64_t number);
 bool vault_list_contains(json_t *list, const char *text);
@@ -170,7 +170,7 @@ char *vault_lowercase(char *text); /* in place */
 /* A copy of the bytes with a NUL behind them; wipes and closes b. */
 struct span vault_move_buf_to_arena(struct arena *arena, struct buf *b);
 /* "1h0m0s"; brief: "1h". */
-const char *vault_duration_text(int64_t seconds, bool brief, struct arena *arena);
+const char *vault_format_duration(int64_t seconds, bool brief, struct arena *arena);
 
 /* ---- key-value secrets ---- */
 

@@ -82,7 +82,7 @@ static int apply_file(const struct options *o, struct arena *arena)
     struct buf file, body;
     buf_open(&file, arena->alloc);
     buf_open(&body, arena->alloc);
-    int status = cli_read_json_or_yaml_file(o->args[0], &file);
+    int status = cli_read_file_and_convert_to_json(o->args[0], &file);
     if (status == EXIT_DONE)
         status = build_body(o, buf_all(&file), &body);
     if (status == EXIT_DONE)

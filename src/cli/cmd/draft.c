@@ -199,7 +199,7 @@ static int run_verb(const struct options *o, const struct verb *v, struct buf *p
         path_query(path, "revision",
                    arena_format(arena, "%lld", (long long)option_number(o, "revision")));
     if (v->word && !v->word[0]) {
-        status = cli_read_json_or_yaml_file(o->args[last], body);
+        status = cli_read_file_and_convert_to_json(o->args[last], body);
         if (status == EXIT_DONE)
             status = add_environment(o, id, path);
     } else if (v->word) {

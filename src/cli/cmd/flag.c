@@ -329,7 +329,7 @@ static int run_set(const struct options *o, struct arena *arena)
     buf_open(&body, arena->alloc);
     int status = EXIT_DONE;
     if (strcmp(given, "-") == 0)
-        status = cli_read_json_or_yaml_file("-", &body);
+        status = cli_read_file_and_convert_to_json("-", &body);
     else
         buf_text(&body, given);
     path_of(&path, o, o->args[1], "");

@@ -199,7 +199,7 @@ static int set(const struct options *o, struct arena *arena)
     json_t *answer = NULL;
     bool dry = strcmp(o->args[0], "check") == 0;
     buf_open(&body, &cli_heap);
-    int status = cli_read_json_or_yaml_file(o->n_args > 2 ? o->args[2] : "-", &body);
+    int status = cli_read_file_and_convert_to_json(o->n_args > 2 ? o->args[2] : "-", &body);
     if (status == EXIT_DONE)
         status = ask(o, "PUT", kind, o->args[1], buf_all(&body), dry, &answer);
     buf_close(&body);

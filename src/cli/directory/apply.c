@@ -343,8 +343,8 @@ static size_t report_differences(struct directory_command *r,
             in_file ? &r->desired.items[i] : &stored->items[i - r->desired.n];
         const struct managed_object *other =
             directory_objects_find(in_file ? stored : &r->desired, x->kind, x->name);
-        bool differs = in_file ? directory_objects_differ(r, other, x)
-                               : !other && directory_objects_differ(r, x, NULL);
+        bool differs = in_file ? directory_object_needs_write_or_delete(r, other, x)
+                               : !other && directory_object_needs_write_or_delete(r, x, NULL);
         if (differs && ++n <= DIRECTORY_ERRORS_MAX)
             cli_error(EXIT_DRIFT, "%s was changed by someone else",
                       directory_object_label(x->kind, x->name, &r->scratch));

@@ -352,7 +352,7 @@ uint32_t directory_get_violated_schemas_bitmask(struct directory_command *r, str
                                                 const struct kv_put *config, bool after_apply,
                                                 struct arena *arena);
 /* Warns if undoing a failed apply would have to restore an old value that a schema rejects. */
-void directory_warn_if_rollback_violates_schema(struct directory_command *r);
+void directory_warn_if_undo_violates_schema(struct directory_command *r);
 /* Warns about stored configs that violate a new schema and that the apply does not change.
  * `dry_run_result` is the field "values" of the response to the schema's dry run. */
 void directory_warn_if_configs_violate_schema(struct directory_command *r,
@@ -367,14 +367,14 @@ void directory_check_object_count_and_quota_nesting(struct directory_command *r)
 /* ---- permissions.c ---- */
 
 /* Warns if the caller lacks a permission that an undo of the steps needs. */
-void directory_warn_if_rollback_lacks_permission(struct directory_command *r);
+void directory_warn_if_undo_lacks_permission(struct directory_command *r);
 
 /* ---- quotas.c ---- */
 
 int directory_check_quotas(struct directory_command *r);
 /* Warns if undoing a failed apply would have to restore an old value that exceeds a guard's size
  * limit. */
-void directory_warn_if_rollback_exceeds_size_limit(struct directory_command *r);
+void directory_warn_if_undo_exceeds_size_limit(struct directory_command *r);
 
 /* ---- flags.c ---- */
 
@@ -402,7 +402,7 @@ void directory_split_large_txn_in_two(struct directory_command *r, size_t step_i
 /* Refuses a plan that deletes an environment while another environment still has it as its parent.
  * The server's dry run cannot check this, because it sees one step at a time, and so does not know
  * whether an earlier step deletes the child. */
-int directory_refuse_deleting_parent_env(struct directory_command *r);
+int directory_check_no_parent_env_is_deleted(struct directory_command *r);
 /* True if the change declares an environment that others already use as their parent. Undoing it
  * then requires a forced deletion. */
 bool directory_change_creates_parent_env(struct directory_command *r,
@@ -425,9 +425,9 @@ int directory_check_references_still_resolve(struct directory_command *r,
 
 /* True if an apply must write or delete the object. `stored` or `desired` is NULL if the cluster or
  * the directory lacks it. Only owned objects are deleted, and never permanent ones. */
-bool directory_objects_differ(const struct directory_command *r,
-                              const struct managed_object *stored,
-                              const struct managed_object *desired);
+bool directory_object_needs_write_or_delete(const struct directory_command *r,
+                                            const struct managed_object *stored,
+                                            const struct managed_object *desired);
 void directory_compute_changes(struct directory_command *r);
 /* Loads the directory, reads the cluster, validates, and divides the changes into steps. */
 int directory_build_plan(struct directory_command *r);

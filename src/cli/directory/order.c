@@ -360,7 +360,7 @@ void directory_split_large_txn_in_two(struct directory_command *r, size_t step_i
     struct plan_step step = r->steps.items[step_index];
     if (r->steps.n == 1 && !step.changes[0]->ordered) {
         directory_fetch_schemas(r);
-        directory_warn_if_rollback_violates_schema(r);
+        directory_warn_if_undo_violates_schema(r);
     }
     /* Put the changes in dependency order before splitting them. Their order did not matter as long
      * as they fitted into one transaction. */

@@ -24,7 +24,7 @@ static bool report_deleted_parent(struct directory_command *r, const struct mana
     return true;
 }
 
-int directory_refuse_deleting_parent_env(struct directory_command *r)
+int directory_check_no_parent_env_is_deleted(struct directory_command *r)
 {
     size_t refused = 0;
     for (size_t i = 0; i < r->desired.n; i++)

@@ -12,9 +12,9 @@
 
 /* ---- changes ---- */
 
-bool directory_objects_differ(const struct directory_command *r,
-                              const struct managed_object *stored,
-                              const struct managed_object *desired)
+bool directory_object_needs_write_or_delete(const struct directory_command *r,
+                                            const struct managed_object *stored,
+                                            const struct managed_object *desired)
 {
     if (desired)
         return !stored || !span_equal(stored->value, desired->value);
@@ -26,7 +26,7 @@ static void add_change(struct directory_command *r, struct managed_object *befor
                        struct managed_object *after)
 {
     const struct managed_object *x = after ? after : before;
-    if (!directory_objects_differ(r, before, after))
+    if (!directory_object_needs_write_or_delete(r, before, after))
         return;
     struct planned_change *c = ARENA_NEW(r->arena, struct planned_change);
     *c = (struct planned_change){
@@ -52,9 +52,9 @@ void directory_compute_changes(struct directory_command *r)
     }
     for (size_t i = 0; i < r->rolling.n; i++) {
         struct object_in_rollout *x = &r->rolling.items[i];
-        x->unplanned =
-            !directory_objects_differ(r, directory_objects_find(&r->current, x->kind, x->name),
-                                      directory_objects_find(&r->desired, x->kind, x->name));
+        x->unplanned = !directory_object_needs_write_or_delete(
+            r, directory_objects_find(&r->current, x->kind, x->name),
+            directory_objects_find(&r->desired, x->kind, x->name));
     }
 }
 
@@ -147,7 +147,7 @@ int directory_build_plan(struct directory_command *r)
     if (r->errors)
         return directory_exit_status_for_errors(r);
     directory_split_plan_into_steps(r);
-    directory_warn_if_rollback_violates_schema(r);
+    directory_warn_if_undo_violates_schema(r);
     directory_check_object_count_and_quota_nesting(r);
     return directory_exit_status_for_errors(r);
 }
@@ -522,7 +522,7 @@ static int check_deleted_roles(struct directory_command *r)
 int directory_dry_run_plan_steps(struct directory_command *r, bool as_draft)
 {
     struct checker k = { .run = r, .as_draft = as_draft };
-    int status = directory_refuse_deleting_parent_env(r);
+    int status = directory_check_no_parent_env_is_deleted(r);
     r->http_status = 0;
     if (r->disorder)
         return cli_error(EXIT_REFUSED,
@@ -546,9 +546,9 @@ int directory_dry_run_plan_steps(struct directory_command *r, bool as_draft)
     if (status == EXIT_DONE)
         status = check_deleted_roles(r);
     if (status == EXIT_DONE)
-        directory_warn_if_rollback_lacks_permission(r);
+        directory_warn_if_undo_lacks_permission(r);
     if (status == EXIT_DONE)
-        directory_warn_if_rollback_exceeds_size_limit(r);
+        directory_warn_if_undo_exceeds_size_limit(r);
     VEC_CLOSE(&k.deleted, &cli_heap);
     VEC_CLOSE(&k.dependents.configs, &cli_heap);
     return status;

@@ -75,7 +75,7 @@ static bool can_restore(struct directory_command *r, const struct managed_object
            !directory_get_violated_schemas_bitmask(r, key, &config, false, &r->scratch);
 }
 
-void directory_warn_if_rollback_violates_schema(struct directory_command *r)
+void directory_warn_if_undo_violates_schema(struct directory_command *r)
 {
     const struct planned_change *example = NULL;
     size_t n = 0;

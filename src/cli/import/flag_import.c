@@ -188,7 +188,7 @@ int cli_run_flag_import_command(const struct options *o, struct arena *arena)
     struct buf text;
     json_t *file = NULL;
     buf_open(&text, arena->alloc);
-    int status = cli_read_json_or_yaml_file(name, &text);
+    int status = cli_read_file_and_convert_to_json(name, &text);
     if (status == EXIT_DONE) {
         enum err e = jsonr_read_file(buf_all(&text), strcmp(format, "flagd") == 0, &file, why);
         if (e == ERR_BODY_TOO_LARGE)

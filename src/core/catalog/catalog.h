@@ -88,7 +88,7 @@ enum catalog_status_delay_reason {
     CATALOG_DAMPED,
     CATALOG_HELDS
 };
-const char *catalog_check_status_delay_reason_text(
+const char *catalog_status_delay_reason_name(
     enum catalog_status_delay_reason reason); /* for example "unconfirmed" */
 
 struct catalog_check {

@@ -139,7 +139,7 @@ void provisional_writes_record_health_check_edit_time(struct provisional *p,
 /* Selects the provisional writes for the next merge: all that exist now. Call it before requesting
  * the merge's read index. The merge checks each write's permissions again, and this order makes it
  * see every permission that was revoked before the write. */
-void provisional_writes_select_pending_for_commit(struct provisional *p);
+void provisional_writes_select_all_for_next_merge(struct provisional *p);
 /* Starts merging the next batch of provisional writes. Appends a request to `peer_request`, which
  * the caller sends to the other members. It asks how long ago the conflicting committed writes were
  * accepted, because the later write wins a conflict. */
@@ -177,9 +177,9 @@ struct provisional_authorizer {
 };
 /* Builds the transaction that merges the next instance's provisional writes in the current batch.
  * Returns false if the batch is finished. */
-bool provisional_writes_build_next_commit_txn(struct provisional *p,
-                                              const struct provisional_authorizer *authorizer,
-                                              struct arena *arena, struct provisional_merge *out);
+bool provisional_writes_build_next_merge_txn(struct provisional *p,
+                                             const struct provisional_authorizer *authorizer,
+                                             struct arena *arena, struct provisional_merge *out);
 /* Forgets an instance's writes that were accepted without a quorum, up to `up_to_sequence`. Call it
  * once the transaction that commits them was applied, or turned out to be empty. */
 void provisional_writes_remove_committed(struct provisional *p, struct span instance_key,

@@ -237,7 +237,7 @@ void provisional_writes_begin_merge_batch(struct provisional *p, struct buf *pee
     tree_path_open(&p->groups, &path);
     for (struct provisional_instance_writes *g;
          (g = (struct provisional_instance_writes *)tree_path_next(&path));) {
-        if (!provisional_writes_are_ready_to_commit(p, g))
+        if (!provisional_writes_are_ready_to_merge(p, g))
             continue;
         buf_sized(&p->round, span_of(g->name, g->size));
         g->changed = false;

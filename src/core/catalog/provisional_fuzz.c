@@ -37,9 +37,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     provisional_writes_on_accept_time_reply(p, span_of(data, size), 0);
     provisional_writes_encode_accept_time_reply(p, span_of(data, size), &saved);
     buf_reset(&saved);
-    provisional_writes_select_pending_for_commit(p);
+    provisional_writes_select_all_for_next_merge(p);
     provisional_writes_begin_merge_batch(p, &saved);
-    while (provisional_writes_build_next_commit_txn(p, &authorizer, &arena, &m))
+    while (provisional_writes_build_next_merge_txn(p, &authorizer, &arena, &m))
         provisional_writes_remove_committed(p, m.group, m.newest);
     provisional_writes_close(p);
     catalog_close(c);

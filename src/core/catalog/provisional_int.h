@@ -230,5 +230,5 @@ void provisional_writes_replay_onto_catalog(struct provisional *p,
 /* True if the instance's writes that were accepted without a quorum can be committed or dropped
  * now. False while they wait for a heartbeat or a passing check to show that the instance is still
  * alive. */
-bool provisional_writes_are_ready_to_commit(const struct provisional *p,
-                                            const struct provisional_instance_writes *writes);
+bool provisional_writes_are_ready_to_merge(const struct provisional *p,
+                                           const struct provisional_instance_writes *writes);

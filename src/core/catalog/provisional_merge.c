@@ -247,8 +247,8 @@ static bool decide(struct provisional *p, struct provisional_instance_writes *g,
     return waits;
 }
 
-bool provisional_writes_are_ready_to_commit(const struct provisional *p,
-                                            const struct provisional_instance_writes *writes)
+bool provisional_writes_are_ready_to_merge(const struct provisional *p,
+                                           const struct provisional_instance_writes *writes)
 {
     if (writes->waiting_ms == PROVISIONAL_NEVER)
         return true;
@@ -687,7 +687,7 @@ static void plan(struct provisional *p, struct provisional_instance_writes *g,
     }
 }
 
-void provisional_writes_select_pending_for_commit(struct provisional *p)
+void provisional_writes_select_all_for_next_merge(struct provisional *p)
 {
     p->round_newest = p->stats.newest;
 }
@@ -786,9 +786,9 @@ static enum merge_step plan_batch_entries(struct provisional *p,
     return waits ? MERGE_POSTPONED : MERGE_PLANNED;
 }
 
-bool provisional_writes_build_next_commit_txn(struct provisional *p,
-                                              const struct provisional_authorizer *authorizer,
-                                              struct arena *arena, struct provisional_merge *out)
+bool provisional_writes_build_next_merge_txn(struct provisional *p,
+                                             const struct provisional_authorizer *authorizer,
+                                             struct arena *arena, struct provisional_merge *out)
 {
     struct span rest = span_from(buf_all(&p->round), p->round_at), name;
     while (span_sized(&rest, SIZE_MAX, &name)) {

@@ -148,7 +148,7 @@ static void begin_round(struct member *m, struct member *peer)
     struct buf request, ages;
     buf_open(&request, &m->heap);
     buf_open(&ages, &m->heap);
-    provisional_writes_select_pending_for_commit(journal(m));
+    provisional_writes_select_all_for_next_merge(journal(m));
     provisional_writes_begin_merge_batch(m->p, &request);
     provisional_writes_encode_accept_time_reply(journal(peer), buf_all(&request), &ages);
     provisional_writes_on_accept_time_reply(m->p, buf_all(&ages), 0);
@@ -159,7 +159,7 @@ static void begin_round(struct member *m, struct member *peer)
 static void finish_round(struct member *m, struct member *peer)
 {
     struct provisional_merge out;
-    while (provisional_writes_build_next_commit_txn(journal(m), NULL, &m->arena, &out)) {
+    while (provisional_writes_build_next_merge_txn(journal(m), NULL, &m->arena, &out)) {
         commit(m, &out.txn);
         commit(peer, &out.txn);
         provisional_writes_remove_committed(journal(m), out.group, out.newest);

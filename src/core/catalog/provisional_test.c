@@ -78,11 +78,11 @@ TEST(provisional_merge_omits_writes_after_its_read_index)
     provisional_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 1, 1 });
     EXPECT(provisional_writes_add_write(p, &w, &(struct provisional_origin){ .accepted_ms = 0 }) ==
            ERR_OK);
-    provisional_writes_select_pending_for_commit(p);
+    provisional_writes_select_all_for_next_merge(p);
     EXPECT(provisional_writes_add_write(p, &w, &(struct provisional_origin){ .accepted_ms = 1 }) ==
            ERR_OK);
     provisional_writes_begin_merge_batch(p, &question);
-    EXPECT(provisional_writes_build_next_commit_txn(p, &authorizer, &arena, &m));
+    EXPECT(provisional_writes_build_next_merge_txn(p, &authorizer, &arena, &m));
     provisional_writes_remove_committed(p, m.group, m.newest);
     EXPECT(authorized[0] && !authorized[1] && provisional_writes_get_stats(p)->entries == 1);
     provisional_writes_close(p);

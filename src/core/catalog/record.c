@@ -10,7 +10,7 @@ static const char *const statuses[CATALOG_STATUSES] = { "passing", "warning", "c
 
 static const char *const helds[CATALOG_HELDS] = { "", "unconfirmed", "damped" };
 
-const char *catalog_check_status_delay_reason_text(enum catalog_status_delay_reason reason)
+const char *catalog_status_delay_reason_name(enum catalog_status_delay_reason reason)
 {
     CHECK(reason < CATALOG_HELDS);
     return helds[reason];
@@ -482,7 +482,7 @@ static void results_put(struct writer *o, const struct catalog_check *c)
     number_put(&in, "since_ms", c->since_ms, 0);
     number_put(&in, "failed", c->failed, 0);
     number_put(&in, "passed", c->passed, 0);
-    text_put(&in, "held", span_text(catalog_check_status_delay_reason_text(c->held)));
+    text_put(&in, "held", span_text(catalog_status_delay_reason_name(c->held)));
     number_put(&in, "held_ms", c->held_ms, 0);
     if (c->second) {
         char id[CATALOG_MEMBER_TEXT];

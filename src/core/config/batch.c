@@ -369,9 +369,8 @@ static bool read_change(struct span *data, struct change *x)
     return x->deletes || (x->type < KV_TYPE_COUNT && span_sized(data, data->len, &x->value));
 }
 
-bool batch_build_txn_to_apply_staged_changes(const struct batch *b, const struct kv_version *next,
-                                             const struct kv *kv, struct arena *arena,
-                                             struct kv_txn *out)
+bool batch_build_txn_to_apply_step(const struct batch *b, const struct kv_version *next,
+                                   const struct kv *kv, struct arena *arena, struct kv_txn *out)
 {
     struct span data = kv_value(next), key = kv_key(next), all = keys_prefix(KEYS_BATCH);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, KV_OPS_MAX);

@@ -79,7 +79,7 @@ TEST(batch_is_written_step_by_step)
     setup();
     EXPECT(store(&b, false) && b.id == 1 && b.state == BATCH_STORING && b.changes == MANY);
     while (batch_list_pending_steps(kv, b.id, SPAN_NONE, 1, &arena, &next)) {
-        EXPECT(batch_build_txn_to_apply_staged_changes(&b, next, kv, &arena, &txn) &&
+        EXPECT(batch_build_txn_to_apply_step(&b, next, kv, &arena, &txn) &&
                txn.n_success <= KV_OPS_MAX);
         EXPECT(write(&txn, "ann"));
         EXPECT(!write(&txn, "ann")); /* a step cannot be applied twice */
@@ -107,12 +107,12 @@ TEST(batch_step_of_another)
                         .put = { .key = kv_key(next), .value = kv_value(next) } };
     EXPECT(write(&(struct kv_txn){ .success = &op, .n_success = 1 }, "eve"));
     EXPECT(batch_list_pending_steps(kv, b.id, SPAN_NONE, 1, &arena, &next) == 1);
-    EXPECT(!batch_build_txn_to_apply_staged_changes(&b, next, kv, &arena, &txn));
+    EXPECT(!batch_build_txn_to_apply_step(&b, next, kv, &arena, &txn));
     op.put.value = SPAN("\x01\x01\x01\x05"
                         "users\x01x");
     EXPECT(write(&(struct kv_txn){ .success = &op, .n_success = 1 }, "ann"));
     EXPECT(batch_list_pending_steps(kv, b.id, SPAN_NONE, 1, &arena, &next) == 1);
-    EXPECT(!batch_build_txn_to_apply_staged_changes(
-        &b, next, kv, &arena, &txn)); /* batches are not allowed to write this key */
+    EXPECT(!batch_build_txn_to_apply_step(&b, next, kv, &arena,
+                                          &txn)); /* batches are not allowed to write this key */
     EXPECT(teardown());
 }

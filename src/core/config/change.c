@@ -181,7 +181,7 @@ static bool covers_key(const struct change_set *c, struct span key, struct arena
            !import_key_is_protected_from_deletion(c->import, span_from(key, prefix.len));
 }
 
-int64_t change_set_find_rollout_touching_noop_key(const struct change_set *c, struct arena *arena)
+int64_t change_set_find_rollout_on_unchanged_key(const struct change_set *c, struct arena *arena)
 {
     /* Report no rollout for a dry run with now=true. The real write would end the rollouts of the
      * keys that it changes. */

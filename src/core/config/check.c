@@ -940,7 +940,7 @@ void config_validate_request(const struct config_callbacks *cb,
     if (may == ERR_OK && e == ERR_OK && cb->would)
         may = cb->would(cb->context, r);
     if (may == ERR_PERMISSION_DENIED && options->as_draft && set)
-        may = draft_authorize_propose(set, SPAN_NONE);
+        may = draft_check_permission_to_propose(set, SPAN_NONE);
     out->kind = may != ERR_OK ? OUTCOME_REFUSED /* denied callers see no schema errors */
                 : e != ERR_OK ? OUTCOME_RULE_VIOLATED
                               : OUTCOME_PLANNED;

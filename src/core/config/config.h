@@ -492,7 +492,7 @@ void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct are
 /* Returns the ID of an active rollout on one of the request's unchanged keys, or 0. A key is
  * unchanged if, for example, it already had the requested value. Call this after the commit, which
  * may have ended the rollout. */
-int64_t change_set_find_rollout_touching_noop_key(const struct change_set *c, struct arena *arena);
+int64_t change_set_find_rollout_on_unchanged_key(const struct change_set *c, struct arena *arena);
 /* True if the changes are too many or too large for one transaction. */
 bool change_set_exceeds_one_txn(const struct change_set *c);
 /* Runs all stages: plans the changes (or performs the draft action), drops those that have no
@@ -668,9 +668,8 @@ size_t batch_list_pending_steps(const struct kv *kv, int64_t id, struct span fro
                                 struct arena *arena, const struct kv_version **out);
 /* Builds the transaction that applies a step. Returns false if the step is malformed or was not
  * stored by the batch's author. */
-bool batch_build_txn_to_apply_staged_changes(const struct batch *b, const struct kv_version *next,
-                                             const struct kv *kv, struct arena *arena,
-                                             struct kv_txn *out);
+bool batch_build_txn_to_apply_step(const struct batch *b, const struct kv_version *next,
+                                   const struct kv *kv, struct arena *arena, struct kv_txn *out);
 /* Validates the changes in `step` against the state that the batch will leave: the current store
  * plus all pending steps. Returns the errors of config_validate_txn. Also adds compares to `step`,
  * so that it fails if a key that its values refer to is changed concurrently. */

@@ -333,7 +333,8 @@ const char *draft_explain_missing_publish_permission(const struct change_set *c,
 /* Checks that as_user (empty for the caller) can propose the changes. Each key needs one of the
  * permissions put, delete, "propose", "approve" or "publish". Write access to the key
  * "confman/draft" (without the trailing slash) also suffices. */
-enum err draft_authorize_propose(const struct change_set *c, struct span as_user) MUST_CHECK;
+enum err draft_check_permission_to_propose(const struct change_set *c,
+                                           struct span as_user) MUST_CHECK;
 /* Checks that as_user (empty for the caller) may review the changes. For every key, that needs
  * either the "approve" permission, or both put and delete. */
 enum err draft_authorize_review_of_all_keys(const struct change_set *c,

@@ -422,7 +422,7 @@ static void check_may_propose(struct change_set *c, struct arena *arena)
         struct span environment, name, key = c->items[i].key;
         one.items = &c->items[i];
         one.n = 1;
-        enum err e = draft_authorize_propose(&one, SPAN_NONE);
+        enum err e = draft_check_permission_to_propose(&one, SPAN_NONE);
         if (e == ERR_OK)
             continue;
         const char *verb = NULL;
@@ -550,7 +550,7 @@ static void check_approvals(struct change_set *c, struct draft *d, const struct 
         add_approvals_error(c, d, given, &g, arena);
     else if (g.approvals && !g.author_too &&
              (draft_authorize_read_of_all_keys(c, author, arena) != ERR_OK ||
-              draft_authorize_propose(c, author) != ERR_OK))
+              draft_check_permission_to_propose(c, author) != ERR_OK))
         add_error(c, ERR_DRAFT_STATE,
                   "who wrote it may not propose it (any more): propose it anew");
     require_approvals_unchanged(c, d, kv, approvals,
@@ -675,7 +675,7 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
     if (d->state != DRAFT_OPEN && d->state != DRAFT_FAILED && d->state != DRAFT_SCHEDULED)
         add_error(c, ERR_DRAFT_STATE, "it is published or rejected already");
     bool withdraws = !good && caller_is_ordinary_author(c, d, kv) &&
-                     draft_authorize_propose(c, SPAN_NONE) == ERR_OK;
+                     draft_check_permission_to_propose(c, SPAN_NONE) == ERR_OK;
     if (withdraws) /* An edit reopens the draft, so its author can repeat this. */
         check_share_of_events(c, d, kv, arena);
     else
@@ -698,7 +698,7 @@ static void comment(struct change_set *c, struct draft *d, const struct kv *kv, 
 {
     draft_parse_changes(c, d, arena);
     enum err e = draft_authorize_read_of_all_keys(c, SPAN_NONE, arena);
-    if (e == ERR_OK && draft_authorize_propose(c, SPAN_NONE) != ERR_OK)
+    if (e == ERR_OK && draft_check_permission_to_propose(c, SPAN_NONE) != ERR_OK)
         require_reviewer(c, kv, arena);
     add_error_if_failed(c, e);
     c->n = 0;

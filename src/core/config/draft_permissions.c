@@ -119,7 +119,7 @@ const char *draft_explain_missing_publish_permission(const struct change_set *c,
     return NULL;
 }
 
-enum err draft_authorize_propose(const struct change_set *c, struct span as)
+enum err draft_check_permission_to_propose(const struct change_set *c, struct span as)
 {
     static const enum keys_prefix_id rights[] = { KEYS_PROPOSE, KEYS_APPROVE, KEYS_PUBLISH };
     struct span drafts = keys_prefix(KEYS_DRAFT);
@@ -170,7 +170,7 @@ enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
         return e;
     struct change_set items = items_of(c, d, arena);
     if (who.author.len && span_equal(who.author, kv_author(kv, d->record)))
-        return draft_authorize_propose(&items, SPAN_NONE);
+        return draft_check_permission_to_propose(&items, SPAN_NONE);
     if (c->draft->verb == DRAFT_CANCEL)
         return draft_authorize_reviewer(&items, kv, arena);
     e = draft_authorize_review_of_all_keys(&items, SPAN_NONE);

@@ -18,7 +18,7 @@ enum err draft_authorize_action_on_key(const struct config_callbacks *callbacks,
     if (verb == DRAFT_APPROVE)
         return draft_authorize_reviewer(&c, kv, arena);
     CHECK(verb == DRAFT_PROPOSE || verb == DRAFT_PUBLISH);
-    return verb == DRAFT_PROPOSE ? draft_authorize_propose(&c, SPAN_NONE)
+    return verb == DRAFT_PROPOSE ? draft_check_permission_to_propose(&c, SPAN_NONE)
                                  : draft_authorize_publish(&c);
 }
 

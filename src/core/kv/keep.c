@@ -283,7 +283,7 @@ enum err kv_check_revision_retained(const struct kv *kv, struct span key, struct
     return all && r->on && revision >= r->floor ? ERR_OK : ERR_COMPACTED;
 }
 
-enum err kv_check_range_revision(const struct kv *kv, const struct kv_range *r)
+enum err kv_check_range_is_readable_at_revision(const struct kv *kv, const struct kv_range *r)
 {
     if (!r->kept)
         return kv_check_revision(kv, r->revision);
@@ -310,7 +310,7 @@ enum err kv_get_from_retained_history(const struct kv *kv, struct span key, int6
                                       const struct kv_version **out)
 {
     struct kv_range r = { .key = key, .revision = revision, .kept = true };
-    enum err e = kv_check_range_revision(kv, &r);
+    enum err e = kv_check_range_is_readable_at_revision(kv, &r);
     const struct kv_key *found = e == ERR_OK ? kv_index_get(&kv->index, key) : NULL;
     *out = found ? kv_visible(found, revision > 0 ? revision : kv_newest(kv)) : NULL;
     return e;

@@ -470,7 +470,8 @@ void kv_forget(struct kv *kv, struct kv_version *v);
 /* ERR_REVISION_FUTURE, ERR_COMPACTED. */
 enum err kv_check_revision(const struct kv *kv, int64_t revision) MUST_CHECK;
 /* The same of a range, which may ask for what is kept. */
-enum err kv_check_range_revision(const struct kv *kv, const struct kv_range *r) MUST_CHECK;
+enum err kv_check_range_is_readable_at_revision(const struct kv *kv,
+                                                const struct kv_range *r) MUST_CHECK;
 
 /* The deletion of a range, in steps; out counts on. */
 struct kv_burial {

@@ -244,7 +244,7 @@ enum err kv_range(const struct kv *kv, const struct kv_range *r, struct arena *a
 {
     enum err e = kv_check_range(r);
     if (!e)
-        e = kv_check_range_revision(kv, r);
+        e = kv_check_range_is_readable_at_revision(kv, r);
     if (e)
         return e;
     *out = (struct kv_range_result){ .keys_only = r->keys_only };

@@ -43,7 +43,7 @@ enum err kv_range_cursor_open(struct kv *kv, const struct kv_range *r, struct al
 {
     enum err e = kv_check_range(r);
     if (!e)
-        e = kv_check_range_revision(kv, r);
+        e = kv_check_range_is_readable_at_revision(kv, r);
     if (e)
         return e;
     struct kv_ranging *x = mem_zero(alloc, sizeof(*x));

@@ -138,7 +138,7 @@ static enum err check_range(const struct kv *kv, const struct kv_range *r)
     /* Alone, a read below 0 is one of the newest; here etcd compares it (checkRange). */
     if (r->revision < 0 && r->revision < kv->compact)
         return ERR_COMPACTED;
-    return kv_check_range_revision(kv, r);
+    return kv_check_range_is_readable_at_revision(kv, r);
 }
 
 static enum err check_taken(const struct run *run, const struct kv_txn *t,

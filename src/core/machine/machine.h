@@ -373,15 +373,17 @@ enum err machine_authorize_raw_request(const struct machine *m, const struct req
 enum err machine_would(const struct machine *m, const struct request *r,
                        struct arena *arena) MUST_CHECK;
 /* Returns the error that applying a permitted request would return now, and changes nothing. Quotas
- * and regions are left to machine_would and machine_check_region_access, except a put's quota. */
+ * and regions are left to machine_would and machine_check_request_is_allowed_in_local_region,
+ * except a put's quota. */
 enum err machine_check(const struct machine *m, const struct request *r,
                        struct arena *arena) MUST_CHECK;
 
 /* Whether this region may do the request, and which group it writes (core/region/region.h). A read
  * is refused only where the region has no copy. machine_apply and machine_read ask again. */
 struct region_verdict;
-enum err machine_check_region_access(const struct machine *m, const struct request *r,
-                                     struct region_verdict *out);
+enum err machine_check_request_is_allowed_in_local_region(const struct machine *m,
+                                                          const struct request *r,
+                                                          struct region_verdict *out);
 /* True if the formats and rules of cluster version 12 may be used for shared keys: this cluster has
  * that version, and either it belongs to no federation or regions_all_confirmed_min_cluster_version
  * holds. */

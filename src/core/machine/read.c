@@ -97,7 +97,8 @@ void machine_read(const struct machine *m, const struct request *r, int64_t now_
     if (reply->err == ERR_OK)
         reply->err = request_barred(&m->alarms, r);
     if (reply->err == ERR_OK && m->region)
-        reply->err = machine_check_region_access(m, r, &(struct region_verdict){ 0 });
+        reply->err =
+            machine_check_request_is_allowed_in_local_region(m, r, &(struct region_verdict){ 0 });
     if (reply->err == ERR_OK)
         reply->err = answer(m, r, now_ms, arena, reply);
     CHECK(kv_revision(m->kv) == reply->revision);

@@ -82,8 +82,9 @@ static enum err check_record_size(const struct machine *m, const struct request 
                : ERR_OK;
 }
 
-enum err machine_check_region_access(const struct machine *m, const struct request *r,
-                                     struct region_verdict *out)
+enum err machine_check_request_is_allowed_in_local_region(const struct machine *m,
+                                                          const struct request *r,
+                                                          struct region_verdict *out)
 {
     struct kv_op op;
     *out = (struct region_verdict){ 0 };
@@ -124,7 +125,7 @@ enum err machine_validate_request_for_replicated_keys(struct machine *m, struct 
         return err;
     if (r->id && region_find_revision_by_request_id(m->region, r->id))
         return ERR_REGION_REPEATED;
-    err = machine_check_region_access(m, r, &v);
+    err = machine_check_request_is_allowed_in_local_region(m, r, &v);
     *group = v.group;
     if (err || !v.typed || (r->type != REQUEST_PUT && r->type != REQUEST_TXN))
         return err;

@@ -180,7 +180,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
                                    &(struct region_io){ s, propose, send_request, chain },
                                    &(struct region_settings){ 0 });
         s->source = anti_entropy_server_open(s->sync, s == sides ? SPAN("b") : SPAN("a"));
-        region_sync_set_leader(s->sync, true);
+        region_sync_on_leadership_change(s->sync, true);
         apply(s, (struct request){ .type = REQUEST_LEVEL, .level = MACHINE_LEVEL });
     }
     play(&b);

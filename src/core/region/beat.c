@@ -116,8 +116,8 @@ static int64_t covered_ms(const struct region_sync *y, const struct sync_peer *p
     return covered && p->state_ms > g->covered_ms ? p->state_ms : g->covered_ms;
 }
 
-bool sync_caught_up_with_peer(const struct region_sync *sync, const struct sync_peer *p,
-                              uint32_t group, int64_t since_ms)
+bool sync_is_caught_up_with_peer(const struct region_sync *sync, const struct sync_peer *p,
+                                 uint32_t group, int64_t since_ms)
 {
     const struct peer_group *g = &p->groups[group];
     int64_t at_ms = covered_ms(sync, p, group);

@@ -120,7 +120,7 @@ void anti_entropy_start(struct region_sync *sync, struct sync_peer *p, uint32_t 
     arena_open(&c->arena, sync->alloc);
     map_open(&c->received, sync->alloc);
     map_open(&c->lacked, sync->alloc);
-    sync_reset_rpc_session_with_peer(sync, p);
+    sync_reset_exchange_with_peer(sync, p);
     region_encode_group_replication_positions(*sync->state, group, !p,
                                               sync_get_scratch_buffer(sync));
     if (!p) {
@@ -150,7 +150,7 @@ void anti_entropy_close(struct region_sync *sync)
             buf_u8(q, 1);
         sync_send_request_to_peer(sync);
     }
-    sync_reset_rpc_session_with_peer(sync, NULL);
+    sync_reset_exchange_with_peer(sync, NULL);
     /* Tombstone collection was paused during this comparison. Reset its timer, so that it runs
      * before the next comparison starts. */
     sync->stable_ms = 0;

@@ -280,7 +280,7 @@ void region_store_write_conflict(struct region_state *s, uint32_t group,
     add(s, group, loser, winner, winner->origin, why);
 }
 
-void region_remove_write_conflict(struct region_state *s, const struct region_entry *loser)
+void region_delete_stored_conflict(struct region_state *s, const struct region_entry *loser)
 {
     struct kv_delete_result gone;
     region_begin_store_txn_if_needed(s, loser->time_ms, loser->author);

@@ -48,9 +48,9 @@ static struct span encode(struct region_state *s, const struct region_entry *e)
     return buf_all(&s->scratch);
 }
 
-void anti_entropy_back_up_received_conflict_loser(struct region_state *s, uint32_t group,
-                                                  const struct region_entry *winner,
-                                                  const struct region_entry *loser)
+void anti_entropy_back_up_losing_copied_entry(struct region_state *s, uint32_t group,
+                                              const struct region_entry *winner,
+                                              const struct region_entry *loser)
 {
     const struct group *g = &s->groups[group];
     struct region_entry kept, copied = *loser;
@@ -84,7 +84,7 @@ void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_
         return;
     bool certain = entry_is_valid(local) && entry_is_in_vector(local, applied);
     store(s, group, remote, certain ? encode(s, local) : hidden_by(s, local));
-    anti_entropy_back_up_received_conflict_loser(s, group, remote, local);
+    anti_entropy_back_up_losing_copied_entry(s, group, remote, local);
 }
 
 static void store_if_newer(struct region_state *s, uint32_t group, const struct region_entry *here,
@@ -96,9 +96,9 @@ static void store_if_newer(struct region_state *s, uint32_t group, const struct 
         store(s, group, here, encode(s, loser));
 }
 
-void anti_entropy_back_up_remote_conflict_loser(struct region_state *s, uint32_t group,
-                                                const struct region_entry *local,
-                                                const struct region_entry *loser)
+void anti_entropy_back_up_losing_write_from_record(struct region_state *s, uint32_t group,
+                                                   const struct region_entry *local,
+                                                   const struct region_entry *loser)
 {
     if (s->features.data_loss_recovery && !entry_is_in_vector(local, &s->groups[group].applied))
         store_if_newer(s, group, local, loser);

@@ -171,7 +171,7 @@ int64_t region_parse_transit_key_min_version(struct span value, struct arena *ar
  * leave the versions in the key ring unchanged. */
 static bool destroys_versions(struct region_state *s, struct span before, struct span after)
 {
-    return keyring_update_drops_versions(before, after, &s->out) ||
+    return keyring_has_dropped_key_versions(before, after, &s->out) ||
            (s->features.rejoin_after_failover &&
             region_parse_transit_key_min_version(after, &s->out) >
                 region_parse_transit_key_min_version(before, &s->out));

@@ -267,7 +267,7 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
     bool redundant = is_redundant_past_deletion(s, &here, theirs);
     if (redundant ||
         (entry_is_valid(&here) && region_entry_compare_write_order(s, theirs, &here) < 0))
-        anti_entropy_back_up_received_conflict_loser(s, group, &here, theirs);
+        anti_entropy_back_up_losing_copied_entry(s, group, &here, theirs);
     if (redundant || denylist_local_entry_is_stricter(s, &here, theirs))
         return;
     if (!theirs->there) {

@@ -301,7 +301,7 @@ static bool may_run_early(const struct global_quorum_state *q, int64_t now_ms)
         const struct sync_peer *p = voter_at(q, i);
         all += p != NULL;
         good += p && q->voters.line(q->voters.context, t->regions[i].name) &&
-                sync_caught_up_with_peer(q->y, p, q->group, now_ms - REGION_FRESH_MS);
+                sync_is_caught_up_with_peer(q->y, p, q->group, now_ms - REGION_FRESH_MS);
     }
     return good > all / 2;
 }

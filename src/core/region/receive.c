@@ -66,8 +66,8 @@ static bool deps_proposed(const struct region_state *s, const struct region_rece
 }
 
 enum region_admission
-region_may_append_remote_record_to_raft_log(const struct region_state *s,
-                                            const struct region_received_record *received)
+region_decide_admission_of_remote_record(const struct region_state *s,
+                                         const struct region_received_record *received)
 {
     enum region_outcome outcome = region_predict_outcome_of_applying_record(
         s, received->group, received->origin, received->chain, received->record);
@@ -112,7 +112,7 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct r
                           const struct region_record *r)
 {
     if (region_entry_written_under_old_prefix_rule(s, group, op)) {
-        region_save_conflict_for_old_sharing_rule_write(s, op);
+        region_save_old_prefix_rule_write_as_conflict(s, op);
         return;
     }
     if (region_entry_replication_group_id(s, op) != group)
@@ -129,7 +129,7 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct r
             keyring_back_up_keys_destroyed_in_split_brain(s, &here, op);
         return;
     }
-    anti_entropy_back_up_remote_conflict_loser(s, group, &here, op);
+    anti_entropy_back_up_losing_write_from_record(s, group, &here, op);
     /* The incoming write `op` loses to our entry `here`. Record a conflict, unless `here` may
      * simply be a later write that arrived first. That happens if anti-entropy copied `here` from a
      * region that had already applied `op`. */

@@ -388,7 +388,7 @@ bool denylist_value_revokes_more_than_current(struct span losing_value, struct s
  * (revocation.c). Users never write such keys. */
 bool region_is_revocation_marker(struct span key);
 
-/* ---- where a request may write: machine_check_region_access ---- */
+/* ---- where a request may write: machine_check_request_is_allowed_in_local_region ---- */
 
 /* True if the key is below a prefix that another region has proposed to share. */
 bool region_key_will_be_replicated(const struct region_state *s, struct span key);

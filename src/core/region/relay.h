@@ -77,5 +77,5 @@ enum region_admission {
  * unless its timestamp is in the future (REGION_WAIT_CLOCK). Nothing else would deliver that
  * record, so holding it back would stall replication forever. */
 enum region_admission
-region_may_append_remote_record_to_raft_log(const struct region_state *s,
-                                            const struct region_received_record *received);
+region_decide_admission_of_remote_record(const struct region_state *s,
+                                         const struct region_received_record *received);

@@ -196,8 +196,8 @@ static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t f
         const struct report *r = &t->reports.items[b->report];
         if (r->group == b->group && r->tail.number == last.number && r->tail.chain == last.chain) {
             b->low = b->common;
-            sync_reset_rpc_session_with_peer(
-                y, sync_peer_find(y, t->next.table.regions[r->place].name));
+            sync_reset_exchange_with_peer(y,
+                                          sync_peer_find(y, t->next.table.regions[r->place].name));
             return true;
         }
     }
@@ -224,7 +224,7 @@ static void begin_group(struct region_sync *y, struct bisection *b)
     b->low = b->common = other ? 0 : b->high;
     b->begun = true;
     b->diverged = false;
-    sync_reset_rpc_session_with_peer(y, NULL);
+    sync_reset_exchange_with_peer(y, NULL);
     if (other)
         ask_next_region(y, b, 0);
 }

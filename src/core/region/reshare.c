@@ -110,7 +110,7 @@ static uint64_t find_copier(const struct regions *r, const struct region_prefix_
     return 0;
 }
 
-bool region_key_awaits_resync(const struct region_state *s, struct span key)
+bool region_key_awaits_copy_after_prefix_rule_change(const struct region_state *s, struct span key)
 {
     const struct regions *r = s->table;
     const struct region_prefix_rule *rule = s->features.crdt_puts_await_copy && state_table(s)->cut
@@ -270,8 +270,8 @@ bool region_value_is_from_stale_backup(const struct region_sync *sync, const str
 
 /* ---- commands ---- */
 
-void region_save_conflict_for_old_sharing_rule_write(struct region_state *s,
-                                                     const struct region_entry *late)
+void region_save_old_prefix_rule_write_as_conflict(struct region_state *s,
+                                                   const struct region_entry *late)
 {
     uint32_t group = region_entry_replication_group_id(s, late);
     struct region_entry here = region_find_replicated_entry_by_key(s, late->space, late->key);

@@ -24,7 +24,7 @@ static inline bool region_has_copy_recovery(const struct region_state *s)
 }
 /* True if the key may be missing here because anti-entropy is still copying its prefix, whose keys
  * were resent after a change of the prefix rule. Always false below cluster version 29. */
-bool region_key_awaits_resync(const struct region_state *s, struct span key);
+bool region_key_awaits_copy_after_prefix_rule_change(const struct region_state *s, struct span key);
 /* True if the write `loser`, which lost to `winner`, need not be stored as a conflict. That is the
  * case if `loser` merely replicated an existing value again after a change of its prefix rule, and
  * the other regions already have that value or a newer one. */

@@ -50,7 +50,7 @@ static bool has_records_of(const struct region_sync *y, const struct sync_peer *
 {
     const struct peer_group *g = &p->groups[group];
     if (!g->comparing)
-        return sync_caught_up_with_peer(y, p, group, since_ms);
+        return sync_is_caught_up_with_peer(y, p, group, since_ms);
     return p->timed && p->state_ms >= since_ms && !g->forked &&
            sync_peer_has_same_region_table(y, p, group) &&
            region_has_applied_version_vector(*y->state, group, &g->heads.applied);
@@ -260,7 +260,7 @@ bool clock_correction_retimestamp_write(struct region_state *s, uint32_t group,
          * record a logout, which must not be undone. */
         if (!is_later && e->space == REGION_KEY && !keys_is_reserved(e->key)) {
             region_store_replicated_entry(s, group, &rival);
-            region_remove_write_conflict(s, &rival);
+            region_delete_stored_conflict(s, &rival);
             region_store_write_conflict(s, group, e, &rival, "concurrent");
             return false;
         }

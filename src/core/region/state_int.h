@@ -333,16 +333,16 @@ void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_
 /* Saves `loser`, a write from another region that lost to our stored entry `local`, in case `local`
  * is undone. That can happen if `local` was copied by an unfinished anti-entropy run: aborting the
  * run removes it, and `loser` should then win. A newer saved value is not replaced. */
-void anti_entropy_back_up_remote_conflict_loser(struct region_state *s, uint32_t group,
-                                                const struct region_entry *local,
-                                                const struct region_entry *loser);
+void anti_entropy_back_up_losing_write_from_record(struct region_state *s, uint32_t group,
+                                                   const struct region_entry *local,
+                                                   const struct region_entry *loser);
 /* Saves `loser`, an entry from anti-entropy that lost to `winner`, so that it can be restored if
  * `winner` is discarded. The backup is made only if both of these hold:
  * - The source region has applied the record of `loser`, and we have not.
  * - Neither region has applied the record of `winner`. */
-void anti_entropy_back_up_received_conflict_loser(struct region_state *s, uint32_t group,
-                                                  const struct region_entry *winner,
-                                                  const struct region_entry *loser);
+void anti_entropy_back_up_losing_copied_entry(struct region_state *s, uint32_t group,
+                                              const struct region_entry *winner,
+                                              const struct region_entry *loser);
 /* Decodes into *out the newest backup in `saved` whose write is covered by the version vector
  * `applied`. Returns false if there is none. `saved` is the value of a SPACE_HIDDEN item, which
  * holds backups of a key's overwritten entries. */
@@ -419,7 +419,7 @@ void conflict_save_write_undone_by_revocation(struct region_state *s,
                                               const struct region_entry *loser,
                                               const struct region_entry *winner, uint64_t revoker);
 /* Deletes the stored conflict that holds the losing write `loser`, if there is one. */
-void region_remove_write_conflict(struct region_state *s, const struct region_entry *loser);
+void region_delete_stored_conflict(struct region_state *s, const struct region_entry *loser);
 /* Stores the encoded conflict `e` under its key, unless that key already exists. */
 void region_store_conflict_entry(struct region_state *s, const struct region_entry *e);
 
@@ -704,8 +704,8 @@ bool region_entry_predates_prefix_rule_change(const struct region_state *s,
                                               const struct region_entry *e);
 /* Stores as a conflict a write that was made under an earlier prefix rule and arrived after that
  * rule was replaced. */
-void region_save_conflict_for_old_sharing_rule_write(struct region_state *s,
-                                                     const struct region_entry *late);
+void region_save_old_prefix_rule_write_as_conflict(struct region_state *s,
+                                                   const struct region_entry *late);
 /* Call after prefix rules were replaced. Moves CRDT parts to their new replication group, and drops
  * the items that are no longer needed. */
 void region_move_crdts_to_new_replication_group(struct region_state *s);

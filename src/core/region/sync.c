@@ -19,7 +19,7 @@ struct region_sync *region_sync_open(struct alloc *alloc, struct region_state *c
     return y;
 }
 
-void region_sync_set_leader(struct region_sync *sync, bool leads)
+void region_sync_on_leadership_change(struct region_sync *sync, bool leads)
 {
     if (sync->leads == leads)
         return;
@@ -42,7 +42,7 @@ void region_sync_close(struct region_sync *sync)
 {
     if (!sync)
         return;
-    region_sync_set_leader(sync, false);
+    region_sync_on_leadership_change(sync, false);
     sync_peers_close(sync);
     version_vector_close(&sync->enforced, sync->alloc);
     version_vector_close(&sync->frozen, sync->alloc);
@@ -90,7 +90,7 @@ void sync_write_message_header(struct buf *out, uint8_t kind, uint64_t id, uint6
     buf_varint(out, serial);
 }
 
-void sync_reset_rpc_session_with_peer(struct region_sync *sync, struct sync_peer *peer_or_null)
+void sync_reset_exchange_with_peer(struct region_sync *sync, struct sync_peer *peer_or_null)
 {
     struct exchange *x = &sync->exchange;
     x->peer = peer_or_null;

@@ -69,7 +69,7 @@ void region_sync_on_backup_restored(struct region_sync *sync);
  * to be stored under REGION_BACKUP_KEY. Returns false if nothing needs storing. */
 bool region_sync_encode_restored_backup_id(struct region_sync *sync, struct buf *out);
 /* Pass true once this member is leader and has applied an entry of its term; false on step-down. */
-void region_sync_set_leader(struct region_sync *sync, bool is_leader);
+void region_sync_on_leadership_change(struct region_sync *sync, bool is_leader);
 /* Call every 100 ms, and after region_sync_on_proposal_finished or
  * region_sync_on_anti_entropy_reply. Returns true if it must be called again in the next loop
  * iteration. */

@@ -194,7 +194,7 @@ struct buf *sync_get_scratch_buffer(struct region_sync *sync); /* clears and ret
 void sync_propose_region_table_change(struct region_sync *sync, struct region_change c);
 /* Abandons the current request-reply exchange with another region. Starts a new exchange with
  * `peer_or_null`, unless it is NULL. */
-void sync_reset_rpc_session_with_peer(struct region_sync *sync, struct sync_peer *peer_or_null);
+void sync_reset_exchange_with_peer(struct region_sync *sync, struct sync_peer *peer_or_null);
 /* Begins a request and returns the buffer for its body. sync_send_request_to_peer sends it. */
 struct buf *sync_begin_request_to_peer(struct region_sync *sync, enum message_kind kind);
 void sync_send_request_to_peer(struct region_sync *sync);
@@ -214,8 +214,8 @@ bool sync_peer_has_same_region_table(const struct region_sync *sync, const struc
 /* True if we have applied every write that the region `p` had at the time `since_ms`. Returns false
  * if that region has a different region table, has a write history that diverges from ours, or is
  * itself catching up by anti-entropy. */
-bool sync_caught_up_with_peer(const struct region_sync *sync, const struct sync_peer *p,
-                              uint32_t group, int64_t since_ms);
+bool sync_is_caught_up_with_peer(const struct region_sync *sync, const struct sync_peer *p,
+                                 uint32_t group, int64_t since_ms);
 /* Looks up the cumulative hash of a writer's records up to `record_number`. Returns false if
  * unknown. */
 bool sync_lookup_chain_hash(const struct region_sync *sync, uint32_t group, uint64_t writer_id,

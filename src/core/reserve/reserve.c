@@ -457,9 +457,9 @@ static bool only_reads(const struct kv_op *ops, size_t count)
  * which priority (class). A transaction qualifies only if all its puts do, and gets the lowest
  * priority among them. Switching off flags that are already off does not count as an emergency,
  * because a client could repeat it until the reserve is used up. */
-struct request_reserve emergency_space_compute_write_priority(const struct machine *m,
-                                                              const struct request *r,
-                                                              struct arena *arena)
+struct request_reserve space_reserve_compute_write_priority(const struct machine *m,
+                                                            const struct request *r,
+                                                            struct arena *arena)
 {
     const struct request_reserve none = { RESERVE_NONE, false };
     struct request_reserve found = { RESERVE_EMERGENCY, true };
@@ -494,7 +494,7 @@ struct request_reserve emergency_space_compute_write_priority(const struct machi
     return has_reason ? found : none;
 }
 
-int64_t emergency_space_limit_for_write_priority(enum reserve_class class)
+int64_t space_reserve_limit_for_write_priority(enum reserve_class class)
 {
     static const int64_t quarters[] = {
         [RESERVE_NONE] = 0, [RESERVE_LOGIN] = 1, [RESERVE_UPKEEP] = 3, [RESERVE_EMERGENCY] = 4

@@ -13,13 +13,13 @@ enum { RESERVE_BYTES = 16 << 20 };
 
 /* Returns the write's priority (class), which decides how much of the space reserve it may use.
  * Also returns whether the write is exempt from prefix quotas. */
-struct request_reserve emergency_space_compute_write_priority(const struct machine *m,
-                                                              const struct request *r,
-                                                              struct arena *arena);
+struct request_reserve space_reserve_compute_write_priority(const struct machine *m,
+                                                            const struct request *r,
+                                                            struct arena *arena);
 /* Returns how much of a full store's reserve space may be in use after a write of this class.
  * Frequent writes have lower limits, so that they cannot use up the space that a kill switch or a
  * revocation needs. */
-int64_t emergency_space_limit_for_write_priority(enum reserve_class class);
+int64_t space_reserve_limit_for_write_priority(enum reserve_class class);
 
 /* The priority of a command on a full disk, where only preallocated log space is left. Each value
  * says how much of that space the command must leave free, so more urgent commands have lower
@@ -36,7 +36,7 @@ enum log_priority {
 enum { LOG_PRIORITY_PARTS = 64 };
 
 /* Returns the request's priority for log space on a full disk. `class` is its reserve class, from
- * emergency_space_compute_write_priority. */
+ * space_reserve_compute_write_priority. */
 enum log_priority request_priority_for_log_space_on_full_disk(const struct machine *m,
                                                               const struct request *r,
                                                               enum reserve_class class,

@@ -186,7 +186,7 @@ static bool fill_wave(struct step_context *x)
     s->bounds[s->n_waves - 1] =
         bound > rollout_current_wave_bound(s) ? bound : rollout_current_wave_bound(s);
     if (x->f->tracks)
-        rollout_start_client_crash_tracking(s, x->f, x->arena);
+        rollout_start_tracking_processes(s, x->f, x->arena);
     struct rollout_counts k = rollout_count_client_groups_by_status(s, x->f->census);
     rollout_state_set_client_group_counts(s, &k);
     s->roster.populated = x->f->tracks && k.newest;
@@ -445,7 +445,7 @@ bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_s
     CHECK(r->state.phase < ROLLOUT_DONE && inputs->now_ms > 0);
     *next = r->state;
     sync_with_wave(r, leader, inputs->now_ms);
-    bool changed = rollout_update_client_crash_tracking(
+    bool changed = rollout_update_tracked_processes(
         &r->plan, next, inputs, rollout_census_interval_ms(leader, inputs->now_ms), arena);
     struct rollout_counts k = rollout_count_client_groups_by_status(next, inputs->census);
     struct step_context x = { r, leader, inputs, arena, next, &k };

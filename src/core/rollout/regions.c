@@ -35,7 +35,7 @@ struct rollout_region_report rollout_region_report_load(const struct kv *kv, str
         .others = count_in(o, "others_then"),
         .why = jdoc_get_text(o, "why"),
         .survives_drain = jdoc_get_bool(o, "survives_drain"),
-        .roster = rollout_read_client_crash_tracking_json(o, arena),
+        .roster = rollout_read_tracked_processes_json(o, arena),
     };
     struct rollout_selection *selection = ARENA_NEW(arena, struct rollout_selection);
     if (rollout_decode_client_selection_json(o, selection) && selection->limited)
@@ -59,8 +59,7 @@ static bool is_current(const struct rollout_region_report *seen, const struct ro
            seen->bound == rollout_current_wave_bound(s);
 }
 
-void rollout_update_from_own_region_report(struct rollout *r,
-                                           const struct rollout_region_report *own)
+void rollout_apply_local_region_report(struct rollout *r, const struct rollout_region_report *own)
 {
     r->stopped = own->verdict == ROLLOUT_BREAKS;
     if (is_current(own, &r->state)) {
@@ -109,8 +108,8 @@ struct span rollout_build_region_report(const struct rollout *shared,
     struct rollout_state *s = &r->state;
     *r = *shared;
     s->roster = own->roster;
-    rollout_update_client_crash_tracking(&r->plan, s, inputs,
-                                         rollout_census_interval_ms(leader, inputs->now_ms), arena);
+    rollout_update_tracked_processes(&r->plan, s, inputs,
+                                     rollout_census_interval_ms(leader, inputs->now_ms), arena);
     struct rollout_counts k = rollout_count_client_groups_by_status(s, inputs->census);
     if (!is_current(own, s)) {
         if (inputs->census->silent.len && k.failed <= r->plan.errors_max)
@@ -122,7 +121,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
         rollout_state_set_client_group_counts(s, &k);
         s->units += fewer;
         if (inputs->tracks)
-            rollout_start_client_crash_tracking(s, inputs, arena);
+            rollout_start_tracking_processes(s, inputs, arena);
         /* If clients have vanished since our last report, mark the list of tracked processes as
          * incomplete. The list was just built from the connected clients, so it lacks the vanished
          * ones. */
@@ -159,7 +158,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
     jsonw_put_text_if_set(&w, "why", span_text(worst.why));
     rollout_write_json_field_if_true(&w, "stop", worst.verdict == ROLLOUT_BREAKS);
     rollout_write_json_field_if_true(&w, "survives_drain", inputs->survives_drain);
-    rollout_write_client_crash_tracking_json(&w, &s->roster, false);
+    rollout_write_tracked_processes_json(&w, &s->roster, false);
     jsonw_object_end(&w);
     return arena_take(arena, &b);
 }

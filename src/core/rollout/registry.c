@@ -76,8 +76,8 @@ static void index_record(struct rollout_service_index *g, const struct kv *kv,
     arena_close(&scratch);
 }
 
-void rollout_service_index_update(struct rollout_service_index *index, const struct kv *kv,
-                                  const struct kv_change *c)
+void rollout_service_index_apply_kv_change(struct rollout_service_index *index, const struct kv *kv,
+                                           const struct kv_change *c)
 {
     if (!span_starts(kv_key(c->now), keys_prefix(KEYS_SERVICE)))
         return;

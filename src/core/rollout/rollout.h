@@ -340,7 +340,7 @@ struct rollout_set {
     const struct span *overrides; /* keys of the flags that are switched off in this region only */
     size_t n_overrides;
 };
-const struct rollout *rollout_set_find(const struct rollout_set *s, int64_t id);
+const struct rollout *rollout_find_active_by_id(const struct rollout_set *s, int64_t id);
 /* Returns the active rollout that changes this key, or NULL. */
 const struct rollout *rollout_find_active_by_changed_key(const struct rollout_set *s,
                                                          struct span key);

@@ -55,20 +55,20 @@ void rollout_state_set_client_group_counts(struct rollout_state *s,
 
 /* These two functions read and write the JSON field "roster", the list of tracked processes. For an
  * ended rollout, only the processes that restarted or disconnected are written. */
-struct rollout_tracked_processes rollout_read_client_crash_tracking_json(const struct jdoc *parent,
-                                                                         struct arena *arena);
-void rollout_write_client_crash_tracking_json(struct jsonw *w,
-                                              const struct rollout_tracked_processes *r,
-                                              bool omit_stable_processes);
+struct rollout_tracked_processes rollout_read_tracked_processes_json(const struct jdoc *parent,
+                                                                     struct arena *arena);
+void rollout_write_tracked_processes_json(struct jsonw *w,
+                                          const struct rollout_tracked_processes *r,
+                                          bool omit_stable_processes);
 /* Updates the tracked processes (s->roster) from the current list of clients. elapsed_ms is the
  * time since the previous list was collected. Returns true if the roster changed. */
-bool rollout_update_client_crash_tracking(const struct rollout_plan *plan, struct rollout_state *s,
-                                          const struct rollout_inputs *inputs, int64_t elapsed_ms,
-                                          struct arena *arena);
+bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct rollout_state *s,
+                                      const struct rollout_inputs *inputs, int64_t elapsed_ms,
+                                      struct arena *arena);
 /* Starts tracking the processes that have the new values. Call it after clients were added to the
  * wave. */
-void rollout_start_client_crash_tracking(struct rollout_state *s,
-                                         const struct rollout_inputs *inputs, struct arena *arena);
+void rollout_start_tracking_processes(struct rollout_state *s, const struct rollout_inputs *inputs,
+                                      struct arena *arena);
 /* Updates `counts` with the restarts and disconnects of the client processes that the rollout
  * tracks in `r`. Returns the number of client groups in which a process has disappeared without a
  * clean shutdown. */
@@ -133,8 +133,8 @@ static inline int64_t rollout_current_wave_bound(const struct rollout_state *s)
     return s->n_waves ? s->bounds[s->n_waves - 1] : 0;
 }
 /* Copies the stop flag and the client counts from this region's own report into the rollout. */
-void rollout_update_from_own_region_report(struct rollout *r,
-                                           const struct rollout_region_report *local_report);
+void rollout_apply_local_region_report(struct rollout *r,
+                                       const struct rollout_region_report *local_report);
 /* Replaces *worst with the candidate if the candidate's verdict is worse. */
 void rollout_keep_worse_gate_result(struct rollout_gate_result *worst,
                                     struct rollout_gate_result candidate);
@@ -155,6 +155,6 @@ struct rollout_service_index {
 };
 /* Frees the index. It is built again on its next use. */
 void rollout_service_index_clear(struct rollout_service_index *index);
-void rollout_service_index_update(struct rollout_service_index *index, const struct kv *kv,
-                                  const struct kv_change *c);
+void rollout_service_index_apply_kv_change(struct rollout_service_index *index, const struct kv *kv,
+                                           const struct kv_change *c);
 struct rollout_service_index *rollout_get_service_index(struct rollout_index *index);

@@ -519,7 +519,7 @@ static void report_again(struct rollout_region_report *own)
         .wave = rollout_get_json_number_field(o, "wave"),
         .bound = rollout_get_json_number_field(o, "bound"),
         .verdict = jdoc_get_bool(o, "stop") ? ROLLOUT_BREAKS : ROLLOUT_GOOD,
-        .roster = rollout_read_client_crash_tracking_json(o, &arena),
+        .roster = rollout_read_tracked_processes_json(o, &arena),
     };
 }
 

@@ -36,8 +36,8 @@ static bool read_process(const struct jdoc *list, struct rollout_process *p)
     return true;
 }
 
-struct rollout_tracked_processes rollout_read_client_crash_tracking_json(const struct jdoc *parent,
-                                                                         struct arena *arena)
+struct rollout_tracked_processes rollout_read_tracked_processes_json(const struct jdoc *parent,
+                                                                     struct arena *arena)
 {
     const struct jdoc *o = jdoc_get(parent, "roster"),
                       *list = rollout_get_json_list_field(o, "processes");
@@ -62,9 +62,9 @@ struct rollout_tracked_processes rollout_read_client_crash_tracking_json(const s
     return r;
 }
 
-void rollout_write_client_crash_tracking_json(struct jsonw *w,
-                                              const struct rollout_tracked_processes *r,
-                                              bool omit_stable_processes)
+void rollout_write_tracked_processes_json(struct jsonw *w,
+                                          const struct rollout_tracked_processes *r,
+                                          bool omit_stable_processes)
 {
     if (!r->grown_ms)
         return;
@@ -335,9 +335,9 @@ static bool has_left_for_good(const struct rollout_process *p, const struct roll
            wall_ms - p->left_ms > (p->restarts ? ROLLOUT_CRASH_LOOP_MS : plan->away_s * 1000);
 }
 
-bool rollout_update_client_crash_tracking(const struct rollout_plan *plan, struct rollout_state *s,
-                                          const struct rollout_inputs *inputs, int64_t elapsed_ms,
-                                          struct arena *arena)
+bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct rollout_state *s,
+                                      const struct rollout_inputs *inputs, int64_t elapsed_ms,
+                                      struct arena *arena)
 {
     if (!s->roster.grown_ms)
         return false;
@@ -374,8 +374,8 @@ bool rollout_update_client_crash_tracking(const struct rollout_plan *plan, struc
  *
  * Processes that have vanished are dropped. They no longer matter, because the gates have since
  * passed or were skipped. */
-void rollout_start_client_crash_tracking(struct rollout_state *s,
-                                         const struct rollout_inputs *inputs, struct arena *arena)
+void rollout_start_tracking_processes(struct rollout_state *s, const struct rollout_inputs *inputs,
+                                      struct arena *arena)
 {
     struct update u = begin_update(s, inputs, arena);
     for (size_t i = u.roster->n; i-- > 0;) {

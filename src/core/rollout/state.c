@@ -45,7 +45,7 @@ bool rollout_state_decode(struct span text, struct arena *arena, struct rollout_
                                    .final_goal = rollout_get_json_number_field(o, "final_goal"),
                                    .units = rollout_get_json_number_field(o, "units"),
                                    .others = rollout_get_json_number_field(o, "others"),
-                                   .roster = rollout_read_client_crash_tracking_json(o, arena),
+                                   .roster = rollout_read_tracked_processes_json(o, arena),
                                    .since_ms = rollout_get_json_number_field(o, "since_ms"),
                                    .why = jdoc_get_text(o, "why"),
                                    .gate = jdoc_get_text(o, "gate"),
@@ -98,7 +98,7 @@ struct span rollout_state_encode(const struct rollout_state *s, struct arena *ar
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
-    rollout_write_client_crash_tracking_json(&w, &s->roster, s->phase >= ROLLOUT_DONE);
+    rollout_write_tracked_processes_json(&w, &s->roster, s->phase >= ROLLOUT_DONE);
     jsonw_object_end(&w);
     return arena_take(arena, &b);
 }

@@ -126,7 +126,7 @@ static const struct rollout_set *set_load(const struct kv *kv, int64_t revision,
             continue;
         struct rollout_region_report own =
             rollout_region_report_load(kv, region, r->id, revision, arena);
-        rollout_update_from_own_region_report(r, &own);
+        rollout_apply_local_region_report(r, &own);
         s->items[s->n++] = r;
     }
     return s;
@@ -134,7 +134,7 @@ static const struct rollout_set *set_load(const struct kv *kv, int64_t revision,
 
 /* ---- sets ---- */
 
-const struct rollout *rollout_set_find(const struct rollout_set *s, int64_t id)
+const struct rollout *rollout_find_active_by_id(const struct rollout_set *s, int64_t id)
 {
     for (size_t i = 0; i < s->n; i++)
         if (s->items[i]->id == id)
@@ -271,7 +271,7 @@ void rollout_index_apply_changes(struct rollout_index *index, const struct kv *k
     for (size_t i = 0; i < n; i++) {
         touched = touched || rollout_key_may_affect_active_set(index->now, kv_key(changes[i].now));
         if (index->registry.built)
-            rollout_service_index_update(&index->registry, kv, &changes[i]);
+            rollout_service_index_apply_kv_change(&index->registry, kv, &changes[i]);
     }
     if (touched) {
         reload(index, kv, region);
@@ -329,7 +329,7 @@ size_t rollout_synthesize_flag_change_events(const struct rollout_index *index, 
     for (size_t i = 0; i < total; i++) {
         const struct rollout *r =
             i < index->now->n ? index->now->items[i] : index->before->items[i - index->now->n];
-        if (i >= index->now->n && rollout_set_find(index->now, r->id))
+        if (i >= index->now->n && rollout_find_active_by_id(index->now, r->id))
             continue;
         for (size_t k = 0; k < r->plan.n_changes; k++) {
             struct span key = r->plan.changes[k].key;

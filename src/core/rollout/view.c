@@ -213,7 +213,7 @@ struct rollout_version_info rollout_get_served_version_info(const struct rollout
         m.id = r ? r->id : 0;
         return m;
     }
-    const struct rollout *r = rollout_set_find(v->set, m.id);
+    const struct rollout *r = rollout_find_active_by_id(v->set, m.id);
     for (size_t i = 0; r && i < r->plan.n_changes; i++) {
         const struct rollout_change *c = &r->plan.changes[i];
         if (span_equal(span_from(c->key, SPAN(ROLLOUT_ROOT).len), path))

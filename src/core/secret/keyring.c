@@ -92,7 +92,7 @@ bool keyring_deletion_marker_lists_any_version(struct span marker, const struct 
     return false;
 }
 
-bool keyring_update_drops_versions(struct span before, struct span after, struct arena *arena)
+bool keyring_has_dropped_key_versions(struct span before, struct span after, struct arena *arena)
 {
     struct secret_keys was, is;
     size_t found = 0;

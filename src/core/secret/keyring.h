@@ -57,7 +57,7 @@ bool keyring_deletion_marker_lists_fingerprint(struct span marker, uint64_t fing
 /* True if `marker` lists the fingerprint of at least one of `keys`. */
 bool keyring_deletion_marker_lists_any_version(struct span marker, const struct secret_keys *keys);
 /* True if the transit key `before` has a version that `after`, which may be empty, lacks. */
-bool keyring_update_drops_versions(struct span before, struct span after, struct arena *arena);
+bool keyring_has_dropped_key_versions(struct span before, struct span after, struct arena *arena);
 
 /* What is lost when a conflict replaces one version of a key ring with another. */
 struct keyring_loss {

@@ -204,8 +204,8 @@ static bool read_revisions(const struct kv *kv, const struct group *g, int64_t r
     return more;
 }
 
-void watch_catch_up(struct watch_hub *hub, const struct kv *kv, struct watcher *w,
-                    struct arena *arena, struct watch_batch *out, bool *compacted)
+void watch_catch_up_one_watcher(struct watch_hub *hub, const struct kv *kv, struct watcher *w,
+                                struct arena *arena, struct watch_batch *out, bool *compacted)
 {
     CHECK(!w->synced && w->next_revision > 0);
     watch_pause_catch_up(hub, w);

@@ -7,7 +7,7 @@
  *
  * Who is behind waits until its owner has room. Then a watcher of a range reads history together
  * with others (watch_resume_catch_up, watch_read_history_step): it is read once for all of them.
- * One of a single key reads what that key has (watch_catch_up).
+ * One of a single key reads what that key has (watch_catch_up_one_watcher).
  *
  * Pure. Watchers belong to the hub; pointers are valid until watch_remove. */
 #pragma once
@@ -96,8 +96,8 @@ enum { WATCH_CATCH_UP_MAX = 1000 }; /* history entries looked at in one step */
  * entries. Fills changes (arena) with what matches, whole revisions only. When nothing is left, w
  * becomes synced. *compacted is set (and nothing else happens) when next_revision is before the
  * store's compact revision. Works by key's own versions for a single key. */
-void watch_catch_up(struct watch_hub *hub, const struct kv *kv, struct watcher *w,
-                    struct arena *arena, struct watch_batch *out, bool *compacted);
+void watch_catch_up_one_watcher(struct watch_hub *hub, const struct kv *kv, struct watcher *w,
+                                struct arena *arena, struct watch_batch *out, bool *compacted);
 
 bool watch_is_range(const struct watcher *w);
 

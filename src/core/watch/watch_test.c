@@ -138,7 +138,7 @@ TEST(watch_filters_and_start)
 static struct watch_batch catch_up(struct bench *b, struct watcher *w, bool *compacted)
 {
     struct watch_batch batch;
-    watch_catch_up(b->hub, b->kv, w, &b->arena, &batch, compacted);
+    watch_catch_up_one_watcher(b->hub, b->kv, w, &b->arena, &batch, compacted);
     return batch;
 }
 

@@ -106,7 +106,7 @@ void process_group_close(struct process_group *g)
     VEC_CLOSE(&g->inherited, &g->alloc);
 }
 
-int process_signal_group(struct process_group *g, int command, bool running, int number)
+int process_send_signal_to_group(struct process_group *g, int command, bool running, int number)
 {
     VEC(int) members = { 0 };
     int reached = 0;
@@ -136,7 +136,7 @@ static bool descends_from(int id, int ancestor)
     return false;
 }
 
-void process_signal_tree(int command, int number)
+void process_send_signal_to_tree(int command, int number)
 {
     struct alloc alloc;
     VEC(int) members = { 0 };

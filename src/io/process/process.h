@@ -65,10 +65,10 @@ void process_group_close(struct process_group *g);
 /* Signals a command of process_spawn, if it is still running, and those of our descendants that are
  * in its process group and are not inherited. Returns how many processes were reached; signal 0
  * only counts them. */
-int process_signal_group(struct process_group *g, int command, bool running, int number);
+int process_send_signal_to_group(struct process_group *g, int command, bool running, int number);
 /* Signals a command of process_spawn that has not been reaped, and its descendants. A daemon that
  * it has started is no longer its descendant. */
-void process_signal_tree(int command, int number);
+void process_send_signal_to_tree(int command, int number);
 
 /* ---- a program that is asked something ---- */
 

@@ -61,7 +61,7 @@ void admit_release_conn(struct conn *c);
 
 /* Returns the number of unsent bytes at which a stream is paused. It drops to 1 when all
  * connections together exceed their memory budget. */
-size_t admit_stream_queue_limit(const struct node *n);
+size_t admit_get_stream_queue_limit_bytes(const struct node *n);
 /* True if the stream may be sent an update now. Every push stream must call this before it builds
  * one, and try again later if the result is false. */
 bool admit_stream_has_space(struct call *call);

@@ -32,7 +32,7 @@ static size_t percent_for(struct call *call)
     return call->begun ? FULL_STATE_PERCENT : INITIAL_STATE_PERCENT;
 }
 
-size_t admit_stream_queue_limit(const struct node *n)
+size_t admit_get_stream_queue_limit_bytes(const struct node *n)
 {
     const struct serve *s = n->state.serve;
     return net_memory_used_bytes(s->net) < s->queue_bytes_max ? (size_t)n->params.watch_queue_bytes
@@ -41,7 +41,7 @@ size_t admit_stream_queue_limit(const struct node *n)
 
 inline bool admit_stream_has_space(struct call *call)
 {
-    size_t queued = call_queued_bytes(call), limit = admit_stream_queue_limit(call->node);
+    size_t queued = call_queued_bytes(call), limit = admit_get_stream_queue_limit_bytes(call->node);
     if (!call->pushes)
         call->pushes = call->conn->pushes = true;
     if (!queued)

@@ -54,7 +54,7 @@ void call_audit_cancellation(struct call *call)
      * a client to end a stream. */
     if (call->audited || call->begun || !call->node->params.audit_log[0])
         return;
-    const struct call_request *r = call_running_request(call);
+    const struct call_request *r = call_get_running_request(call);
     if (call->writes || is_rest_write(call) || (login_is_pending(call) && has_write_method(call)))
         audit_log_rejected_write(call, r ? r->resources : NULL, r ? r->n_resources : 0,
                                  ERR_REQUEST_CANCELED);

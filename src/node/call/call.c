@@ -763,7 +763,7 @@ static void on_read_index(struct waiter *t, enum err e)
         return;
     }
     /* The wait for the quorum is over, so it must not time out while the call is postponed. */
-    struct call_request *request = call_running_request(call);
+    struct call_request *request = call_get_running_request(call);
     if (request && request->stage == CALL_AT_BARRIER && !call->abandoned_reads)
         loop_timer_clear(call->node->loop, &request->timer);
     call_postpone_behind_other_calls_on_conn(call, resume_postponed_read, e);

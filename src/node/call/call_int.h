@@ -495,4 +495,4 @@ void slow_log_flush_suppressed_request_count(struct node *n);
 bool call_end_if_dry_run_unsupported(struct call *call, const struct request *r);
 /* For a dry run, checks a write instead of proposing it. Either answers the call or returns an
  * error. */
-enum err call_dry_run_proposal(struct call *call, const struct request *r) MUST_CHECK;
+enum err call_check_write_without_proposing(struct call *call, const struct request *r) MUST_CHECK;

@@ -27,7 +27,7 @@ static void free_held_messages(struct call_request *request)
  * NULL unless the waiting request has the callbacks `ops`. */
 static struct held_messages *find_held_messages(const struct call *call, const struct call_ops *ops)
 {
-    struct call_request *request = call_running_request(call);
+    struct call_request *request = call_get_running_request(call);
     return request && request->ops == ops ? (struct held_messages *)request : NULL;
 }
 

@@ -77,7 +77,7 @@ static bool answer_if_ineffective(struct call *call, const struct request *r)
     return true;
 }
 
-enum err call_dry_run_proposal(struct call *call, const struct request *r)
+enum err call_check_write_without_proposing(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
     const char *branch = NULL;

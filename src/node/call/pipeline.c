@@ -382,7 +382,7 @@ static enum err propose(struct call *call, const struct request *r)
             return ERR_OK;
     }
     if (call->waiter.dry_run && r->type != REQUEST_AUTHENTICATE)
-        return call_dry_run_proposal(call, r);
+        return call_check_write_without_proposing(call, r);
     if (refuse_over_quota(call, r))
         return ERR_OK;
     if (r->type == REQUEST_COMPACT && r->compact.physical)
@@ -651,7 +651,7 @@ void call_on_authenticated(struct call *call)
         protocol->decode(call);
 }
 
-struct call_request *call_running_request(const struct call *call)
+struct call_request *call_get_running_request(const struct call *call)
 {
     return call->work->ops == &busy_ops ? (struct call_request *)call->work : NULL;
 }
@@ -663,8 +663,8 @@ void call_submit(struct call *call, struct call_request *request)
     request->timer = (struct loop_timer){ .callback = on_timer, .context = request };
     /* If this request is nested in one that has given up waiting for a read index, do not wait
      * again. */
-    if (call_running_request(call))
-        request->barrier_skipped = call_running_request(call)->barrier_skipped;
+    if (call_get_running_request(call))
+        request->barrier_skipped = call_get_running_request(call)->barrier_skipped;
     call->writes |= request->writes;
     call_push_work_item(call, &request->work, &busy_ops);
     advance(request);

@@ -192,7 +192,7 @@ void call_submit(struct call *call, struct call_request *request);
 /* True if the client has explicitly requested a consistency level that needs a read index. */
 bool call_consistency_needs_read_index(const struct call *call);
 /* Returns the request that the pipeline is running for the call, or NULL. */
-struct call_request *call_running_request(const struct call *call);
+struct call_request *call_get_running_request(const struct call *call);
 /* Removes a request from its call without responding, so that the enclosing request or the protocol
  * handler can continue. A request that responds need not call this. */
 void call_detach_request_without_response(struct call_request *request);

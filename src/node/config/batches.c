@@ -132,7 +132,7 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     struct kv_txn guards;
     struct change_outcome out = { 0 };
     *r = (struct request){ .type = REQUEST_TXN };
-    if (!batch_build_txn_to_apply_staged_changes(b, next, n->machine.kv, &n->turn, &r->txn))
+    if (!batch_build_txn_to_apply_step(b, next, n->machine.kv, &n->turn, &r->txn))
         return "what is stored of it is damaged";
     const struct kv_op *bookkeeping = r->txn.success + r->txn.n_success - 2;
     r->txn.n_success -= 2;

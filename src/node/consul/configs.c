@@ -63,7 +63,8 @@ static void respond_with_error(struct call *call, enum err e, const char *detail
     /* Include the detail, because Consul's standard message would not say which config reference
      * the caller is not allowed to read. */
     if (e == ERR_PERMISSION_DENIED && detail)
-        consul_format_response(&call->arena, 403, &a, "Permission denied: %s", detail);
+        consul_build_formatted_text_response(&call->arena, 403, &a, "Permission denied: %s",
+                                             detail);
     else
         consul_build_error_response(e, detail, &call->arena, &a);
     consul_respond(call, &a);

@@ -459,7 +459,7 @@ static void run(struct call_request *request)
     else if (q->call.kind == CONSUL_KEYS)
         run_kv_session_or_event_request(q);
     else if (q->call.kind == CONSUL_PREPARED && q->call.op != CONSUL_QUERY_EXECUTE)
-        consul_handle_prepared_query(q);
+        consul_handle_prepared_query_crud(q);
     else
         look_at_catalog(q);
 }
@@ -726,7 +726,7 @@ static bool adopt_agent_node(struct consul_query *q)
     } else if (call->node->machine.level < AGENTS_LEVEL) {
         consul_build_text_response(500, SPAN("agents need cluster version 14: upgrade all members"),
                                    &a);
-    } else if (!consul_is_node_name(q->agent_node) || !utf8_valid(q->agent_node)) {
+    } else if (!consul_is_valid_node_name(q->agent_node) || !utf8_valid(q->agent_node)) {
         consul_build_text_response(400, SPAN("Invalid node name in X-Confman-Node"), &a);
     } else if (is_abandoned_write(q)) {
         consul_build_text_response(500, SPAN("The agent has closed the connection"), &a);
@@ -737,10 +737,11 @@ static bool adopt_agent_node(struct consul_query *q)
             q->agent = key;
             return true;
         }
-        consul_format_response(&call->arena, 400, &a,
-                               "Invalid node name: it stands for the host %.*s, but the request "
-                               "comes from %.*s; give the agent another --node-name",
-                               SPAN_ARG(key), SPAN_ARG(q->agent));
+        consul_build_formatted_text_response(
+            &call->arena, 400, &a,
+            "Invalid node name: it stands for the host %.*s, but the request "
+            "comes from %.*s; give the agent another --node-name",
+            SPAN_ARG(key), SPAN_ARG(q->agent));
     }
     consul_respond(call, &a);
     return false;

@@ -314,7 +314,7 @@ void consul_list_events(struct consul_query *q);
 
 void consul_prepared_query_set_required_permissions(struct consul_query *q);
 /* Handles every request on prepared queries except executing a query. */
-void consul_handle_prepared_query(struct consul_query *q);
+void consul_handle_prepared_query_crud(struct consul_query *q);
 void consul_execute_prepared_query(struct consul_query *q, const struct catalog *local);
 
 /* ---- sessions.c: the leader's cleanup after a session ends ---- */

@@ -576,8 +576,9 @@ void consul_handle_catalog_write(struct call *call)
         consul_respond(call, &a);
     } else if (known && catalog_parse_address(address, &told) &&
                memcmp(told.bytes, ip.bytes, sizeof(ip.bytes)) != 0) {
-        consul_format_response(&call->arena, 400, &a, "Invalid node address: this node is at %.*s",
-                               (int)q->entering->agent.len, (const char *)q->entering->agent.data);
+        consul_build_formatted_text_response(
+            &call->arena, 400, &a, "Invalid node address: this node is at %.*s",
+            (int)q->entering->agent.len, (const char *)q->entering->agent.data);
         consul_respond(call, &a);
     } else if (known && claims_special_address(call, &ip)) {
         consul_build_text_response(

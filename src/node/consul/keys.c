@@ -455,10 +455,11 @@ static bool validate_session_checks(struct consul_query *q)
             s->has_heartbeat = true;
         if (found == CHECK_GOOD || found == CHECK_IMPLIED)
             continue;
-        consul_format_response(&q->owner->arena, 500, &a,
-                               found == CHECK_MISSING ? "Missing check '%.*s' registration"
-                                                      : "Check '%.*s' is in critical state",
-                               (int)id.len, (const char *)id.data);
+        consul_build_formatted_text_response(&q->owner->arena, 500, &a,
+                                             found == CHECK_MISSING
+                                                 ? "Missing check '%.*s' registration"
+                                                 : "Check '%.*s' is in critical state",
+                                             (int)id.len, (const char *)id.data);
         consul_respond(q->owner, &a);
         return false;
     }
@@ -552,8 +553,8 @@ static void session_renewed(struct consul_query *q, const struct reply *reply)
     }
     /* As with etcd's leases, renewing an expired session is routine and gets no audit record. */
     q->owner->audited = true;
-    consul_format_response(&q->owner->arena, 404, &a, "Session id '%.*s' not found",
-                           (int)q->call.name.len, (const char *)q->call.name.data);
+    consul_build_formatted_text_response(&q->owner->arena, 404, &a, "Session id '%.*s' not found",
+                                         (int)q->call.name.len, (const char *)q->call.name.data);
     consul_respond(q->owner, &a);
 }
 

@@ -283,7 +283,7 @@ static void write_definition(struct consul_query *q)
         commit(q, old);
 }
 
-void consul_handle_prepared_query(struct consul_query *q)
+void consul_handle_prepared_query_crud(struct consul_query *q)
 {
     if (q->request.writes)
         write_definition(q);

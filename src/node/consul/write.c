@@ -63,8 +63,8 @@ void consul_respond_write_error(struct call *call, enum err e)
     if (!why) {
         consul_respond_error(call, e);
     } else if (e == ERR_NO_LEADER || e == ERR_TIMEOUT) {
-        consul_format_response(&call->arena, 500, &a, "%s%s",
-                               e == ERR_NO_LEADER ? "No cluster leader: " : "", why);
+        consul_build_formatted_text_response(&call->arena, 500, &a, "%s%s",
+                                             e == ERR_NO_LEADER ? "No cluster leader: " : "", why);
         a.problem = e; /* for the audit log */
         consul_respond(call, &a);
     } else {
@@ -85,8 +85,9 @@ static void on_written(struct call *call, enum err e)
                 !may_read_target(consul_of(call), id))) {
         /* Answer "unknown ID". A denied caller who cannot read the instance gets this answer too,
          * so that it cannot tell whether the instance exists. */
-        consul_format_response(&call->arena, rows[row].unknown, &a, "%s%.*s%s", rows[row].before,
-                               (int)id.len, (const char *)id.data, rows[row].behind);
+        consul_build_formatted_text_response(&call->arena, rows[row].unknown, &a, "%s%.*s%s",
+                                             rows[row].before, (int)id.len, (const char *)id.data,
+                                             rows[row].behind);
     } else {
         consul_respond_write_error(call, e);
         return;
@@ -138,15 +139,15 @@ void consul_handle_agent_write(struct call *call)
          * Consul implements that mode as a check. */
         ask.on = ask.replace;
         fault = catalog_validate_record(&c->record, c->id);
-        check = registry_validate_checks(call->node, &c->record);
+        check = registry_validate_health_checks(call->node, &c->record);
     }
     if (c->op == CONSUL_CHECK_REGISTER) {
         ask.id = c->service_id;
-        check = registry_validate_check(call->node, &c->check);
+        check = registry_validate_health_check(call->node, &c->check);
     }
     if (fault || check) {
-        consul_format_response(&call->arena, 400, &a, "Invalid %s: %s", fault ? "service" : "check",
-                               fault ? fault : check);
+        consul_build_formatted_text_response(&call->arena, 400, &a, "Invalid %s: %s",
+                                             fault ? "service" : "check", fault ? fault : check);
         consul_respond(call, &a);
         return;
     }

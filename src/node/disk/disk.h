@@ -246,7 +246,7 @@ struct place {
 /* Checks that a data directory can be created at dir: it must not exist, or contain only lost+found
  * and the leftovers of a restore. Changes nothing on disk. On failure (ERR_BAD_REQUEST, ERR_IO),
  * `why` (STORAGE_WHY_MAX bytes) gets a message. */
-enum err restore_dir_check_target(struct place *p, const char *dir, char *why) MUST_CHECK;
+enum err restore_dir_require_empty_target(struct place *p, const char *dir, char *why) MUST_CHECK;
 /* Removes the leftovers of an earlier restore. Returns ERR_LOCKED if another restore is running
  * there. */
 enum err restore_dir_remove_leftovers(const struct place *p, char *why) MUST_CHECK;

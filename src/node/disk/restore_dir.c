@@ -41,7 +41,7 @@ static void classify_file(void *context, const char *name)
         f->others = true;
 }
 
-enum err restore_dir_check_target(struct place *p, const char *dir, char *why)
+enum err restore_dir_require_empty_target(struct place *p, const char *dir, char *why)
 {
     struct found f = { false };
     size_t len = strlen(dir);

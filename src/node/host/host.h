@@ -233,5 +233,5 @@ struct node {
  * own members, and the external key service that unseals it. */
 static inline bool node_is_copy(const struct node *n)
 {
-    return cluster_id_marks_restored_test_cluster(n->header.cluster_id);
+    return cluster_id_is_test_copy(n->header.cluster_id);
 }

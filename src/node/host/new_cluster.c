@@ -29,7 +29,7 @@ uint64_t new_cluster_id_for_test_copy(uint64_t cluster)
     return (cluster ^ cluster << 32) >> 32 << 32 | COPY_MARK;
 }
 
-bool cluster_id_marks_restored_test_cluster(uint64_t cluster)
+bool cluster_id_is_test_copy(uint64_t cluster)
 {
     return (uint32_t)cluster == COPY_MARK;
 }

@@ -22,7 +22,7 @@ uint64_t new_cluster_id_for_single_member(uint64_t member);
  * joins, and cannot be removed by a write. Restoring a backup of the test copy gives a new ID
  * without the mark. */
 uint64_t new_cluster_id_for_test_copy(uint64_t cluster);
-bool cluster_id_marks_restored_test_cluster(uint64_t cluster);
+bool cluster_id_is_test_copy(uint64_t cluster);
 #define COPY_OMITS "sinks, health checks, regions, scheduled backups and requests to other servers"
 
 /* Returns the cluster id that replaces `cluster` after --force-new-cluster. The low 32 bits stay

@@ -95,7 +95,7 @@ enum err client_token_load_if_valid(struct node *n, struct span key, struct bear
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
     enum err e = v ? bearer_token_read(kv_value(v), out) : ERR_AUTH_TOKEN;
     if (e == ERR_OK && (has_expired(n, v, out) || is_from_the_future(n, out) ||
-                        !credential_is_trusted(n, &out->origin)))
+                        !credential_client_cert_is_still_trusted(n, &out->origin)))
         e = ERR_AUTH_TOKEN;
     return e;
 }

@@ -182,7 +182,7 @@ bool credential_may_have_been_renewed(struct node *n, struct span token)
 
 /* Parsing and verifying a certificate is slow, so a positive result is cached for
  * LOGIN_TRUST_MS. */
-bool credential_is_trusted(struct node *n, const struct bearer_origin *o)
+bool credential_client_cert_is_still_trusted(struct node *n, const struct bearer_origin *o)
 {
     struct tokens *seen = &n->state.identity->logins.certificates;
     int64_t now_ms = loop_now_ms(n->loop);
@@ -239,7 +239,7 @@ bool credential_id_is_revoked(struct node *n, struct span user, struct span refe
         return !expired && client_token_load_if_valid(n, t.origin.id, &t) != ERR_OK;
     t.origin.ends_ms = 0;
     int64_t end_ms = credential_expiry_ms(n, &t);
-    if (end_ms == BEARER_ENDED || !credential_is_trusted(n, &t.origin))
+    if (end_ms == BEARER_ENDED || !credential_client_cert_is_still_trusted(n, &t.origin))
         return !expired;
     return end_ms && end_ms <= presented_at_ms;
 }

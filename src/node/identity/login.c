@@ -636,7 +636,7 @@ enum err login_set_request_author(struct call *call, struct request *r)
         c->confirmed = true;
     if (r->author.len)
         r->auth_revision = c->granted ? REQUEST_BY_NODE : revision_for(call);
-    return r->author.len ? check_author(n, r) : login_check_anonymous_request(call, r);
+    return r->author.len ? check_author(n, r) : login_require_reconnect_for_mesh_cert(call, r);
 }
 
 void login_set_identity(struct call *call, struct span name, bool granted)

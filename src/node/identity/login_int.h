@@ -163,7 +163,7 @@ bool credential_expiry_is_unconfirmed(struct node *n, int64_t expiry_ms);
  * than the expiry. The member may then have missed a renewal. */
 bool credential_may_have_been_renewed(struct node *n, struct span token);
 /* False if the recorded credential is a client certificate that this member no longer accepts. */
-bool credential_is_trusted(struct node *n, const struct bearer_origin *o);
+bool credential_client_cert_is_still_trusted(struct node *n, const struct bearer_origin *o);
 
 void login_fill_random(uint8_t *out, size_t len); /* len must be a multiple of 8 */
 void login_on_password_checked(struct call *call, struct span user, enum err e, bool cache_on_conn);
@@ -196,4 +196,4 @@ void login_retry_authentication(struct call *call);
 
 /* Returns ERR_UNHEALTHY, and makes the client reconnect, if the request may be anonymous only
  * because the TLS handshake did not ask for a mesh certificate. */
-enum err login_check_anonymous_request(struct call *call, const struct request *r);
+enum err login_require_reconnect_for_mesh_cert(struct call *call, const struct request *r);

@@ -207,7 +207,7 @@ static enum err accept_user(struct call *call, const struct oidc_claims *c, stru
     int64_t ttl_ms = n->params.oidc_session_ttl * 1000;
     caller->session_ms =
         ttl_ms ? loop_wall_ms(n->loop) + ttl_ms : (c->expires_s + OIDC_SKEW_S) * 1000;
-    oidc_set_session_name(call, c);
+    oidc_set_backchannel_logout_session_id(call, c);
     return update_roles(call, ERR_OK);
 }
 
@@ -319,7 +319,7 @@ enum err oidc_authenticate(struct call *call, struct span token, bool may_wait)
         return ERR_AUTH_TOKEN;
     /* Waits once for the issuer's keys to be fetched again. If they do not verify the token either,
      * it is rejected. */
-    if (again && oidc_wait_for_issuer(call)) {
+    if (again && oidc_wait_for_issuer_keys(call)) {
         if (!call->caller.said.len)
             call->caller.said = arena_copy(&call->arena, token);
         return ERR_OK;

@@ -114,7 +114,7 @@ static bool wait_for_discovery(struct call *call, bool known)
         return false;
     if (!o)
         oidc_send_login_error(call, ERR_NOT_FOUND, NULL);
-    else if (!oidc_wait_for_issuer(call))
+    else if (!oidc_wait_for_issuer_keys(call))
         oidc_send_login_error(call, ERR_OIDC_AWAY, o->why);
     return true;
 }

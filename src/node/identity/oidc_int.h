@@ -83,7 +83,7 @@ void oidc_select_issuer(struct call *call, struct span token);
 /* Suspends the call, at most once, until the issuer's discovery document and keys have been
  * fetched; it resumes through the callback caller_ops.known. Returns false if the call was not
  * suspended. */
-bool oidc_wait_for_issuer(struct call *call);
+bool oidc_wait_for_issuer_keys(struct call *call);
 void oidc_refresh_keys_if_due(struct oidc *o);
 bool oidc_has_current_keys(const struct oidc *o);
 void oidc_discard_keys(struct oidc *o);
@@ -184,7 +184,7 @@ bool oidc_request_userinfo(struct call *call, struct span token);
 
 /* Derives the new session's name from the token's subject and session ID, and stores it in
  * caller.session for back-channel logout. */
-void oidc_set_session_name(struct call *call, const struct oidc_claims *c);
+void oidc_set_backchannel_logout_session_id(struct call *call, const struct oidc_claims *c);
 /* Adds a cookie with the login's ID token, which a later logout sends to the issuer as
  * id_token_hint. */
 void oidc_add_logout_hint_cookie(struct call *call, bool secure, struct http_answer *out);

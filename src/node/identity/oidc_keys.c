@@ -274,7 +274,7 @@ static bool wait_for_keys(struct call *call)
     return true;
 }
 
-bool oidc_wait_for_issuer(struct call *call)
+bool oidc_wait_for_issuer_keys(struct call *call)
 {
     struct node *n = call->node;
     if (call->caller.has_waited)

@@ -175,7 +175,7 @@ void oidc_start_browser_login(struct call *call)
     }
     if (f.login_url.len && !redirect_to_callback_host(call))
         redirect_to_issuer(call);
-    else if (!f.login_url.len && !oidc_wait_for_issuer(call))
+    else if (!f.login_url.len && !oidc_wait_for_issuer_keys(call))
         oidc_send_login_error(call, ERR_OIDC_AWAY, call->node->state.identity->oidc->why);
 }
 
@@ -241,7 +241,7 @@ void oidc_handle_login_callback(struct call *call)
         return;
     }
     bool known = o->discovery.token_url.len;
-    if (!known && oidc_wait_for_issuer(call))
+    if (!known && oidc_wait_for_issuer_keys(call))
         return; /* this node has just started and has not run discovery yet */
     enum err e = known ? ERR_OK : ERR_OIDC_AWAY;
     if (e == ERR_OK)

@@ -26,7 +26,7 @@ static struct span hash_name(struct arena *arena, struct span issuer, struct spa
     return ARENA_JOIN(arena, span_of(hex, sizeof(hex)), SPAN(":"));
 }
 
-void oidc_set_session_name(struct call *call, const struct oidc_claims *c)
+void oidc_set_backchannel_logout_session_id(struct call *call, const struct oidc_claims *c)
 {
     struct arena *arena = &call->arena;
     call->caller.session = SPAN_NONE;
@@ -99,7 +99,7 @@ void oidc_handle_backchannel_logout(struct call *call)
     struct span token = SPAN_NONE;
     const char *why = "the form has no logout_token";
     bool found = false, again = false;
-    if (!o || (!o->discovery.issuer.len && !oidc_wait_for_issuer(call))) {
+    if (!o || (!o->discovery.issuer.len && !oidc_wait_for_issuer_keys(call))) {
         call->caller.ops->refuse_http(call, o ? ERR_OIDC_AWAY : ERR_NOT_FOUND, NULL);
         return;
     }
@@ -108,7 +108,7 @@ void oidc_handle_backchannel_logout(struct call *call)
     enum err e = http_query(call->http.body, "logout_token", &call->arena, &token, &found);
     enum oidc_fault f =
         e == ERR_OK && found ? read_logout(call, token, &c, &again, &why) : OIDC_FORM;
-    if (again && oidc_wait_for_issuer(call))
+    if (again && oidc_wait_for_issuer_keys(call))
         return;
     if (f != OIDC_FINE) {
         oidc_refused(n, NULL, f, why);
@@ -168,7 +168,7 @@ void oidc_redirect_to_logout(struct call *call)
     struct http_answer a = { .status = 302 };
     struct span hint = SPAN_NONE, to;
     const struct oidc *o = call->node->state.identity->oidc;
-    if (o && !o->discovery.issuer.len && oidc_wait_for_issuer(call))
+    if (o && !o->discovery.issuer.len && oidc_wait_for_issuer_keys(call))
         return;
     (void)login_find_cookie(&call->http, HINT_COOKIE "=", &hint);
     oidc_build_logout_url(call->node, hint, &call->arena, &to);

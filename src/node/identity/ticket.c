@@ -104,7 +104,7 @@ static int64_t origin_expiry_ms(struct call *call, struct span user, struct span
         return end_ms;
     if (is_vault_token)
         return client_token_is_valid_in_all_apis(n, id, &t) ? end_ms : BEARER_ENDED;
-    if (!credential_is_trusted(n, &t.origin))
+    if (!credential_client_cert_is_still_trusted(n, &t.origin))
         return BEARER_ENDED;
     /* Record the auth revision, so that this stream ends if authentication is disabled later.
      * Streams that are opened directly with a password or session token behave the same way. */

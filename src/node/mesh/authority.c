@@ -446,7 +446,7 @@ static bool verify_regional_ca(struct node *n, struct span name, struct span val
     return good;
 }
 
-void mesh_verify_ca_keys(struct node *n, struct secrets_verify_counts *counts)
+void mesh_verify_ca_keys_can_be_decrypted(struct node *n, struct secrets_verify_counts *counts)
 {
     secrets_verify_records_under_prefix(n, keys_prefix(KEYS_MESH_ROOT), verify_shared_ca, counts);
     secrets_verify_records_under_prefix(n, keys_prefix(KEYS_MESH_CA), verify_regional_ca, counts);

@@ -17,7 +17,7 @@ void mesh_handle_rest(struct call *call); /* /v1/mesh */
 
 /* Used to verify a backup: tests whether the mesh CA's private keys can be decrypted, and counts
  * the results in `counts`. */
-void mesh_verify_ca_keys(struct node *n, struct secrets_verify_counts *counts);
+void mesh_verify_ca_keys_can_be_decrypted(struct node *n, struct secrets_verify_counts *counts);
 /* True if this node can decrypt the private keys in a value of KEYS_MESH_ROOT. */
 bool mesh_can_decrypt_ca_private_keys(struct node *n, struct span stored_ca);
 

@@ -59,7 +59,7 @@ void net_batch_recycle(struct net_batches *b, struct net_batch *spent)
     b->n_spares++;
 }
 
-void net_thread_message_batches_close(struct net_batches *b)
+void net_batches_close(struct net_batches *b)
 {
     while (b->open || b->spares) {
         batch_free(net_batches_get_or_create_current(b));

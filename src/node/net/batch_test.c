@@ -26,5 +26,5 @@ TEST(batch_counts_each_head_once_also_when_it_is_reused)
         batches.open = NULL;
         net_batch_recycle(&batches, b);
     }
-    net_thread_message_batches_close(&batches);
+    net_batches_close(&batches);
 }

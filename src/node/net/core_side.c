@@ -298,7 +298,7 @@ void net_thread_join(struct net_thread *t)
         net_batch_recycle(&t->batches, b);
     }
     runner_close(t->runner);
-    net_thread_message_batches_close(&t->batches);
+    net_batches_close(&t->batches);
     VEC_CLOSE(&t->finished, t->net->options.alloc);
 }
 

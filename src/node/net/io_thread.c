@@ -219,7 +219,7 @@ static void shut_down(struct io_thread *f)
     while (f->conns)
         release_conn(f->conns);
     transports_close(&f->on);
-    net_thread_message_batches_close(&f->batches);
+    net_batches_close(&f->batches);
     preparsed_request_list_free(&f->spares);
     arena_close(&f->scratch);
     pool_close(&f->pool);

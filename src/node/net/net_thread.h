@@ -140,7 +140,7 @@ struct net_batch *
 net_batches_get_or_create_current(struct net_batches *b);
 void net_batch_post_to_mailbox(struct net_batches *b, struct mailbox *to);
 void net_batch_recycle(struct net_batches *b, struct net_batch *spent);
-void net_thread_message_batches_close(struct net_batches *b);
+void net_batches_close(struct net_batches *b);
 
 /* Appends a record. The pointer is valid until the next one is added. */
 static inline struct record *batch_add_record(struct net_batch *b, unsigned kind)

@@ -23,8 +23,7 @@ static void replace(struct params *p, const char *name, char *setting, const cha
 bool test_copy_disable_production_settings_after_join(struct params *p)
 {
     char audit_log[PARAM_TEXT_MAX];
-    if (p->settings_for_copy ||
-        !cluster_id_marks_restored_test_cluster(storage_read_cluster_id(p->data_dir)))
+    if (p->settings_for_copy || !cluster_id_is_test_copy(storage_read_cluster_id(p->data_dir)))
         return false;
     snprintf(audit_log, sizeof(audit_log), "%.4000s/audit.log", p->data_dir);
     replace(p, "audit-log", p->audit_log, audit_log);

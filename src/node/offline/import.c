@@ -195,7 +195,7 @@ static int import(struct import *i)
 {
     struct place place;
     int status = 0;
-    if (restore_dir_check_target(&place, i->params.data_dir, i->why) != ERR_OK)
+    if (restore_dir_require_empty_target(&place, i->params.data_dir, i->why) != ERR_OK)
         return print_error(1, i->why);
     bool fits = i->endpoint   ? true
                 : i->snapshot ? set_file_path(i, i->snapshot, "")

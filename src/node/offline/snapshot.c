@@ -145,7 +145,7 @@ enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o, c
 {
     struct place place;
     CHECK(m->applied_index > 0 && o->members.len > 0);
-    enum err e = restore_dir_check_target(&place, o->dir, why);
+    enum err e = restore_dir_require_empty_target(&place, o->dir, why);
     if (e == ERR_OK)
         e = restore_dir_remove_leftovers(&place, why);
     if (e != ERR_OK)

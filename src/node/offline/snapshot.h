@@ -21,7 +21,7 @@ enum err snapshot_read(const char *file, struct machine *m, struct snapshot_info
                        char *why) MUST_CHECK;
 
 struct snapshot_restore {
-    const char *dir;          /* must be absent or empty (restore_dir_check_target) */
+    const char *dir;          /* must be absent or empty (restore_dir_require_empty_target) */
     uint64_t cluster, member; /* differ from those of the backup */
     struct span members;      /* the new membership, from raft_members_encode */
     uint64_t salt, incarnation;

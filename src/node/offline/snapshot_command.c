@@ -302,7 +302,7 @@ enum err snapshot_restore_from_params(struct machine *m, struct params *p, uint6
         o.members = buf_all(&encoded);
         if (words->copy)
             o.cluster = new_cluster_id_for_test_copy(o.cluster);
-        e = words->dry_run ? restore_dir_check_target(&place, o.dir, why)
+        e = words->dry_run ? restore_dir_require_empty_target(&place, o.dir, why)
                            : snapshot_restore(m, &o, why);
     }
     buf_close(&encoded);

@@ -138,7 +138,7 @@ static void on_tick(struct node *n)
 static void measure(struct node *n, struct gauges *g)
 {
     if (n->state.providers)
-        g->reference_vault_cached = (double)vault_cache_count(n->state.providers);
+        g->reference_vault_cached = (double)vault_cache_entry_count(n->state.providers);
 }
 
 const struct subsystem providers_subsystem = { .name = "providers",

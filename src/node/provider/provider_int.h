@@ -31,7 +31,7 @@ void vault_request_close(struct node *n, struct vault_request *r);
 struct vault_cache *vault_cache_open(struct node *n);
 void vault_cache_close(struct vault_cache *cache);
 void vault_cache_tick(struct vault_cache *cache);
-size_t vault_cache_count(const struct vault_cache *cache);
+size_t vault_cache_entry_count(const struct vault_cache *cache);
 /* Gets the JSON of the Vault secret at s->path from the cache. On a miss it queries Vault, sets
  * s->pending and returns an error. */
 enum err vault_cache_get_nonblocking(struct node *n, struct referenced_secret *s) MUST_CHECK;

@@ -319,7 +319,7 @@ void vault_cache_tick(struct vault_cache *cache)
     }
 }
 
-size_t vault_cache_count(const struct vault_cache *cache)
+size_t vault_cache_entry_count(const struct vault_cache *cache)
 {
     return cache->entries.n;
 }

@@ -26,7 +26,7 @@ static bool has_newer_form(const struct catalog_check *c, const struct probe_tar
     return t->user.len || !t->host.len;
 }
 
-const char *registry_validate_check(struct node *n, const struct catalog_check *c)
+const char *registry_validate_health_check(struct node *n, const struct catalog_check *c)
 {
     struct probe_options words = {
         .method = c->method, .body = c->body, .headers = c->headers, .n_headers = c->n_headers
@@ -51,11 +51,11 @@ const char *registry_validate_check(struct node *n, const struct catalog_check *
     return probe_validate_options(&words);
 }
 
-const char *registry_validate_checks(struct node *n, const struct catalog_record *r)
+const char *registry_validate_health_checks(struct node *n, const struct catalog_record *r)
 {
     const char *why = NULL;
     for (size_t i = 0; i < r->n_checks && !why; i++)
-        why = registry_validate_check(n, &r->checks[i]);
+        why = registry_validate_health_check(n, &r->checks[i]);
     return why;
 }
 

@@ -50,8 +50,7 @@ static void on_replied(struct waiter *t, const struct reply *reply)
  * changes and emergency writes. */
 static struct request_reserve reserve_for_merge(struct node *n, const struct request *r)
 {
-    enum reserve_class class =
-        emergency_space_compute_write_priority(&n->machine, r, &n->turn).class;
+    enum reserve_class class = space_reserve_compute_write_priority(&n->machine, r, &n->turn).class;
     return (struct request_reserve){ class ? class : RESERVE_LOGIN, true };
 }
 
@@ -110,8 +109,8 @@ static void propose_all(struct node *n)
     struct provisional_merge m;
     merging_of(n)->phase = MERGE_IDLE;
     for (bool more = true; more;) {
-        more = provisional_writes_build_next_commit_txn(registry_get_mutable_provisional_writes(n),
-                                                        &authorizer, &n->turn, &m);
+        more = provisional_writes_build_next_merge_txn(registry_get_mutable_provisional_writes(n),
+                                                       &authorizer, &n->turn, &m);
         registry_notify_watchers_of_provisional_writes(n);
         if (more && m.txn.n_ops)
             propose(n, &m);
@@ -175,7 +174,7 @@ void registry_continue_committing_provisional_writes(struct node *n)
                !registry_provisional_write_queue_is_empty(n)) {
         m->phase = MERGE_AWAITS_INDEX;
         m->waiter.ops = &ops;
-        provisional_writes_select_pending_for_commit(registry_get_provisional_writes(n));
+        provisional_writes_select_all_for_next_merge(registry_get_provisional_writes(n));
         forward_await_read_index(n, &m->waiter, 0);
     }
 }

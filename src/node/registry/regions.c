@@ -271,7 +271,7 @@ static void load_some(struct remote *r)
         r->view.n = r->n_mirrors;
         rank(r);
         r->view.loaded_revision = kv_revision(r->node->machine.kv);
-        service_feeds_mark_all_changed(r->node);
+        service_feeds_mark_all_dirty(r->node);
     }
 }
 
@@ -353,7 +353,7 @@ static void rank(struct remote *r)
         r->items[i] = items[i];
     }
     if (moved)
-        service_feeds_mark_all_changed(r->node);
+        service_feeds_mark_all_dirty(r->node);
 }
 
 /* ---- lifecycle ---- */

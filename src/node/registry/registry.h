@@ -74,8 +74,8 @@ enum call_consistency registry_consistency_level_for_writes(const struct node *n
 /* ---- writing ---- */
 
 /* These functions return the reason why members cannot run a health check, or NULL if they can. */
-const char *registry_validate_check(struct node *n, const struct catalog_check *c);
-const char *registry_validate_checks(struct node *n, const struct catalog_record *r);
+const char *registry_validate_health_check(struct node *n, const struct catalog_check *c);
+const char *registry_validate_health_checks(struct node *n, const struct catalog_record *r);
 
 /* Writes to the service registry. `done` is called once, either immediately or when this member has
  * applied the write, but not if the call has ended by then. It receives an error from

@@ -55,7 +55,7 @@ void service_feeds_close(struct node *n);
 /* Marks the service feeds that must send an update after the last change to catalog `c`. `c` is the
  * local catalog or a copy of another region's. */
 void service_feeds_mark_dirty_on_catalog_change(struct node *n, const struct catalog *c);
-void service_feeds_mark_all_changed(struct node *n);
+void service_feeds_mark_all_dirty(struct node *n);
 bool service_feeds_send_updates_step(struct node *n);
 
 /* ---- the subsystem's state ---- */

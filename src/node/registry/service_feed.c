@@ -288,7 +288,7 @@ void service_feeds_mark_dirty_on_catalog_change(struct node *n, const struct cat
     }
 }
 
-void service_feeds_mark_all_changed(struct node *n)
+void service_feeds_mark_all_dirty(struct node *n)
 {
     const struct map *m = &feeds_of(n)->by_name;
     for (size_t i = 0; i < m->cap; i++)

@@ -266,7 +266,7 @@ static const char *complete_registration(struct call *call, struct service_reque
 {
     const char *why = rest_fill_in_and_validate_registration(
         s, registry_get_caller_host_ip(call, &call->http), &call->arena);
-    return why ? why : registry_validate_checks(call->node, &s->record);
+    return why ? why : registry_validate_health_checks(call->node, &s->record);
 }
 
 /* Handles a REST request for services. A write is authorized before its instance is looked up, so a
@@ -371,7 +371,7 @@ const struct subsystem services_subsystem = { .name = "services",
                                               .changed = changed,
                                               .ours_alone = true,
                                               .catalog = service_feeds_mark_dirty_on_catalog_change,
-                                              .installed = service_feeds_mark_all_changed,
+                                              .installed = service_feeds_mark_all_dirty,
                                               .iteration = service_feeds_send_updates_step,
                                               .tick = count,
                                               .measure = measure };

@@ -19,7 +19,7 @@ static const char *complete_registration(struct call *call, struct service_reque
     if (s->verb == SERVICE_REGISTER && !s->agent.len) {
         why = rest_fill_in_and_validate_registration(
             s, registry_get_caller_host_ip(call, &call->http), &call->arena);
-        why = why ? why : registry_validate_checks(call->node, &s->record);
+        why = why ? why : registry_validate_health_checks(call->node, &s->record);
     }
     return why;
 }

@@ -226,7 +226,7 @@ static enum err check_provisional(struct registry_work *w, const struct txn *t)
     if (e == ERR_OK)
         e = call_apply_rate_limits(w->request);
     if (e != ERR_OK || !limit_prefixes(n->machine.limit) ||
-        emergency_space_compute_write_priority(&n->machine, &r, &n->turn).passes_quotas)
+        space_reserve_compute_write_priority(&n->machine, &r, &n->turn).passes_quotas)
         return e;
     /* Check quotas now, counting the provisional writes that are not committed yet. The merge that
      * commits them later is exempt from quotas. */

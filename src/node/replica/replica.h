@@ -50,11 +50,11 @@ enum err replica_propose_planned(struct node *n, const struct request *r, struct
  * compares failed (write_turn.h). `write_id` identifies the write and must not be 0. The extension
  * ends when the retry arrives (cas_scheduler_on_retried_write_received), or on a timeout. A turn is
  * extended for one write only. */
-void replica_extend_cas_retry_window(struct node *n, uint64_t write_id, uint8_t conflicts);
+void replica_extend_write_turn(struct node *n, uint64_t write_id, uint8_t conflicts);
 void cas_scheduler_on_retried_write_received(struct node *n, uint64_t write_id);
 /* True if a retry that takes attempt_ms fits into one write turn, the period in which the leader
  * holds back competing writes (write_turn.h). */
-bool replica_cas_attempt_fits_in_retry_window(int64_t attempt_ms);
+bool replica_retry_fits_in_write_turn(int64_t attempt_ms);
 /* Proposes a transaction with the server's own permissions, without a waiter. Returns the errors of
  * replica_propose. A follower that cannot keep up with the log refuses with ERR_UNHEALTHY. It would
  * otherwise flood the log, because callers retry until they see the transaction applied locally. */

@@ -85,13 +85,13 @@ struct request_reserve store_space_classify_write_for_full_store(struct node *n,
                                                                  const struct request *r)
 {
     return r->reserve.class ? r->reserve
-                            : emergency_space_compute_write_priority(&n->machine, r, &n->turn);
+                            : space_reserve_compute_write_priority(&n->machine, r, &n->turn);
 }
 
 static bool fits_reserve(struct node *n, const struct request *r, int64_t cost)
 {
     return space_of(n)->reserve_used_bytes + cost <=
-           emergency_space_limit_for_write_priority(
+           space_reserve_limit_for_write_priority(
                store_space_classify_write_for_full_store(n, r).class);
 }
 

@@ -177,12 +177,12 @@ static bool is_turn_over(const struct node *n)
             !t->awaits_retry);
 }
 
-bool replica_cas_attempt_fits_in_retry_window(int64_t attempt_ms)
+bool replica_retry_fits_in_write_turn(int64_t attempt_ms)
 {
     return attempt_ms < WRITE_TURN_MS;
 }
 
-void replica_extend_cas_retry_window(struct node *n, uint64_t write_id, uint8_t conflicts)
+void replica_extend_write_turn(struct node *n, uint64_t write_id, uint8_t conflicts)
 {
     struct write_turns *t = &n->state.replica->turns;
     bool has_turn = replica_is_leader(n) ? t->member == n->header.member_id : t->granted_by != 0;

@@ -313,7 +313,7 @@ static void check_self(struct replication *r)
                             (long long)region_conflict_count(r));
 }
 
-void region_alarms_raise_and_clear(struct replication *r)
+void region_alarms_reevaluate_all(struct replication *r)
 {
     if (region_active_table(r) &&
         regions_local_region_removal_reason(r->n->machine.regions) != REGION_END_LEFT) {

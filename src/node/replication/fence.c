@@ -54,7 +54,7 @@ static void transfer_leadership(struct replication *r)
     }
 }
 
-void clock_skew_check_against_other_regions(struct replication *r)
+void clock_skew_check_against_peer_majority(struct replication *r)
 {
     int64_t sorted[CLOCKS_MAX];
     size_t count = 0;

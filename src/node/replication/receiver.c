@@ -306,7 +306,7 @@ static bool may_propose(struct replication *r, struct replication_receiver *in, 
         .proposed = r->intakes.proposer.waiter.waiting ? last_logged : NULL,
         .context = r,
     };
-    switch (region_may_append_remote_record_to_raft_log(r->n->machine.region, &a)) {
+    switch (region_decide_admission_of_remote_record(r->n->machine.region, &a)) {
     case REGION_PROPOSE:
         return has_space(r) || pause_for(in, TROUBLE_NO_SPACE, 0);
     case REGION_WAIT_RELEASE:

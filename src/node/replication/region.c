@@ -142,7 +142,7 @@ static void step_down(struct replication *r)
         return;
     r->term = 0;
     r->sync_refused = 0;
-    region_sync_set_leader(r->sync, false);
+    region_sync_on_leadership_change(r->sync, false);
     replication_receivers_clear(r);
 }
 
@@ -165,7 +165,7 @@ static void follow_leadership(struct replication *r)
     r->term = n->header.term;
     data_loss_detect_and_queue_alarms(r);
     r->intakes.stale = true;
-    region_sync_set_leader(r->sync, true);
+    region_sync_on_leadership_change(r->sync, true);
 }
 
 /* ---- the timer ---- */
@@ -181,7 +181,7 @@ static void tick(struct replication *r)
     region_ping_close_idle_conns(r);
     standby_persist_state_and_try_takeover(r);
     forwarded_requests_send_and_expire(r);
-    clock_skew_check_against_other_regions(r);
+    clock_skew_check_against_peer_majority(r);
     home_lease_check_if_held_and_wake_writes(r);
     replicated_auth_recheck_permissions_if_stale(r);
     region_update_health_of_all_regions(r);
@@ -262,7 +262,7 @@ static enum err admit_request(struct node *n, const struct request *q, bool *sta
         return ERR_OK;
     if (q->type == REQUEST_COMPACT)
         return admit_compaction(n, q->compact.revision);
-    enum err e = machine_check_region_access(&n->machine, q, &v);
+    enum err e = machine_check_request_is_allowed_in_local_region(&n->machine, q, &v);
     if (e == ERR_OK && !v.group)
         return ERR_OK;
     if (standby_mode_is_on(n->state.region))

@@ -505,7 +505,7 @@ int64_t replication_newest_future_dated_record_ms(struct replication *r);
 
 /* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
 
-void clock_skew_check_against_other_regions(struct replication *r);
+void clock_skew_check_against_peer_majority(struct replication *r);
 /* True if this member is the leader and its wall clock differs too much from its peers' clocks to
  * timestamp writes. */
 bool clock_skew_blocks_writes(const struct replication *r);
@@ -657,13 +657,13 @@ bool region_alarm_if_gossip_would_undelete_data(struct replication *r, struct sp
  * while an alarm about this region is not stored yet. Recovery must then wait, because it would
  * erase the evidence of the loss. */
 bool replication_persist_data_loss_alarms(struct replication *r);
-/* Raises an alarm for each recorded data loss. Call it during region_alarms_raise_and_clear. */
+/* Raises an alarm for each recorded data loss. Call it during region_alarms_reevaluate_all. */
 void data_loss_raise_alarms(struct replication *r);
 
 /* ---- alarm.c, status.c ---- */
 
-void region_alarms_raise_and_clear(struct replication *r);
-/* Raises an alarm. Call it only during region_alarms_raise_and_clear. The alarm stays active for as
+void region_alarms_reevaluate_all(struct replication *r);
+/* Raises an alarm. Call it only during region_alarms_reevaluate_all. The alarm stays active for as
  * long as every check raises it again. */
 __attribute__((format(printf, 4, 5))) void region_alarms_raise(struct replication *r,
                                                                enum alarm_kind kind,

@@ -80,7 +80,7 @@ void region_status(struct node *n, struct arena *arena, struct region_status *ou
     if (regions_local_region_removal_reason(n->machine.regions) &&
         (!next || region_find_index_by_name(next, region_own_name(r)) < 0))
         list[out->n_regions++] = overview(r, region_own_name(r), arena);
-    region_alarms_raise_and_clear(r);
+    region_alarms_reevaluate_all(r);
     out->regions = list;
     out->alarms = region_alarms_list(r, arena, &out->n_alarms);
     out->outbox_bytes = outbox_bytes(&r->outbox);

@@ -580,7 +580,7 @@ static void advance(struct replication *r, struct region_admin_task_run *t)
 {
     task_step *step = t->step;
     bool late = region_now_ms(r) - t->begun_ms >= t->task.timeout_ms || r->n->state.stopping;
-    if (t->proposed != ERR_OK && step != region_admin_task_check_proposal_result) {
+    if (t->proposed != ERR_OK && step != region_admin_task_on_table_change_result) {
         region_admin_task_finish(t, t->proposed);
     } else if (region_now_ms(r) >= t->not_before_ms) {
         t->detail[0] = 0;

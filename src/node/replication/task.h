@@ -49,7 +49,7 @@ void region_admin_task_propose_command(struct replication *r, struct region_admi
 /* ---- task_table.c ---- */
 
 task_step region_admin_task_prepare_table_change, region_admin_task_begin_table_change,
-    region_admin_task_check_proposal_result, region_admin_task_await_change_in_all_regions;
+    region_admin_task_on_table_change_result, region_admin_task_await_change_in_all_regions;
 void region_admin_task_explain_missing_region_acks(struct replication *r,
                                                    struct region_admin_task_run *t);
 /* True if this region is the home of any prefix. */

@@ -281,7 +281,8 @@ static void explain_repeated_removal(struct replication *r, struct region_admin_
                     SPAN_ARG(e->name));
 }
 
-void region_admin_task_check_proposal_result(struct replication *r, struct region_admin_task_run *t)
+void region_admin_task_on_table_change_result(struct replication *r,
+                                              struct region_admin_task_run *t)
 {
     enum err e = t->proposed;
     bool early = region_now_ms(r) - t->begun_ms < RETRY_MS;
@@ -451,7 +452,7 @@ void region_admin_task_begin_table_change(struct replication *r, struct region_a
     t->task.change.upgraded =
         t->task.change.kind == REGION_CHANGE_FOUND && r->n->machine.level >= MACHINE_LEVEL_REGIONS;
     t->proposed = propose_change(r, &t->task.change, &t->proposer.waiter);
-    region_admin_task_set_step(r, t, region_admin_task_check_proposal_result);
+    region_admin_task_set_step(r, t, region_admin_task_on_table_change_result);
 }
 
 static void fill_own_urls(struct replication *r, struct region_admin_task_run *t)

@@ -347,5 +347,5 @@ void region_run_periodic_maintenance(struct replication *r)
     else
         r->proof = 0;
     store_backup_note(r);
-    region_alarms_raise_and_clear(r);
+    region_alarms_reevaluate_all(r);
 }

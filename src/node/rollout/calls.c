@@ -70,7 +70,7 @@ static void resume(void *context)
 static const struct rollout *load(struct request_state *a)
 {
     struct call *call = a->call;
-    const struct rollout *r = rollout_set_find(
+    const struct rollout *r = rollout_find_active_by_id(
         rollout_get_active_rollouts(config_get_rollout_index(call->node)), a->ask->id);
     if (!r)
         r = rollout_load(call->node->machine.kv, a->ask->id, 0, &call->arena);

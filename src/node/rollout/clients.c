@@ -354,7 +354,7 @@ void rollout_encode_page_of_affected_clients(struct node *n, int64_t rollout_id,
     arena_open(&x.arena, &n->alloc);
     map_open(&x.states, &n->alloc);
     map_open(&x.scopes, &n->alloc);
-    x.rollout = rollout_set_find(set, rollout_id);
+    x.rollout = rollout_find_active_by_id(set, rollout_id);
     x.state_key = rollout_build_store_key(KEYS_ROLLOUT_STATE, rollout_id, "", &x.arena);
     bool valid = rollout_plan_decode(x.rollout ? x.rollout->text : plan, &x.arena, &x.plan);
     bool more = valid && !x.polls &&

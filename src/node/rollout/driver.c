@@ -42,9 +42,9 @@ static const struct rollout *rollout_of(const struct driver *d)
     struct node *n = d->node;
     bool drives =
         leads(n) && d->term == n->header.term && d->home == replica_is_in_config_home_region(n);
-    return drives
-               ? rollout_set_find(rollout_get_active_rollouts(config_get_rollout_index(n)), d->id)
-               : NULL;
+    return drives ? rollout_find_active_by_id(
+                        rollout_get_active_rollouts(config_get_rollout_index(n)), d->id)
+                  : NULL;
 }
 
 /* ---- steps ---- */

@@ -174,7 +174,7 @@ bool routing_retry_write_after_home_move(struct call *call)
      * and the new home. */
     enum { MOVE_RETRIES_MAX = 3 };
     struct routing_call_state *x = routing_get_call_state(call);
-    const struct call_request *request = call_running_request(call);
+    const struct call_request *request = call_get_running_request(call);
     if (!request || request->stage != CALL_COMMITTING || call->waiter.dry_run ||
         x->move_retries++ >= MOVE_RETRIES_MAX)
         return false;

@@ -102,7 +102,7 @@ static void on_replicated(struct routing_call_state *x)
     x->answerer = SPAN_NONE;
     call->retry_ms = x->retry_ms;
     x->fits_in_turn |=
-        replica_cas_attempt_fits_in_retry_window(loop_now_ms(call->node->loop) - x->delegated_ms);
+        replica_retry_fits_in_write_turn(loop_now_ms(call->node->loop) - x->delegated_ms);
     if (x->answer && !session_can_skip_wait_for_replication(x))
         reply.err = ERR_HOME_SILENT;
     if (reply.err == ERR_REGION_DELETIONS) {
@@ -215,7 +215,8 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
     add_audit_headers(call, &request);
     audit_save_request_keys(call, r);
     struct region_verdict verdict;
-    enum err e = machine_check_region_access(&call->node->machine, &remote, &verdict);
+    enum err e =
+        machine_check_request_is_allowed_in_local_region(&call->node->machine, &remote, &verdict);
     x->delegated_deletions = e == ERR_REGION_ELSEWHERE ? verdict.deletions : REGION_OPS_MAX;
     x->rest_of_command =
         splits && local.txn.n_success ? routing_encode_write_as_command(call, &local) : SPAN_NONE;
@@ -258,7 +259,7 @@ static void on_applied(struct call *call, const struct reply *reply)
     bool failed = reply->err == ERR_OK && reply->type == REQUEST_TXN && !reply->txn.succeeded;
     struct http_answer a;
     if (failed)
-        replica_extend_cas_retry_window(call->node, write_id_of(call), conflicts_of(call));
+        replica_extend_write_turn(call->node, write_id_of(call), conflicts_of(call));
     write_error_code(failed ? ERR_PRECONDITION : reply->err, NULL, NULL, &a);
     call_answer_http(call, &a);
 }

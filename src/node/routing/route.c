@@ -372,7 +372,7 @@ static void classify_rest(struct routing_call_state *x)
     if (rest_route_accesses_home_region_data(c))
         session_track_replication_groups_of_key_range(x, HOME_KEY, SPAN_NONE);
     else if (rest_is_raw_kv_request(c))
-        session_record_accessed_replication_groups(x, &c->request);
+        session_track_replication_groups_of_request(x, &c->request);
 }
 
 static bool refuse_mixed_rest(const struct routing_call_state *x)
@@ -457,12 +457,12 @@ static void classify_message(struct routing_call_state *x, const struct request 
     struct call *call = x->call;
     struct region_verdict v;
     x->reads = !request_writes(r);
-    session_record_accessed_replication_groups(x, r);
+    session_track_replication_groups_of_request(x, r);
     x->forwardable = wants_home(call) || (call_requires_global_quorum(call) && !x->reads);
     if (!x->forwardable || x->reads || (!x->groups && !x->key.len))
         return;
     /* Find the home region from the written keys. All of them must have the same home region. */
-    enum err e = machine_check_region_access(&call->node->machine, r, &v);
+    enum err e = machine_check_request_is_allowed_in_local_region(&call->node->machine, r, &v);
     x->forwardable = e != ERR_REGION_MIXED && v.home.len;
     if (x->forwardable && !request_of_auth(r->type))
         x->key = arena_copy(&call->arena, v.key);
@@ -644,7 +644,7 @@ static bool on_propose_shared(struct call *call, struct request *r)
 {
     const struct machine *m = &call->node->machine;
     struct region_verdict v;
-    enum err e = machine_check_region_access(m, r, &v);
+    enum err e = machine_check_request_is_allowed_in_local_region(m, r, &v);
     if (e == ERR_OK && !v.group)
         return false;
     struct routing_call_state *x = routing_get_call_state(call);

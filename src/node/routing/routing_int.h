@@ -240,8 +240,8 @@ struct span session_token_at_latest_config_and_flag_state(struct node *n);
 /* Records that the call accesses the replication groups of this key or range. */
 void session_track_replication_groups_of_key_range(struct routing_call_state *routing,
                                                    struct span key, struct span range_end);
-void session_record_accessed_replication_groups(struct routing_call_state *routing,
-                                                const struct request *r);
+void session_track_replication_groups_of_request(struct routing_call_state *routing,
+                                                 const struct request *r);
 /* True if the call need not wait for the writes in its session token. Either this region has
  * applied them, or it has left their replication group and never will. Only the groups that the
  * call accesses are checked. */

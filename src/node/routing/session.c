@@ -161,8 +161,8 @@ static void touch_txn(struct routing_call_state *x, const struct kv_txn *t)
                                                       t->compares[i].range_end);
 }
 
-void session_record_accessed_replication_groups(struct routing_call_state *routing,
-                                                const struct request *r)
+void session_track_replication_groups_of_request(struct routing_call_state *routing,
+                                                 const struct request *r)
 {
     if (r->type == REQUEST_RANGE)
         session_track_replication_groups_of_key_range(routing, r->range.key, r->range.range_end);

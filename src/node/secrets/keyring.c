@@ -328,7 +328,7 @@ enum err key_archive_add_seal_key_that_lost_conflict(struct node *n, const uint8
     return replica_propose_txn(n, &t);
 }
 
-int64_t key_archive_count(struct node *n)
+int64_t key_archive_count_entries(struct node *n)
 {
     return kv_count(n->machine.kv, SPAN(KEYRING_KEPT), keys_prefix_end(KEYS_KEYRING));
 }

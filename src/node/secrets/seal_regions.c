@@ -39,9 +39,9 @@ const struct kv_version *seal_find_config(struct node *n)
 {
     const struct kv_version *own = secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG));
     const uint8_t *id = current_seal_id(n);
-    /* Call key_archive_count last, because it is slow and this code runs after every batch of
-     * writes. */
-    if (!id || describes(own, id) || (!n->machine.regions && !key_archive_count(n)))
+    /* Call key_archive_count_entries last, because it is slow and this code runs after every batch
+     * of writes. */
+    if (!id || describes(own, id) || (!n->machine.regions && !key_archive_count_entries(n)))
         return own;
     /* `own` describes an outdated seal key: the seal was replaced, or another region's seal won a
      * conflict. Use the replicated configuration of the current seal key. A seal key from a file
@@ -214,7 +214,7 @@ static bool delete_unused_roots(struct node *n, struct txn *t)
     return true;
 }
 
-enum err seal_import(struct call *call, struct span text, const char **detail)
+enum err seal_import_settings(struct call *call, struct span text, const char **detail)
 {
     struct node *n = call->node;
     struct txn t = { .arena = &n->turn };

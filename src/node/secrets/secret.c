@@ -496,7 +496,7 @@ static void copy_seal(struct call *call, struct secret_work *w)
     enum err e = seal_authorize_change(call);
     w->step = STEP_WRITE;
     if (e == ERR_OK)
-        e = a->verb == SECRET_IMPORT ? seal_import(call, a->data, &detail)
+        e = a->verb == SECRET_IMPORT ? seal_import_settings(call, a->data, &detail)
                                      : seal_export_settings(call->node, &out.data, &detail);
     if (a->verb == SECRET_EXPORT)
         audit_log_sensitive_read(call, "seal_export", NULL, NULL, 0, e);

@@ -111,7 +111,7 @@ bool key_archive_needs_seal_key_that_lost_conflict(struct node *n, const uint8_t
  * the key is not needed. */
 enum err key_archive_add_seal_key_that_lost_conflict(struct node *n,
                                                      const uint8_t key[CIPHER_KEY]) MUST_CHECK;
-int64_t key_archive_count(struct node *n);
+int64_t key_archive_count_entries(struct node *n);
 void key_archive_replicate_new_keys(struct node *n);
 
 /* ---- seal_regions.c: one seal for all regions ---- */
@@ -134,7 +134,7 @@ bool seal_is_replicated_to_all_regions(struct node *n, enum secret_verb verb);
 /* Returns true if the regions allow the call's change of the seal now. Otherwise the call has been
  * refused, or waits and runs again. *polls counts those waits, and starts at 0. */
 bool seal_check_regions_allow_change(struct call *call, unsigned *polls);
-enum err seal_import(struct call *call, struct span text, const char **detail) MUST_CHECK;
+enum err seal_import_settings(struct call *call, struct span text, const char **detail) MUST_CHECK;
 
 /* ---- unseal.c: how this node obtains the seal key ---- */
 

@@ -514,7 +514,7 @@ static void end(struct node *n)
 static void measure(struct node *n, struct gauges *g)
 {
     g->secrets_rewrap_waiting = (double)rewrap_waiting(n);
-    g->keyring_entries = (double)key_archive_count(n);
+    g->keyring_entries = (double)key_archive_count_entries(n);
     g->sealed = n->state.secrets->seal->sealed;
     g->seal_transit_status = seal_transit_status(n);
     g->seal_transit_token_seconds = (double)seal_token_ttl_s(n);

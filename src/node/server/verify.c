@@ -23,7 +23,7 @@ static const struct {
 } kinds[] = { { "encryption_keys", secrets_verify_key_rings },
               { "secret_versions", secrets_verify_secret_versions },
               { "transit_keys", secrets_verify_transit_keys },
-              { "mesh_ca_keys", mesh_verify_ca_keys },
+              { "mesh_ca_keys", mesh_verify_ca_keys_can_be_decrypted },
               { "cluster_ca_keys", enroll_verify_ca_key_can_be_decrypted } };
 
 static int fail(int status, const char *file, const char *why)

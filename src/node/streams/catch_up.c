@@ -46,7 +46,7 @@ static void read_single_key(struct node *n, struct watcher_catch_up *c, struct w
 {
     struct watch_batch batch;
     bool compacted;
-    watch_catch_up(c->hub, n->machine.kv, w, &n->apply, &batch, &compacted);
+    watch_catch_up_one_watcher(c->hub, n->machine.kv, w, &n->apply, &batch, &compacted);
     bool synced = w->synced;
     if (batch.n)
         c->tell(n, &batch);

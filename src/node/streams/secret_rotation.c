@@ -222,7 +222,7 @@ static void disconnect_slow_clients(struct secret_rotation *r)
     for (size_t i = 0; i < r->notifications.n; i++) {
         struct call *call = r->notifications.items[i].call;
         if (map_get(&ended, (uintptr_t)call) ||
-            call_queued_bytes(call) / 2 <= admit_stream_queue_limit(r->node))
+            call_queued_bytes(call) / 2 <= admit_get_stream_queue_limit_bytes(r->node))
             continue;
         map_set(&ended, (uintptr_t)call, r);
         call_end(call, ERR_OVERLOADED);

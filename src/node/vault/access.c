@@ -292,12 +292,12 @@ static struct vault_match *match_live_and_lost(struct vault_work *w, const struc
     if (folder)
         live.slashed.path = span_text(VAULT_TEXT(w, "%s/", path));
     for (size_t i = 0; i < json_array_size(names); i++)
-        add_policy(&live, vault_get_policy(w, vault_string_at(names, i)));
+        add_policy(&live, vault_get_policy(w, vault_get_string_from_array(names, i)));
     struct vault_match *first = deciding_rule(w, &live), *last = first;
     size_t n_held = json_array_size(names);
     json_array_extend(names, vault_list_roles_removed_from_token_user(w, t));
     for (size_t i = 0; i < json_array_size(names); i++) {
-        const char *name = vault_string_at(names, i);
+        const char *name = vault_get_string_from_array(names, i);
         json_t *lost = i < n_held ? NULL : vault_get_policy(w, name);
         if (!lost && !(lost = vault_get_deleted_policy(w, name)))
             continue;
@@ -359,7 +359,7 @@ const char *vault_store_key_for_acl_check(struct vault_work *w, const struct vau
                                           const struct vault_route *r, const char *name)
 {
     if (r->access & (VAULT_SECRET | VAULT_KEY | VAULT_KEY_USE | VAULT_ROLE))
-        return VAULT_TEXT(w, "%s%s", vault_mount_prefix(w, m), name);
+        return VAULT_TEXT(w, "%s%s", vault_mount_store_key_prefix(w, m), name);
     if (r->access & VAULT_NAMESPACE)
         return VAULT_TEXT(w, SECRET_SETTINGS "%s", r->op == VAULT_CONFIG ? m->store : name);
     return r->access & VAULT_SEAL_KEY ? SECRET_SEAL : NULL;
@@ -384,7 +384,7 @@ static bool some_role_covers(struct vault_work *w, const struct bearer_token *t,
     json_t *names = vault_get_token_policies(w, t);
     for (size_t i = 0; i < json_array_size(names); i++) {
         struct auth_permissions held;
-        const char *name = vault_string_at(names, i);
+        const char *name = vault_get_string_from_array(names, i);
         if ((t->chosen && !vault_policy_name_is_role(w, t, name)) ||
             auth_role_permissions(auth_of(w), span_text(name), w->arena, &held) != ERR_OK)
             continue;
@@ -427,7 +427,7 @@ static bool roles_allow_route(struct vault_work *w, const struct bearer_token *t
 bool vault_mount_is_visible(struct vault_work *w, const struct vault_mount *m)
 {
     const struct bearer_token *t = &w->caller.token;
-    struct span prefix = span_text(vault_mount_prefix(w, m));
+    struct span prefix = span_text(vault_mount_store_key_prefix(w, m));
     if (w->unproven != ERR_OK)
         return false;
     return vault_is_root(w, t) ||
@@ -560,8 +560,8 @@ static size_t match_cost_bytes(struct vault_work *w, const struct bearer_token *
     size_t bytes = 1;
     json_array_extend(names, vault_list_roles_removed_from_token_user(w, t));
     for (size_t i = 0; i < json_array_size(names); i++)
-        bytes += POLICY_COST_BYTES + vault_policy_size(w, vault_string_at(names, i)) +
-                 vault_deleted_policy_text(w, vault_string_at(names, i)).len;
+        bytes += POLICY_COST_BYTES + vault_policy_size(w, vault_get_string_from_array(names, i)) +
+                 vault_deleted_policy_text(w, vault_get_string_from_array(names, i)).len;
     return bytes;
 }
 
@@ -597,10 +597,10 @@ bool vault_handle_capabilities_request(struct vault_work *w)
         return false;
     w->out.repeated = vault_respond_data(w, json_object());
     for (size_t i = 0; i < json_array_size(paths); i++) {
-        if (strlen(vault_string_at(paths, i)) > VAULT_PATH_MAX)
+        if (strlen(vault_get_string_from_array(paths, i)) > VAULT_PATH_MAX)
             return VAULT_BAD(w, "a path has at most %d bytes", VAULT_PATH_MAX);
-        json_t *found = capabilities(w, &h.token, creators, vault_string_at(paths, i));
-        json_object_set(w->out.data, vault_string_at(paths, i), found);
+        json_t *found = capabilities(w, &h.token, creators, vault_get_string_from_array(paths, i));
+        json_object_set(w->out.data, vault_get_string_from_array(paths, i), found);
         if (json_array_size(paths) == 1)
             json_object_set(w->out.data, "capabilities", found);
     }

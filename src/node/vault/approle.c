@@ -80,7 +80,8 @@ static bool save_binary(struct vault_work *w, const struct role *role)
 
 static struct role load_role(struct vault_work *w, const char *name)
 {
-    struct role r = { name, VAULT_TEXT(w, "%s%s", vault_mount_prefix(w, &w->mount), name), NULL };
+    struct role r = { name, VAULT_TEXT(w, "%s%s", vault_mount_store_key_prefix(w, &w->mount), name),
+                      NULL };
     const struct kv_version *v = vault_store_get(w, r.key);
     if (v)
         r.record = span_starts(kv_value(v), SPAN("{")) ? vault_read_record(w, r.key)
@@ -184,9 +185,10 @@ static struct role find_by_id(struct vault_work *w, const char *id)
     struct role_search s = { w, id, .found = load_if_has_id(w, name, id) };
     if (s.found.record || !id[0] || !w->node->machine.regions)
         return s.found;
-    struct span text = vault_encode_json(w, vault_autorelease(w, vault_json_string(span_text(id))));
+    struct span text =
+        vault_encode_json(w, vault_autorelease(w, vault_json_string_from_span(span_text(id))));
     s.member = ARENA_JOIN(w->arena, SPAN("\"role_id\":"), text);
-    s.prefix = span_text(vault_mount_prefix(w, &w->mount));
+    s.prefix = span_text(vault_mount_store_key_prefix(w, &w->mount));
     /* Scan all roles for the role ID. A login first checks a cached set of role ID hashes, and
      * skips the scan for an unknown ID. A role update always scans, because its write would
      * invalidate the cache anyway. */
@@ -243,9 +245,9 @@ static json_t *id_list(struct vault_work *w, const struct role *r)
         json_array_append_new(hashes, json_string(hash));
     }
     for (size_t i = 0; i < json_array_size(hashes); i++)
-        if ((id = id_get(w, r, vault_string_at(hashes, i))))
+        if ((id = id_get(w, r, vault_get_string_from_array(hashes, i))))
             vault_set_string(out, jsonr_get_string(id, "secret_id_accessor"),
-                             vault_string_at(hashes, i));
+                             vault_get_string_from_array(hashes, i));
     return out;
 }
 
@@ -264,7 +266,7 @@ static const char *find_by_accessor(struct vault_work *w, const struct role *r,
     json_t *rests =
         n == ACCESSOR_HEX_DIGITS ? vault_list_key_names(w, id_key(w, r, digits), true) : NULL;
     for (size_t i = 0; i < json_array_size(rests); i++) {
-        const char *hash = VAULT_TEXT(w, "%s%s", digits, vault_string_at(rests, i));
+        const char *hash = VAULT_TEXT(w, "%s%s", digits, vault_get_string_from_array(rests, i));
         if (strcmp(jsonr_get_string(id_get(w, r, hash), "secret_id_accessor"), accessor) == 0)
             return hash;
     }
@@ -283,7 +285,7 @@ static struct region_verdict count_other_writes(struct vault_work *w, struct spa
     struct request write = txn_to_request(&others, true);
     /* Only the counts in `verdict` are needed. Any error is reported later, when the write is
      * proposed. */
-    (void)!machine_check_region_access(&w->node->machine, &write, &verdict);
+    (void)!machine_check_request_is_allowed_in_local_region(&w->node->machine, &write, &verdict);
     return verdict;
 }
 
@@ -423,14 +425,15 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
         return VAULT_BAD(w, "at least one constraint should be enabled on the role");
     if (jsonr_get_bool(fields, "local_secret_ids"))
         return VAULT_BAD(w, "local_secret_ids is not offered here: secret IDs go to all regions");
-    return vault_validate_role(w, r.record) && update_role_id(w, &r, before) && save_role(w, &r);
+    return vault_validate_role_token_settings(w, r.record) && update_role_id(w, &r, before) &&
+           save_role(w, &r);
 }
 
 bool vault_handle_approle_request(struct vault_work *w)
 {
     struct role r = load_role(w, w->names.name);
     bool whole = w->route->op == VAULT_APPROLE;
-    if (!vault_check_name(w, r.name))
+    if (!vault_validate_name_syntax(w, r.name))
         return false;
     if (w->request.method == VAULT_DEL) {
         vault_remove(w, r.key);
@@ -492,7 +495,7 @@ static bool narrow_networks(struct vault_work *w, json_t *role, const char *own,
     struct span limit = vault_join_commas(w, json_object_get(role, of_role));
     json_t *blocks = json_object_get(w->in, own);
     for (size_t i = 0; limit.len && i < json_array_size(blocks); i++)
-        if (!bearer_networks_have(limit, span_text(vault_string_at(blocks, i))))
+        if (!bearer_networks_have(limit, span_text(vault_get_string_from_array(blocks, i))))
             return VAULT_BAD(w, "%s must be a subset of the role's %s", own, of_role);
     return true;
 }

@@ -129,8 +129,8 @@ static bool has_deny_rule(struct vault_work *w, const struct bearer_token *t)
     json_t *names = vault_get_token_policies(w, t);
     json_array_extend(names, vault_list_roles_removed_from_token_user(w, t));
     for (size_t i = 0; i < json_array_size(names); i++)
-        if (policy_has_deny(vault_get_policy(w, vault_string_at(names, i))) ||
-            policy_has_deny(vault_get_deleted_policy(w, vault_string_at(names, i))))
+        if (policy_has_deny(vault_get_policy(w, vault_get_string_from_array(names, i))) ||
+            policy_has_deny(vault_get_deleted_policy(w, vault_get_string_from_array(names, i))))
             return true;
     return false;
 }
@@ -158,7 +158,7 @@ bool vault_token_add_current_user_roles(struct node *n, struct bearer_token *t, 
     json_t *recorded = vault_split_commas(&w, t->user_roles);
     size_t before = json_array_size(recorded);
     for (size_t i = 0; i < json_array_size(held); i++) {
-        const char *role = vault_string_at(held, i);
+        const char *role = vault_get_string_from_array(held, i);
         if (!vault_list_contains(recorded, role) && !strchr(role, ',') &&
             (vault_policy_size(&w, role) || vault_deleted_policy_text(&w, role).len))
             vault_list_insert_sorted(recorded, span_text(role));

@@ -128,10 +128,11 @@ static bool wrap(struct vault_work *w, const struct bearer_token *creator, struc
     const char *place = entry_key(w, &h, "response");
     vault_put(w, place, crypt_entry(w, &h, place, response, true));
     w->out.wrap_info = vault_autorelease(
-        w, json_pack("{sososIsssoss*}", "token", vault_json_string(h.text), "accessor",
-                     vault_json_string(h.token.accessor), "ttl", (json_int_t)(ttl_ms / 1000),
-                     "creation_time", vault_format_time(w, now_ms), "creation_path",
-                     vault_json_string(path), "wrapped_accessor", w->wrapped_accessor));
+        w,
+        json_pack("{sososIsssoss*}", "token", vault_json_string_from_span(h.text), "accessor",
+                  vault_json_string_from_span(h.token.accessor), "ttl", (json_int_t)(ttl_ms / 1000),
+                  "creation_time", vault_format_time(w, now_ms), "creation_path",
+                  vault_json_string_from_span(path), "wrapped_accessor", w->wrapped_accessor));
     w->node->metrics.vault_wrapped++;
     return true;
 }
@@ -165,10 +166,10 @@ bool vault_handle_unwrap_request(struct vault_work *w)
     if (!vault_token_find(w, text.len ? text : w->caller.text, &h) || !t->wrapping)
         return VAULT_BAD(w, "wrapping token is not valid or does not exist");
     if (w->route->op == VAULT_WRAP_LOOKUP)
-        return vault_respond_data(w,
-                                  json_pack("{sosssI}", "creation_path", vault_json_string(t->path),
-                                            "creation_time", vault_format_time(w, t->created_ms),
-                                            "creation_ttl", (json_int_t)(t->ttl_ms / 1000)));
+        return vault_respond_data(w, json_pack("{sosssI}", "creation_path",
+                                               vault_json_string_from_span(t->path),
+                                               "creation_time", vault_format_time(w, t->created_ms),
+                                               "creation_ttl", (json_int_t)(t->ttl_ms / 1000)));
     /* Unwrapping needs no authentication, so the request may have no user yet. The audit log then
      * names the caller's own token if it is valid, and otherwise the wrapping token. */
     if (!w->pipeline.user.len)

@@ -96,7 +96,7 @@ static const char *find_names(struct vault_work *w, const struct policy_match *r
     json_t *all = vault_get_token_policies(w, &token);
     struct span *names = ARENA_ARRAY(w->arena, struct span, json_array_size(all) + 1);
     for (size_t i = 0; i < json_array_size(all); i++) {
-        struct span name = arena_copy(w->arena, span_text(vault_string_at(all, i)));
+        struct span name = arena_copy(w->arena, span_text(vault_get_string_from_array(all, i)));
         w->caller.token.chosen = true;
         w->caller.token.policies = name;
         const struct vault_match *match = vault_match_request_to_policies(w);

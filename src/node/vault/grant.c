@@ -107,7 +107,7 @@ static bool is_batch(const char *outer, const char *inner)
 
 /* ---- logins ---- */
 
-bool vault_validate_role(struct vault_work *w, json_t *role)
+bool vault_validate_role_token_settings(struct vault_work *w, json_t *role)
 {
     int64_t max = jsonr_get_integer(role, "token_max_ttl");
     if (max && jsonr_get_integer(role, "token_ttl") > max && !jsonr_get_bool(role, "as_user"))
@@ -128,8 +128,8 @@ static void assign_policies(struct vault_work *w, const struct vault_login *l,
     const char *mount = w->mount.path + strlen("auth/");
     json_t *named = json_object_get(l->role, "token_policies");
     for (size_t i = 0; i < json_array_size(named); i++)
-        vault_list_insert_sorted(
-            policies, span_text(vault_restore_role_name_case(w, vault_string_at(named, i))));
+        vault_list_insert_sorted(policies, span_text(vault_restore_role_name_case(
+                                               w, vault_get_string_from_array(named, i))));
     if (!jsonr_get_bool(l->role, "token_no_default_policy"))
         vault_list_insert_sorted(policies, SPAN("default"));
     t->chosen = true;
@@ -221,7 +221,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
 bool vault_any_glob_matches(json_t *patterns, const char *text)
 {
     for (size_t i = 0; i < json_array_size(patterns); i++)
-        if (policy_glob_matches(vault_string_at(patterns, i), text))
+        if (policy_glob_matches(vault_get_string_from_array(patterns, i), text))
             return true;
     return false;
 }
@@ -281,8 +281,8 @@ static const char *spell_name(struct vault_work *w, json_t *role, json_t *held, 
     if (w->sudo || role_has_allowlist(role))
         return vault_restore_role_name_case(w, name);
     for (size_t i = 0; i < json_array_size(held); i++)
-        if (http_is_word(span_text(vault_string_at(held, i)), name))
-            return vault_string_at(held, i);
+        if (http_is_word(span_text(vault_get_string_from_array(held, i)), name))
+            return vault_get_string_from_array(held, i);
     return name;
 }
 
@@ -300,7 +300,7 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
     if (!json_array_size(wanted) && !json_array_size(given) && !json_string_length(given))
         wanted = role_has_allowlist(role) ? json_object_get(role, "allowed_policies") : held;
     for (size_t i = 0; i < json_array_size(wanted); i++) {
-        const char *name = spell_name(w, role, held, vault_string_at(wanted, i));
+        const char *name = spell_name(w, role, held, vault_get_string_from_array(wanted, i));
         const char *why = check_grantable(w, role, held, name);
         if (why)
             return VAULT_BAD(w, "%s", why);
@@ -441,6 +441,6 @@ bool vault_handle_token_role_request(struct vault_work *w)
      * so that a read returns [] instead of null, as in Vault. */
     if (json_object_get(w->given, "allowed_entity_aliases"))
         json_object_set_new(role, "allowed_entity_aliases", json_array());
-    return (!suffix[0] || vault_check_name(w, suffix)) && vault_validate_role(w, role) &&
-           vault_save_record(w, w->key, role);
+    return (!suffix[0] || vault_validate_name_syntax(w, suffix)) &&
+           vault_validate_role_token_settings(w, role) && vault_save_record(w, w->key, role);
 }

@@ -90,7 +90,7 @@ bool vault_jwt_verify_signature(struct vault_work *w, struct vault_signature *s,
     s->n_pems = json_array_size(pems);
     s->pems = ARENA_ARRAY(w->arena, struct span, s->n_pems + 1);
     for (size_t i = 0; i < s->n_pems; i++)
-        s->pems[i] = arena_copy(w->arena, span_text(vault_string_at(pems, i)));
+        s->pems[i] = arena_copy(w->arena, span_text(vault_get_string_from_array(pems, i)));
     if (oidc_keys_read(span_text(key_set), w->arena, &s->keys, &s->n_keys) != ERR_OK)
         s->n_keys = 0;
     return vault_run_on_worker(w, VAULT_LANE_CRYPTO, run_check, s);
@@ -129,7 +129,7 @@ static const char *cache_key_set(struct vault_work *w, const struct jwt_progress
     size_t n;
     if (oidc_keys_read(w->job_result, w->arena, &keys, &n) != ERR_OK)
         return "the answer is not a JSON Web Key Set";
-    json_object_set_new(known, "keys", vault_json_string(w->job_result));
+    json_object_set_new(known, "keys", vault_json_string_from_span(w->job_result));
     vault_set_string(known, "issuer", p->issuer ? p->issuer : "");
     vault_set_number(known, "fetched_ms", loop_now_ms(w->node->loop));
     return NULL;
@@ -213,7 +213,8 @@ bool vault_jwt_validate_pem_keys(struct vault_work *w, json_t *pems)
         struct key *key = NULL;
         if (i == OIDC_KEYS_MAX)
             return VAULT_BAD(w, "at most %d public keys are taken", OIDC_KEYS_MAX);
-        while (*alg && key_open_pem(*alg, span_text(vault_string_at(pems, i)), &key) != ERR_OK)
+        while (*alg &&
+               key_open_pem(*alg, span_text(vault_get_string_from_array(pems, i)), &key) != ERR_OK)
             alg++;
         if (!*alg)
             return VAULT_BAD(w,
@@ -243,7 +244,8 @@ bool vault_handle_jwt_config_request(struct vault_work *w)
         return VAULT_BAD(w, "exactly one of 'jwt_validation_pubkeys', 'jwks_url' or "
                             "'oidc_discovery_url' must be set");
     for (size_t i = 0; i < json_array_size(algs); i++)
-        if (!vault_list_contains(vault_split_commas(w, SPAN(ALGORITHMS)), vault_string_at(algs, i)))
+        if (!vault_list_contains(vault_split_commas(w, SPAN(ALGORITHMS)),
+                                 vault_get_string_from_array(algs, i)))
             return VAULT_BAD(w, "jwt_supported_algs are some of " ALGORITHMS);
     if (!vault_jwt_validate_pem_keys(w, pems) || (urls && !fetch_keys(w, p, w->in)))
         return false;
@@ -277,7 +279,7 @@ bool vault_handle_jwt_role_request(struct vault_work *w)
             return VAULT_BAD(
                 w, "metadata key \"role\" is reserved and may not be a mapping destination");
     }
-    return vault_validate_role(w, role) && vault_save_record(w, w->key, role);
+    return vault_validate_role_token_settings(w, role) && vault_save_record(w, w->key, role);
 }
 
 /* ---- claims: each check returns NULL, or the reason to reject the login ---- */
@@ -434,7 +436,7 @@ json_t *vault_jwt_parse_unverified(struct vault_work *w, struct jwt_parts *out)
     struct span text = arena_copy(w->arena, span_of(given, strcspn(given, " \r\n")));
     json_t *claims =
         jwt_split(text, w->arena, out) == ERR_OK ? vault_parse_json(w, out->claims) : NULL;
-    json_object_set_new(w->in, "jwt", vault_json_string(text));
+    json_object_set_new(w->in, "jwt", vault_json_string_from_span(text));
     if (!json_is_object(claims))
         vault_fail(w, 400, text.len ? "error validating token: it is not a JWT" : "missing jwt");
     return json_is_object(claims) ? claims : NULL;

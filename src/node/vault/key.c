@@ -39,7 +39,7 @@ bool vault_key_load(struct vault_work *w, const char *store_key, struct vault_ke
     *k = (struct vault_key){ basename(store_key), store_key,
                              .ring = { span_text(store_key), SECRET_OF_TRANSIT,
                                        span_text(store_key + strlen(SECRET_TRANSIT)) } };
-    if (!vault_check_name(w, k->name) ||
+    if (!vault_validate_name_syntax(w, k->name) ||
         !vault_check_err(w, seal_read_ring(w->node, k->ring.at, &k->versions)))
         return false;
     read_settings(w, k);

@@ -80,7 +80,7 @@ bool vault_handle_kubernetes_role_request(struct vault_work *w)
         !json_array_size(json_object_get(role, "bound_service_account_namespaces")))
         return VAULT_BAD(
             w, "bound_service_account_names and bound_service_account_namespaces can not be empty");
-    return vault_validate_role(w, role) && vault_save_record(w, w->key, role);
+    return vault_validate_role_token_settings(w, role) && vault_save_record(w, w->key, role);
 }
 
 /* ---- login ---- */

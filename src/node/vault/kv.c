@@ -43,7 +43,7 @@ static bool respond_result(struct vault_work *w)
     bool reads = a->ask->verb == SECRET_GET || a->ask->verb == SECRET_SUBKEYS;
     struct buf b;
     if (w->mount.engine == VAULT_ENGINE_SYS)
-        return vault_write_seal_status(w, a);
+        return vault_respond_to_seal_operation(w, a);
     buf_open(&b, w->arena->alloc);
     buf_grow(&b, a->data.len + 200);
     vault_kv_encode_data(a, w->arena, &b);

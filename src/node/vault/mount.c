@@ -155,7 +155,7 @@ static bool find_exactly(struct vault_work *w, const char *path, struct vault_mo
     return !vault_mount_find(w, path, out)[0] && out->engine;
 }
 
-const char *vault_mount_prefix(struct vault_work *w, const struct vault_mount *m)
+const char *vault_mount_store_key_prefix(struct vault_work *w, const struct vault_mount *m)
 {
     if (is_kv(m))
         return VAULT_TEXT(w, SECRET_ROOT "%s/", m->store);
@@ -176,7 +176,7 @@ static bool namespace_exists(struct vault_work *w, const char *name)
 static bool has_data(struct vault_work *w, const struct vault_mount *m)
 {
     return m->engine && ((is_kv(m) && namespace_exists(w, m->store)) ||
-                         vault_count_keys(w, vault_mount_prefix(w, m)) > 0);
+                         vault_count_keys(w, vault_mount_store_key_prefix(w, m)) > 0);
 }
 
 static const char *description_of(const struct vault_mount *m)
@@ -326,13 +326,14 @@ static json_t *describe_all(struct vault_work *w, bool auth, bool visible)
     bool namespaces = !auth && w->unproven == ERR_OK;
     for (const struct mount *m = namespaces ? all_mounts(w)->first : NULL; m; m = m->next)
         if (!m->recorded && m->state == MOUNT_LIVE)
-            json_array_append_new(paths, vault_json_string(span_text(m->path)));
+            json_array_append_new(paths, vault_json_string_from_span(span_text(m->path)));
     for (const struct kind *k = kinds; k->path[0]; k++)
         json_array_append_new(paths, json_string(k->path));
     for (size_t i = 0; i < json_array_size(paths); i++) {
         struct vault_mount m;
-        if (mount_is_auth_path(vault_string_at(paths, i)) != auth ||
-            !find_exactly(w, vault_string_at(paths, i), &m) || !vault_mount_exists(w, &m))
+        if (mount_is_auth_path(vault_get_string_from_array(paths, i)) != auth ||
+            !find_exactly(w, vault_get_string_from_array(paths, i), &m) ||
+            !vault_mount_exists(w, &m))
             continue;
         const char *name = VAULT_TEXT(w, "%s/", m.path + (auth ? 5 : 0));
         if (!visible || vault_mount_is_visible(w, &m))
@@ -575,10 +576,11 @@ static void remove_accessors(struct vault_work *w, const struct vault_mount *m)
     json_t *all = vault_list_key_names(w, BEARER_MOUNTS, true);
     vault_remove(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", own));
     for (size_t i = 0, n = 0; i < json_array_size(all) && n < OTHER_ACCESSORS_MAX; i++) {
-        const char *key = VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_string_at(all, i));
+        const char *key = VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_get_string_from_array(all, i));
         const struct kv_version *v = vault_store_get(w, key);
-        if (!v || !span_is(kv_value(v), m->store) || !strcmp(vault_string_at(all, i), own) ||
-            !span_starts(span_text(vault_string_at(all, i)), of_type))
+        if (!v || !span_is(kv_value(v), m->store) ||
+            !strcmp(vault_get_string_from_array(all, i), own) ||
+            !span_starts(span_text(vault_get_string_from_array(all, i)), of_type))
             continue;
         vault_remove(w, key);
         n++;
@@ -618,7 +620,7 @@ static void remove_store(struct vault_work *w, const struct vault_mount *m)
 static bool disable(struct vault_work *w, const struct vault_mount *m)
 {
     bool shared = mount_find_storage_conflict(all_mounts(w), m->type, m->store);
-    const char *prefix = vault_mount_prefix(w, m),
+    const char *prefix = vault_mount_store_key_prefix(w, m),
                *ring = VAULT_TEXT(w, SECRET_SEAL "/%s", m->store);
     if (kind_of(m->type)->fixed)
         return VAULT_BAD(w, "cannot unmount \"%s/\"", m->path);
@@ -749,13 +751,14 @@ bool vault_handle_remount_status_request(struct vault_work *w)
 {
     json_t *paths = vault_list_key_names(w, MOUNT_RECORDS, true);
     for (size_t i = 0; i < json_array_size(paths); i++) {
-        json_t *record =
-            vault_read_record(w, VAULT_TEXT(w, MOUNT_RECORDS "%s", vault_string_at(paths, i)));
+        json_t *record = vault_read_record(
+            w, VAULT_TEXT(w, MOUNT_RECORDS "%s", vault_get_string_from_array(paths, i)));
         if (vault_field_equals(record, "migration_id", w->names.name))
             return vault_respond_data(
                 w, json_pack("{sss{ss+ssss}}", "migration_id", w->names.name, "migration_info",
                              "source_mount", jsonr_get_string(record, "moved_from"), "/",
-                             "target_mount", vault_string_at(paths, i), "status", "success"));
+                             "target_mount", vault_get_string_from_array(paths, i), "status",
+                             "success"));
     }
     return vault_fail_not_found(w);
 }

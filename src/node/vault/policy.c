@@ -196,7 +196,7 @@ bool vault_handle_policy_request(struct vault_work *w)
         w->out.repeated = old;
         return text.data ? vault_respond_data(w, json_pack("{ssso}", "name", name,
                                                            old ? "rules" : "policy",
-                                                           vault_json_string(text)))
+                                                           vault_json_string_from_span(text)))
                          : vault_fail_not_found(w);
     }
     if (strcmp(name, "root") == 0 || (deletes && strcmp(name, "default") == 0))
@@ -222,7 +222,8 @@ static bool generate_password(struct vault_work *w, struct span text)
     policy_generate_password(policy, random, &b);
     cipher_wipe(random, sizeof(random));
     return vault_respond_data(
-        w, json_pack("{so}", "password", vault_json_string(vault_move_buf_to_arena(w->arena, &b))));
+        w, json_pack("{so}", "password",
+                     vault_json_string_from_span(vault_move_buf_to_arena(w->arena, &b))));
 }
 
 bool vault_handle_password_policy_request(struct vault_work *w)
@@ -241,5 +242,6 @@ bool vault_handle_password_policy_request(struct vault_work *w)
         return VAULT_FAIL(w, 404, "policy does not exist");
     return w->route->op == VAULT_PASSWORD
                ? generate_password(w, kv_value(v))
-               : vault_respond_data(w, json_pack("{so}", "policy", vault_json_string(kv_value(v))));
+               : vault_respond_data(
+                     w, json_pack("{so}", "policy", vault_json_string_from_span(kv_value(v))));
 }

@@ -175,7 +175,7 @@ const char *vault_build_record_key(struct vault_work *w, const char *kind, const
     return VAULT_TEXT(w, VAULT_RECORDS "data/%s/%s/%s", w->mount.store, kind, name);
 }
 
-bool vault_check_name(struct vault_work *w, const char *name)
+bool vault_validate_name_syntax(struct vault_work *w, const char *name)
 {
     return bearer_name_good(span_text(name)) ||
            VAULT_BAD(w, "a name has 1 to 128 letters, digits, dots, hyphens and underscores");
@@ -186,7 +186,7 @@ json_t *vault_handle_record_crud(struct vault_work *w, const char *shown_fields)
     json_t *record = vault_read_record(w, w->key);
     if (w->request.method == VAULT_LIST)
         vault_handle_list_names_request(w);
-    else if (!vault_check_name(w, w->names.name))
+    else if (!vault_validate_name_syntax(w, w->names.name))
         return NULL;
     else if (w->request.method == VAULT_DEL)
         vault_remove(w, w->key);
@@ -284,7 +284,7 @@ struct span vault_join_commas(struct vault_work *w, json_t *list)
     buf_open(&b, w->arena->alloc);
     for (size_t i = 0; i < json_array_size(list); i++) {
         buf_text(&b, i ? "," : "");
-        buf_text(&b, vault_string_at(list, i));
+        buf_text(&b, vault_get_string_from_array(list, i));
     }
     return vault_move_buf_to_arena(w->arena, &b);
 }
@@ -293,6 +293,6 @@ json_t *vault_split_commas(struct vault_work *w, struct span list)
 {
     json_t *items = vault_autorelease(w, json_array());
     while (list.len)
-        json_array_append_new(items, vault_json_string(span_cut(&list, ',')));
+        json_array_append_new(items, vault_json_string_from_span(span_cut(&list, ',')));
     return items;
 }

@@ -106,7 +106,7 @@ bool vault_handle_seal_request(struct vault_work *w)
 
 /* Responds to a seal operation. Unlike in Vault, initialization returns no root token: in confman,
  * root is a user and gets a token by logging in. */
-bool vault_write_seal_status(struct vault_work *w, const struct secret_answer *a)
+bool vault_respond_to_seal_operation(struct vault_work *w, const struct secret_answer *a)
 {
     w->request.wrap_ttl_s = 0;
     if (a->ask->verb == SECRET_UNSEAL)
@@ -115,7 +115,7 @@ bool vault_write_seal_status(struct vault_work *w, const struct secret_answer *a
         return true;
     json_t *hex = json_array(), *base64 = json_array();
     for (size_t i = 0; i < a->n_names; i++) {
-        json_array_append_new(hex, vault_json_string(a->names[i]));
+        json_array_append_new(hex, vault_json_string_from_span(a->names[i]));
         json_array_append_new(
             base64, json_string(vault_encode_base64(w, vault_decode_hex(w, a->names[i]), false)));
     }
@@ -142,10 +142,10 @@ bool vault_handle_leader_request(struct vault_work *w)
     const struct member *leader = cluster_find_member(w->node, replica_leader_id(w->node));
     w->out.bare = true;
     return vault_respond_data(
-        w,
-        json_pack("{sbsbsosssb}", "ha_enabled", 1, "is_self", replica_is_leader(w->node),
-                  "leader_address", vault_json_string(leader ? leader->info.client_url : SPAN_NONE),
-                  "leader_cluster_address", "", "performance_standby", 0));
+        w, json_pack("{sbsbsosssb}", "ha_enabled", 1, "is_self", replica_is_leader(w->node),
+                     "leader_address",
+                     vault_json_string_from_span(leader ? leader->info.client_url : SPAN_NONE),
+                     "leader_cluster_address", "", "performance_standby", 0));
 }
 
 bool vault_handle_ha_status_request(struct vault_work *w)
@@ -156,9 +156,9 @@ bool vault_handle_ha_status_request(struct vault_work *w)
         const struct peer_info *m = &cluster->members[i].info;
         json_array_append_new(
             nodes,
-            json_pack("{sosososbsnss}", "hostname", vault_json_string(m->name), "api_address",
-                      vault_json_string(m->client_url), "cluster_address",
-                      vault_json_string(m->peer_url), "active_node",
+            json_pack("{sosososbsnss}", "hostname", vault_json_string_from_span(m->name),
+                      "api_address", vault_json_string_from_span(m->client_url), "cluster_address",
+                      vault_json_string_from_span(m->peer_url), "active_node",
                       cluster->members[i].id == replica_leader_id(w->node), "last_echo", "version",
                       cluster->members[i].id == w->node->header.member_id ? VERSION : ""));
     }

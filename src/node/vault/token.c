@@ -113,7 +113,7 @@ bool vault_handle_accessors_request(struct vault_work *w)
     for (const struct found *f = w->state; f; f = f->next, n++)
         json_array_append_new(names, json_null());
     for (const struct found *f = w->state; f; f = f->next) /* the list is in reverse order */
-        json_array_set_new(names, --n, vault_json_string(f->accessor));
+        json_array_set_new(names, --n, vault_json_string_from_span(f->accessor));
     return vault_respond_keys(w, names);
 }
 
@@ -188,13 +188,13 @@ void vault_token_extend(struct vault_work *w, struct bearer_token *t, int64_t wa
         vault_warn(w, VAULT_TEXT(w,
                                  "TTL is capped at \"%s\", when the credential that created this "
                                  "token expires",
-                                 vault_duration_text(granted_s, true, w->arena)));
+                                 vault_format_duration(granted_s, true, w->arena)));
     else if (granted_s < wanted_ms / 1000)
         vault_warn(w, VAULT_TEXT(w,
                                  "TTL of \"%s\" exceeded the effective max_ttl of \"%s\"; TTL "
                                  "value is capped accordingly",
-                                 vault_duration_text(wanted_ms / 1000, true, w->arena),
-                                 vault_duration_text(granted_s, true, w->arena)));
+                                 vault_format_duration(wanted_ms / 1000, true, w->arena),
+                                 vault_format_duration(granted_s, true, w->arena)));
 }
 
 /* ---- responses ---- */
@@ -211,7 +211,8 @@ static void write_common(struct vault_work *w, struct jsonw *j, const struct bea
     struct span meta = t->meta.len ? t->meta : SPAN("null");
     if (!t->extended)
         meta = vault_encode_json(
-            w, vault_autorelease(w, json_pack("{so}", "username", vault_json_string(t->user))));
+            w, vault_autorelease(
+                   w, json_pack("{so}", "username", vault_json_string_from_span(t->user))));
     jsonw_put_text(j, "accessor", t->accessor);
     jsonw_put_raw(j, "policies", policies);
     jsonw_put_raw(j, lookup ? "meta" : "metadata", meta);
@@ -247,10 +248,11 @@ static bool respond_lookup(struct vault_work *w, const struct vault_token_ref *h
     int64_t explicit_ms =
         t->extended || !t->max_ms ? t->explicit_max_ms : t->max_ms - t->created_ms;
     json_t *own = vault_autorelease(
-        w, json_pack("{sosososs?ss}", "id", vault_json_string(h->text), "display_name",
-                     vault_json_string(t->display), "path", vault_json_string(bearer_path(t)),
-                     "expire_time", t->expires_ms ? vault_format_time(w, t->expires_ms) : NULL,
-                     "issue_time", t->created_ms ? vault_format_time(w, t->created_ms) : ""));
+        w, json_pack("{sosososs?ss}", "id", vault_json_string_from_span(h->text), "display_name",
+                     vault_json_string_from_span(t->display), "path",
+                     vault_json_string_from_span(bearer_path(t)), "expire_time",
+                     t->expires_ms ? vault_format_time(w, t->expires_ms) : NULL, "issue_time",
+                     t->created_ms ? vault_format_time(w, t->created_ms) : ""));
     struct buf b;
     vault_set_number(own, "creation_time", t->created_ms / 1000);
     vault_set_number(own, "creation_ttl", t->ttl_ms / 1000);

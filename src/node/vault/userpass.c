@@ -44,7 +44,7 @@ bool vault_handle_userpass_user_request(struct vault_work *w)
     json_t *user = vault_handle_record_crud(w, VAULT_TOKEN_FIELDS);
     struct span password = span_text(jsonr_get_string(w->in, "password"));
     bool is_new = !vault_has_field(user, "hash");
-    if (!user || !vault_validate_role(w, user))
+    if (!user || !vault_validate_role_token_settings(w, user))
         return false;
     if (is_new && w->route->op != VAULT_USERPASS_USER)
         return VAULT_BAD(w, "username does not exist");
@@ -65,7 +65,7 @@ bool vault_handle_userpass_user_request(struct vault_work *w)
                vault_run_on_worker(w, VAULT_LANE_SLOW, hash_password, h);
     }
     if (password.len)
-        json_object_set_new(user, "hash", vault_json_string(w->job_result));
+        json_object_set_new(user, "hash", vault_json_string_from_span(w->job_result));
     json_object_del(user, "password");
     return vault_save_record(w, w->key, user);
 }

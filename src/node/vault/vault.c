@@ -97,9 +97,10 @@ static bool respond_help(struct vault_work *w)
         }
     }
     w->out.bare = true;
-    return vault_respond_data(w, json_pack("{sosn}", "help",
-                                           vault_json_string(vault_move_buf_to_arena(w->arena, &b)),
-                                           "see_also"));
+    return vault_respond_data(
+        w,
+        json_pack("{sosn}", "help",
+                  vault_json_string_from_span(vault_move_buf_to_arena(w->arena, &b)), "see_also"));
 }
 
 static bool respond_no_route(struct vault_work *w, enum err e)

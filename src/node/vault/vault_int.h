@@ -227,7 +227,7 @@ const char *vault_build_record_key(struct vault_work *w, const char *kind, const
 /* Serves GET, LIST and DELETE of w->key and returns NULL. For POST, returns the modified record,
  * which the caller validates and saves. */
 json_t *vault_handle_record_crud(struct vault_work *w, const char *shown_fields);
-bool vault_check_name(struct vault_work *w, const char *name);
+bool vault_validate_name_syntax(struct vault_work *w, const char *name);
 
 const char *vault_encode_hex(struct vault_work *w, struct span bytes);
 struct span vault_decode_hex(struct vault_work *w, struct span hex);
@@ -252,7 +252,7 @@ void vault_txn_require_mount_enabled(struct vault_work *w, const struct vault_mo
 int64_t vault_mount_ttl_s(const struct vault_mount *m, bool max);
 const char *vault_mount_accessor(struct vault_work *w, const struct vault_mount *m);
 /* Returns the store prefix of the mount's secrets, transit keys or roles. */
-const char *vault_mount_prefix(struct vault_work *w, const struct vault_mount *m);
+const char *vault_mount_store_key_prefix(struct vault_work *w, const struct vault_mount *m);
 
 /* ---- access.c: authentication, and authorization by policies and roles ---- */
 
@@ -368,7 +368,8 @@ void vault_preview_login_token(struct vault_work *w, const struct vault_login *l
                                struct bearer_token *t);
 bool vault_preview_approle_token(struct vault_work *w, const char *name, struct bearer_token *t);
 bool vault_any_glob_matches(json_t *patterns, const char *text); /* true if any pattern matches */
-bool vault_validate_role(struct vault_work *w, json_t *role); /* validates the VAULT_TOKEN_FIELDS */
+bool vault_validate_role_token_settings(struct vault_work *w,
+                                        json_t *role); /* validates the VAULT_TOKEN_FIELDS */
 
 /* ---- other files ---- */
 
@@ -379,4 +380,4 @@ void vault_expire_secret_ids(struct node *n);
 bool vault_delete_secret_ids_in_batches_if_too_many(struct vault_work *w, const char *prefix);
 /* Passes the request to node/secrets, which executes it. */
 bool vault_dispatch_to_secret_store(struct vault_work *w, struct secret_ask *ask);
-bool vault_write_seal_status(struct vault_work *w, const struct secret_answer *a);
+bool vault_respond_to_seal_operation(struct vault_work *w, const struct secret_answer *a);

@@ -495,7 +495,8 @@ static struct region_verdict verdict_of(int i, const struct kv_op *ops, size_t n
 {
     struct request r = { .type = REQUEST_TXN, .txn = { .success = ops, .n_success = n } };
     struct region_verdict v;
-    enum err before = machine_check_region_access(&world.sites[i].machine, &r, &v);
+    enum err before =
+        machine_check_request_is_allowed_in_local_region(&world.sites[i].machine, &r, &v);
     HOLDS(!request_writes(&r) || site_request(i, r).err == before);
     return v;
 }
@@ -567,7 +568,8 @@ static void records_too_large(void)
     struct request r = { .type = REQUEST_TXN, .txn = { .success = keep, .n_success = KEYS } };
     HOLDS(site_request(A, r).err == ERR_REGION_RECORD_SIZE);
     world.sites[A].machine.level = MACHINE_LEVEL_RECORD_BYTES - 1;
-    HOLDS(!machine_check_region_access(&world.sites[A].machine, &r, &(struct region_verdict){ 0 }));
+    HOLDS(!machine_check_request_is_allowed_in_local_region(&world.sites[A].machine, &r,
+                                                            &(struct region_verdict){ 0 }));
     world.sites[A].machine.level = MACHINE_LEVEL;
     for (int i = 0; i < KEYS / 2 + 1; i++) {
         bytes[2] = (uint8_t)i;

@@ -250,7 +250,7 @@ static void lead(int i)
         region_sync_on_backup_restored(s->sync);
     if (site_state(i))
         site_command(i, (struct region_command){ .kind = REGION_DO_CLOCK });
-    region_sync_set_leader(s->sync, true);
+    region_sync_on_leadership_change(s->sync, true);
 }
 
 /* Its connections end with it. */

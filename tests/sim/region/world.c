@@ -205,7 +205,7 @@ static uint64_t last_applied(const void *state, uint32_t group, uint64_t origin)
     return version_vector_get(region_applied_version_vector(state, group), origin);
 }
 
-/* Asks region_may_append_remote_record_to_raft_log as a leader does, both with and without other
+/* Asks region_decide_admission_of_remote_record as a leader does, both with and without other
  * records in flight. */
 static enum region_admission admit(int to, const struct region_applied_record *w,
                                    const struct region_record *r)
@@ -214,13 +214,13 @@ static enum region_admission admit(int to, const struct region_applied_record *w
     struct region_received_record a = {
         w->group, w->origin, w->chain, r, site_wall_ms(to), NULL, s
     };
-    enum region_admission idle = region_may_append_remote_record_to_raft_log(s, &a);
+    enum region_admission idle = region_decide_admission_of_remote_record(s, &a);
     bool due = region_predict_outcome_of_applying_record(s, w->group, w->origin, w->chain, r) ==
                    REGION_APPLIED &&
                !region_clock_skew_wait_ms(s, r->hlc, a.wall_ms);
     a.proposed = last_applied;
     MUST(due == (idle == REGION_PROPOSE) &&
-             (!due || region_may_append_remote_record_to_raft_log(s, &a) == REGION_PROPOSE),
+             (!due || region_decide_admission_of_remote_record(s, &a) == REGION_PROPOSE),
          "P16");
     return idle;
 }

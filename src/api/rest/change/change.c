@@ -11,7 +11,7 @@ static const char *word_of(const struct change *x)
 static void begin_item(struct jsonw *w, const struct change *x)
 {
     jsonw_object(w);
-    change_write_key_fields(w, x->key);
+    change_encode_key_json_fields(w, x->key);
     jsonw_put_string(w, "change", word_of(x));
 }
 
@@ -33,7 +33,7 @@ static void sides_write(struct jsonw *w, const struct change *x, struct diff_bud
         config_write_value_and_type_json(w, to.value, to.type);
         jsonw_object_end(w);
     }
-    change_write_diff(w, &from, &to, budget, arena);
+    change_encode_diff_json(w, &from, &to, budget, arena);
 }
 
 static void counts_write(struct jsonw *w, const struct change_set *c, int64_t revision)
@@ -59,7 +59,7 @@ static void counts_write(struct jsonw *w, const struct change_set *c, int64_t re
 
 void change_write_rollout_warning(struct jsonw *w, const struct change_set *c, struct arena *arena)
 {
-    long long id = change_set_find_rollout_touching_noop_key(c, arena);
+    long long id = change_set_find_rollout_on_unchanged_key(c, arena);
     if (id)
         jsonw_put_string(w, "warning",
                          arena_format(arena,

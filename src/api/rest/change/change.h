@@ -55,11 +55,11 @@ struct change_side {
     uint8_t type;
     bool there;
 };
-void change_write_diff(struct jsonw *w, const struct change_side *from,
-                       const struct change_side *to, struct diff_budget *budget,
-                       struct arena *arena);
+void change_encode_diff_json(struct jsonw *w, const struct change_side *from,
+                             const struct change_side *to, struct diff_budget *budget,
+                             struct arena *arena);
 /* What a key is: "kind", "environment", "key". */
-void change_write_key_fields(struct jsonw *w, struct span key);
+void change_encode_key_json_fields(struct jsonw *w, struct span key);
 
 /* ---- rollout_write.c ---- */
 

@@ -74,7 +74,7 @@ static void conflicts_write(struct jsonw *w, const struct change_set *c, const s
         if (!why[i])
             continue;
         jsonw_object(w);
-        change_write_key_fields(w, c->items[i].key);
+        change_encode_key_json_fields(w, c->items[i].key);
         jsonw_put_text(w, "pointer", c->items[i].pointer);
         jsonw_object_end(w);
     }

@@ -33,7 +33,7 @@ static void sides_write(struct jsonw *w, const struct kv_op *op, const struct kv
         config_write_value_and_type_json(w, to.value, to.type);
         jsonw_object_end(w);
     }
-    change_write_diff(w, &from, &to, &budget, arena);
+    change_encode_diff_json(w, &from, &to, &budget, arena);
 }
 
 static void heirs_write(struct jsonw *w, const struct rest_call *call, const struct kv *kv,

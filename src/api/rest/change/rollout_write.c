@@ -105,7 +105,7 @@ static void changes_write(struct jsonw *w, const struct rest_call *call, const s
     for (size_t i = 0; i < r->plan.n_changes; i++) {
         const struct rollout_change *c = &r->plan.changes[i];
         jsonw_object(w);
-        change_write_key_fields(w, c->key);
+        change_encode_key_json_fields(w, c->key);
         jsonw_put_text_if_set(w, "op", c->deletes ? SPAN("delete") : SPAN("set"));
         jsonw_put_number(w, "version", c->version);
         if (kv)

@@ -200,7 +200,7 @@ static void item(void *context, struct span rest, const struct kv_version *from,
         version_write(g, "from", from);
     if (to)
         version_write(g, "to", to);
-    change_write_diff(w, &a, &b, &g->budget, g->arena);
+    change_encode_diff_json(w, &a, &b, &g->budget, g->arena);
     jsonw_object_end(w);
 }
 

@@ -53,9 +53,9 @@ static bool has_lines(struct span s)
     return s.len && memchr(s.data, '\n', s.len) != NULL;
 }
 
-void change_write_diff(struct jsonw *w, const struct change_side *from,
-                       const struct change_side *to, struct diff_budget *budget,
-                       struct arena *arena)
+void change_encode_diff_json(struct jsonw *w, const struct change_side *from,
+                             const struct change_side *to, struct diff_budget *budget,
+                             struct arena *arena)
 {
     if (!from->there || !to->there)
         return; /* a created or deleted value needs no diff */
@@ -91,7 +91,7 @@ static const struct {
               { KEYS_FLAGSET, "flagset", false },
               { KEYS_ENV, "environment", false } };
 
-void change_write_key_fields(struct jsonw *w, struct span key)
+void change_encode_key_json_fields(struct jsonw *w, struct span key)
 {
     const char *kind = "key";
     struct span rest = key, environment = SPAN_NONE;

@@ -217,7 +217,7 @@ static void drop_overridden(const struct rest_call *call, const struct kv *kv,
     for (size_t i = 0; i < page->n; i++) {
         struct span environment, name;
         config_split_key(page->items[i].mark.key, &environment, &name);
-        if (rest_list_caller_may_read_name(call, kv, view, KEYS_CONFIG, name, alloc))
+        if (rest_list_caller_may_read_effective_value(call, kv, view, KEYS_CONFIG, name, alloc))
             page->items[n++] = page->items[i];
     }
     page->n = n;

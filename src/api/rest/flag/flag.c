@@ -557,7 +557,7 @@ static void one_answer(struct answering *a, const struct kv_range_result *r,
     if (ofrep && flag_result_defer_encoding(a->call, a->flag->name, &result, out))
         return;
     struct jsonw *w = http_begin_json_response(a->arena);
-    flag_result_write(w, a->flag->name, &result);
+    flag_result_write_json_fields(w, a->flag->name, &result);
     if (!ofrep) {
         jsonw_put_text_if_set(w, "from", from_of(a, r->items[0]));
         jsonw_put_number(w, "revision", r->items[0]->mod_revision);
@@ -578,7 +578,7 @@ static void unsaved_answer(struct answering *a, struct http_answer *out)
     open_answering(a);
     flagset_try(a->set, a->flag->name, a->flag->definition, &a->context, &result);
     struct jsonw *w = http_begin_json_response(a->arena);
-    flag_result_write(w, a->flag->name, &result);
+    flag_result_write_json_fields(w, a->flag->name, &result);
     trace_write(w, buf_all(&trace));
     buf_close(&trace);
     http_finish_json_response(w, 200, a->arena, out);
@@ -596,7 +596,7 @@ void rest_bulk_flags_add_result(struct flagset *set, size_t i, struct flag_conte
     struct jsonw w = { out, out->data[out->len - 1] != '[' };
     flagset_evaluate(set, i, context, &result);
     jsonw_object(&w);
-    flag_result_write(&w, flagset_name(set, i), &result);
+    flag_result_write_json_fields(&w, flagset_name(set, i), &result);
     jsonw_object_end(&w);
 }
 
@@ -658,8 +658,8 @@ void rest_respond_bulk_flags(const struct rest_call *call, struct span body, str
 
 static bool is_listed(const struct answering *a, struct span name)
 {
-    return !a->call->filter ||
-           rest_list_caller_may_read_name(a->call, a->kv, NULL, KEYS_FLAG, name, a->arena->alloc);
+    return !a->call->filter || rest_list_caller_may_read_effective_value(
+                                   a->call, a->kv, NULL, KEYS_FLAG, name, a->arena->alloc);
 }
 
 /* Behind the slash after its environment. */
@@ -714,7 +714,7 @@ static bool add_permitted_flags(struct answering *a, struct buf *out)
             !flagset_evaluate_named(a->set, name, &a->context, &result))
             continue;
         jsonw_object(&w);
-        flag_result_write(&w, name, &result);
+        flag_result_write_json_fields(&w, name, &result);
         jsonw_object_end(&w);
         if (++count > FLAGSET_FLAGS_MAX || out->len > REST_VALUES_MAX ||
             flagset_uncached_compiled_bytes(a->set) - compiled_before > UNCACHED_BYTES_MAX)

@@ -4,7 +4,7 @@
 
 enum { RESULT_BYTES = 128 }; /* size of an encoded result, excluding its strings */
 
-void flag_result_write(struct jsonw *w, struct span name, const struct flag_result *r)
+void flag_result_write_json_fields(struct jsonw *w, struct span name, const struct flag_result *r)
 {
     if (w->comma)
         buf_u8(w->out, ',');
@@ -46,7 +46,7 @@ static void write_result(const struct deferred *d, struct arena *scratch, struct
     buf_room(out, d->bytes);
     jsonw_open(&w, out);
     jsonw_object(&w);
-    flag_result_write(&w, x->name, &x->result);
+    flag_result_write_json_fields(&w, x->name, &x->result);
     jsonw_object_end(&w);
 }
 

@@ -219,7 +219,7 @@ static void write_check(struct jsonw *w, const struct catalog_check *c, bool of_
         jsonw_put_number(w, "failures", c->failures ? c->failures : 1);
     }
     if (c->held)
-        jsonw_put_string(w, "held", catalog_check_status_delay_reason_text(c->held));
+        jsonw_put_string(w, "held", catalog_status_delay_reason_name(c->held));
     if (of_host)
         jsonw_put_bool(w, "of_host", true);
     jsonw_object_end(w);
