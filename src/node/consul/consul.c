@@ -249,6 +249,15 @@ static void wait_for_change(struct consul_query *q, int64_t wait_ms)
                                   wait_ms);
 }
 
+/* The members' nodes may have changed just before this member started, and another member may be
+ * about to raise X-Consul-Index for that. So the first such write must wake blocking queries. */
+static void record_catalog_read(struct node *n)
+{
+    if (!n->state.consul->catalog_was_read)
+        n->state.consul->member_change_revision = kv_revision(n->machine.kv);
+    n->state.consul->catalog_was_read = true;
+}
+
 /* Answers a catalog read, or blocks it until the result changes. If the client's index is ahead of
  * this member's, waits briefly for the member to catch up. */
 static void read_catalog(struct consul_query *q, const struct catalog *c)
@@ -258,7 +267,7 @@ static void read_catalog(struct consul_query *q, const struct catalog *c)
     int64_t wait_ms =
         q->call.wait_ms + q->call.wait_ms / 16 *
                               (int64_t)(prng_below(&q->owner->node->state.consul->prng, 256)) / 256;
-    q->owner->node->state.consul->catalog_was_read = true;
+    record_catalog_read(q->owner->node);
     if (behind)
         wait_ms = consul_remaining_catch_up_wait_ms(q);
     if (!q->call.blocks || q->request.timed_out || (behind ? wait_ms <= 0 : index != q->call.index))
