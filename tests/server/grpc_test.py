@@ -69,6 +69,25 @@ class GrpcTest(unittest.TestCase):
         threads = pathlib.Path(f"/proc/{self.node.process.pid}/task").glob("*/comm")
         self.assertIn("confman-encode\n", [name.read_text() for name in threads])
 
+    def test_a_config_that_is_too_large_for_a_message_is_refused(self):
+        full = grpc.StatusCode.RESOURCE_EXHAUSTED
+        for megabytes in 7, 9:
+            prefix = f"huge{megabytes}/"
+            before = self.configs.Set(key=prefix + "first", value=b"1").revision
+            live = self.configs.Watch(prefix=prefix)
+            next(live)
+            body = json.dumps({"a": "x" * megabytes * 10**6, "b": 1}).encode()
+            imported = curl(f"{self.node.url}/v1/import?format=json&prefix={prefix}", "-H",
+                            "content-type: application/json", body=body)
+            self.assertEqual(imported.status, 200)
+            self.configs.Set(key=prefix + "last", value=b"1")
+            with self.assertRaisesRegex(grpc.RpcError, full.name):
+                next(live)
+            self.refused(full, "", self.configs.Watch, prefix=prefix, revision=before)
+            self.refused(full, "", self.configs.Get, key=prefix + "a")
+            self.refused(full, "", self.configs.List, prefix=prefix)
+            self.configs.Delete(key=prefix + "a")
+
     def test_conditions_and_bad_input(self):
         bad, failed = grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.FAILED_PRECONDITION
         self.configs.Set(key="c", value=b"1", if_version=0)

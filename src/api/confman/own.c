@@ -375,7 +375,7 @@ enum err native_grpc_response_from_rest(const struct grpc_method *method, struct
     if (b.len)
         mem_wipe(b.data, b.len);
     buf_close(&b);
-    return e;
+    return e == ERR_BODY_TOO_LARGE ? ERR_ANSWER_TOO_LARGE : e;
 }
 
 /* Returns the gRPC code for the error named by "code" or, without that field, for the HTTP

@@ -437,16 +437,15 @@ void call_refuse_http(struct call *call, enum err e, const char *detail)
     call_answer_http(call, &a);
 }
 
-void call_send_text(struct call *call, struct span text)
+enum err call_send_text(struct call *call, struct span text)
 {
     struct conn *c = call->conn;
-    if (call_is_native_grpc(call)) {
-        call_native_grpc_send_json(call, text);
-        return;
-    }
+    if (call_is_native_grpc(call))
+        return call_native_grpc_send_json(call, text);
     if (call->node->machine.regions && !c->net.websocket)
         text = call_send_region_name_as_sse_id_prefix(call, text);
     call_write_text(call, text);
+    return ERR_OK;
 }
 
 void call_write_text(struct call *call, struct span text)

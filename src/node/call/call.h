@@ -264,8 +264,10 @@ void call_message_end(struct call *call);
 struct arena *call_get_arena_for_deferred_encoding(struct call *call);
 /* Sends a deferred message, which must be allocated from call_get_arena_for_deferred_encoding. */
 void call_send_grpc_with_deferred_encoding(struct call *call, const struct deferred *message);
-void call_send_text(struct call *call,
-                    struct span text); /* sends an SSE event or WebSocket message */
+/* Sends one part of a streamed response. It never ends the call, because the caller may be
+ * iterating over streams. It fails only in confman's gRPC API, if a value makes the message too
+ * large. */
+enum err call_send_text(struct call *call, struct span text);
 bool call_is_websocket(const struct call *call);
 /* Sends head and tail as one WebSocket message. */
 void call_send_websocket_text(struct call *call, struct span head, struct span tail);

@@ -453,7 +453,7 @@ void call_native_grpc_on_headers(struct call *call, const struct http_request *h
 void call_native_grpc_on_message(struct call *call, struct span message);
 void call_native_grpc_respond(struct call *call, const struct http_answer *a);
 /* sends one message of a stream */
-void call_native_grpc_send_json(struct call *call, struct span json);
+enum err call_native_grpc_send_json(struct call *call, struct span json) MUST_CHECK;
 
 /* ---- call_flagd.c ---- */
 

@@ -62,28 +62,34 @@ bool call_is_native_grpc(const struct call *call)
     return call->method && call->method->api == GRPC_CONFMAN;
 }
 
-static void send_message(struct call *call, enum err e, struct span message)
+static void send_message(struct call *call, struct span message)
 {
-    if (e == ERR_OK) {
-        buf_span(call_message_begin(call), message);
-        call_message_end(call);
-    } else if (e == ERR_ANSWER_TOO_LARGE) {
+    buf_span(call_message_begin(call), message);
+    call_message_end(call);
+}
+
+static void finish_unary_call(struct call *call, enum err e)
+{
+    if (e == ERR_OK)
+        call_finish(call, 0, "");
+    else if (e == ERR_ANSWER_TOO_LARGE)
         call_finish(call, err_grpc(e), err_native_text(e));
-    } else {
+    else
         call_finish(call, 13, "the answer could not be made");
-    }
 }
 
 /* Uses the per-iteration arena, because the call's arena would keep growing during a long watch. */
-void call_native_grpc_send_json(struct call *call, struct span json)
+enum err call_native_grpc_send_json(struct call *call, struct span json)
 {
     struct buf b;
     buf_open(&b, &call->node->alloc);
     enum err e = native_grpc_response_from_rest(call->method, json, &call->node->turn, &b);
-    send_message(call, e, buf_all(&b));
+    if (e == ERR_OK)
+        send_message(call, buf_all(&b));
     if (b.len)
         mem_wipe(b.data, b.len);
     buf_close(&b);
+    return e;
 }
 
 /* ---- large lists of configs, which a worker thread converts ---- */
@@ -113,9 +119,10 @@ static struct encoded encode_list(const struct encoder *e, size_t budget, struct
 static void on_list_encoded(struct call *call, void *context, const struct encoded *result)
 {
     (void)context;
-    send_message(call, result->err, result->body);
+    if (result->err == ERR_OK)
+        send_message(call, result->body);
     if (!call->ended)
-        call_finish(call, 0, "");
+        finish_unary_call(call, result->err);
 }
 
 /* Hands a large Configs/List response to an encoder that can run on a worker thread. Returns false
@@ -146,7 +153,7 @@ void call_native_grpc_respond(struct call *call, const struct http_answer *a)
     }
     if (convert_on_worker(call, a->body))
         return;
-    call_native_grpc_send_json(call, a->body.len ? a->body : SPAN("{}"));
+    enum err e = call_native_grpc_send_json(call, a->body.len ? a->body : SPAN("{}"));
     if (!call->ended)
-        call_finish(call, 0, "");
+        finish_unary_call(call, e);
 }

@@ -116,11 +116,6 @@ static enum rest_watch_form form_of(const struct watch_stream *s)
     return call_is_websocket(s->call) ? REST_WEBSOCKET : (enum rest_watch_form)s->call->rest->form;
 }
 
-static void emit_text(void *context, struct span text)
-{
-    call_send_text(context, text);
-}
-
 /* Returns how many changes, starting at `from`, fit in one message: whole revisions up to the size
  * limit, or a single revision of any size. Clients accept 4 MiB by default. */
 static size_t changes_per_message(const struct node *n, const struct watch_batch *b, size_t from)
@@ -144,6 +139,15 @@ static void end_later(struct watch_stream *s, enum err e)
 {
     s->ends = s->node->state.streams->some_end = true;
     s->ends_with = e;
+}
+
+/* Ends the stream if an event cannot be sent, so that the client does not miss it unknowingly. */
+static void emit_text(void *context, struct span text)
+{
+    struct watch_stream *s = context;
+    enum err e = s->ends ? ERR_OK : call_send_text(s->call, text);
+    if (e != ERR_OK)
+        end_later(s, e);
 }
 
 /* Hands a large batch to the network thread for encoding; returns false if it was not sent. Small
@@ -186,7 +190,7 @@ static void send_message(struct watch_stream *s, const struct watch_batch *batch
         return;
     }
     if (!s->etcd) {
-        rest_watch_encode_events(n->machine.kv, batch, form_of(s), &n->apply, emit_text, s->call);
+        rest_watch_encode_events(n->machine.kv, batch, form_of(s), &n->apply, emit_text, s);
         return;
     }
     if (send_deferred(s, batch, revision))
@@ -251,7 +255,7 @@ static void answer_progress(struct watch_stream *s)
     }
 }
 
-/* Ends the streams marked by end_later: those that were compacted, and flagd streams whose document
+/* Ends the streams marked by end_later: those that were compacted, and those with a message that
  * cannot be sent. This must wait until delivery is done, because other watchers of the same stream
  * may be in the batches. */
 static void end_marked_streams(struct node *n)
