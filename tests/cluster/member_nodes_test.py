@@ -12,6 +12,7 @@ from urllib.request import urlopen
 import pytest
 
 from lib.cluster import Cluster, Member
+from lib.discovery import DiscoveryTest
 from lib.node import confman_only, free_port, wait_until
 from lib.web import curl
 
@@ -197,3 +198,13 @@ def test_a_change_of_the_members_raises_the_index() -> None:
         first.start()
         first.wait_ready()
         assert min(map(index, paths)) >= max(after)
+
+
+class ChangeBeforeTheStart(DiscoveryTest):
+    def test_the_write_that_raises_the_index_wakes_a_restarted_member(self) -> None:
+        """The raw write stands for that of a member which has seen the membership change."""
+        self.node.stop()
+        self.node.start()
+        query, = self.block(["catalog/nodes"])
+        self.put_raw({"confman/services/default/floor": b""})
+        self.assertEqual(query.result()[0], 200)
