@@ -40,6 +40,12 @@ class Commands(ServerTest):
 
 @confman_only
 class CommandTest(Commands):
+    def test_a_diff_with_more_values_than_one_config_may_have(self):
+        for key in "abcdefghij":
+            self.put(key, [0] * 30000)
+        out = self.run_cli("diff", self.name(), "--prefix", "--to-environment", "empty")
+        self.assertIn("- %s\n" % self.name("j"), out)
+
     def test_diff_and_rollback(self):
         self.put("a", dict(n=1))
         then = self.revision()

@@ -38,7 +38,7 @@ static int print_message(struct watch_state *w, struct span text)
     w->received_any = true;
     if (w->o->json) {
         printf("%.*s\n", SPAN_ARG(text));
-    } else if (jsonr_read(text, &message, why) == ERR_OK) {
+    } else if (jsonr_read_file(text, false, &message, why) == ERR_OK) {
         if (jsonr_get_bool(message, "full") && !json_array_size(json_object_get(message, "up")))
             puts("none");
         print_list("up", json_object_get(message, "up"));

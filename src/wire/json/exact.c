@@ -120,7 +120,7 @@ enum err jsonr_read_lossless(struct span text, json_t **out, char *why)
 
 enum err jsonr_read_response(struct span text, json_t **out, char *why)
 {
-    const struct json_read_limits limits = { JSONR_BYTES_MAX, JSONR_VALUES_MAX, true };
+    const struct json_read_limits limits = { JSONR_FILE_BYTES_MAX, JSONR_FILE_VALUES_MAX, true };
     return read_marked(text, &limits, out, why);
 }
 

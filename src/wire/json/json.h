@@ -16,7 +16,7 @@ enum {
     JSONR_VALUES_MAX = 1 << 18, /* names too; each takes up to some 150 bytes of memory */
     JSONR_DEPTH_MAX = JSON_PARSER_MAX_DEPTH, /* of arrays and objects: 2048 */
     JSONR_WHY_MAX = 200,
-    /* Of a file on the command line: */
+    /* Limits for the files and responses that the command line reads. */
     JSONR_FILE_BYTES_MAX = 256 << 20,
     JSONR_FILE_VALUES_MAX = 8 << 20,
 };
@@ -41,7 +41,8 @@ enum err jsonr_read(struct span text, json_t **out, char *why) MUST_CHECK;
 enum err jsonr_read_lossless(struct span text, json_t **out, char *why) MUST_CHECK;
 void jsonr_write_lossless(const json_t *value, struct buf *out);
 /* Like jsonr_read_lossless, but the last of repeated names counts. A server's response can contain
- * them, because it has a flag's definition as it was written. */
+ * them, because it has a flag's definition as it was written. It has the higher limits of a
+ * file. */
 enum err jsonr_read_response(struct span text, json_t **out, char *why) MUST_CHECK;
 /* A string to put into what was read so; NULL: it is not UTF-8. */
 json_t *jsonr_new_string(struct span s);
