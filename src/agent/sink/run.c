@@ -557,8 +557,9 @@ static int start_copying(struct runner *r)
 
 /* Starts a snapshot (a full copy) of the cluster's data.
  *
- * A new sink never sends an empty snapshot to a webhook receiver that stores no feed position. Such
- * a receiver may hold another cluster's data, and an empty snapshot would delete all of it. */
+ * Unless `overwrite` or --resync is set, a new sink sends no empty snapshot to a webhook receiver
+ * that stores no feed position. Such a receiver may hold another cluster's data, and an empty
+ * snapshot would delete all of it. */
 static int begin_snapshot(struct runner *r)
 {
     struct sink_target *t = &r->target;

@@ -100,7 +100,7 @@ static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
  * region. Each region numbers its revisions independently, but a time is valid in all of them.
  *
  * Fails unless the request declares the revision as this region's, with ?consistency=local. A
- * client can hold either kind: reads return local revisions, but writes return the home
+ * client can hold either kind: reads return local revisions, but forwarded writes return the home
  * region's. */
 static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
                                  struct arena *arena, struct http_request *http,

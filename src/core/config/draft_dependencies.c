@@ -453,9 +453,9 @@ static bool approval_covers(const struct jdoc *reached, const struct reached *gu
     return covers;
 }
 
-/* True if the draft would now make only a part of the change that was approved for an environment.
- * For example, a reviewer approved changing A and B together, but a new override now hides the
- * change to B. Nobody has reviewed changing A alone.
+/* True if the draft would now make only a part of the change that was approved for an environment's
+ * guarded values. For example, a reviewer approved changing A and B together, but a new override
+ * now hides the change to B. Nobody has reviewed changing A alone.
  *
  * `reached` lists the values that the draft affected when it was approved. `all` lists the values
  * that it affects now. */

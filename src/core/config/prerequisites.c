@@ -493,9 +493,9 @@ size_t flag_build_txn_compares_for_prerequisite_acl(const struct prerequisite_ch
         out[n++] =
             config_build_no_puts_in_range_precondition(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
-    /* out[0] covers all flags and shared rules. The loop above added compares for the flags, so
-     * move the start of out[0] past the last flag. The start key must keep the flag prefix, or the
-     * compare would need read permission (see is_fence_compare). */
+    /* out[0] covers all flags and the shared rules, which sort after them. The loop above added
+     * compares for the flags, so move the start of out[0] past the last flag. The start key must
+     * keep the flag prefix, or the compare would need read permission (see is_fence_compare). */
     out[0].key = ARENA_JOIN(arena, flags, SPAN("\xff"));
     return n;
 }

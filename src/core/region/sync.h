@@ -118,15 +118,18 @@ void region_sync_mark_peer_log_unavailable(struct region_sync *sync, struct span
  * returns them as a bit mask. Call it before proposing `gossip` as REGION_DO_GOSSIP.
  *
  * The gossip message lists retired writer ids, whose histories may have forked, as after a disk
- * rollback. A retired writer's group is in the result unless our chain hash for that writer is
- * known to match the other regions'. */
+ * rollback. A retired writer's group is in the result unless one of these holds:
+ * - All regions have confirmed the writer's last record.
+ * - We have yet to apply that record, and the writer id is not our current one.
+ * - Our chain hash for that record matches the one in the message. */
 uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *sync,
                                                    struct span gossip);
 /* True if adopting the region table in `gossip` would bring back deleted data or revoked access,
  * with no way to report it.
  *
- * After a split brain, adopting the other side's table undoes our side's writes, including
- * deletions and revocations. Reporting those needs their tombstones, which we may have dropped. */
+ * After a split brain, adopting the other side's table undoes our side's writes since the split,
+ * including deletions and revocations. Reporting those needs their tombstones, which we may have
+ * dropped. */
 bool region_new_table_would_resurrect_deleted_data(const struct region_sync *sync,
                                                    struct span gossip);
 

@@ -78,9 +78,9 @@ enum region_fault {
     REGION_FAULT_STANDBY = 128,
     /* the sender knows that another cluster is running as the same region */
     REGION_FAULT_DUPLICATE,
-    /* Not a real fault: the sender is drained, but still publishes its service catalog. This is
-     * sent as a fault so that the state can remain REGION_REPORTED_DRAINED, which older releases
-     * understand. */
+    /* Not a real fault: the sender is drained, but can write and still publishes its service
+     * catalog. This is sent as a fault so that the state can remain REGION_REPORTED_DRAINED, which
+     * older releases understand. */
     REGION_FAULT_ONLY_DRAINED,
 };
 

@@ -162,8 +162,8 @@ static void on_registered(struct call *call, enum err e)
 
 /* Writes q->record to the catalog. If `anew` is set, it replaces the old record entirely.
  *
- * Only a Eureka registration may be accepted without a quorum. Other requests edit the stored
- * record and write all of it back, so a late merge could bring back outdated fields. */
+ * A registration may be accepted without a quorum, but an edit of the stored record may not. An
+ * edit writes the whole record back, so a late merge could bring back outdated fields. */
 static void rewrite(struct eureka_query *q, struct span agent, bool anew, registry_revise *revise)
 {
     struct catalog_write ask = { .op = CATALOG_REGISTER,

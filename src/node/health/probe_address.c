@@ -75,8 +75,8 @@ static bool is_member_port(struct node *n, const struct catalog_address *a, uint
 
 /* Copies the addresses of the instance and its node to p->owner.
  *
- * Special addresses, such as loopback or link-local, may be probed only if `trusts_home` is set.
- * This function sets it if both of these hold:
+ * `trusts_home` allows probing the node's own address even if it is special, such as loopback or
+ * link-local. This function sets the flag if both of these hold:
  * - The node is identified by its IP address, not by a name.
  * - That address is loopback or belongs to a cluster member.
  *

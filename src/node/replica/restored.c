@@ -22,9 +22,9 @@ static bool decode(const struct raft_member *members, size_t count, struct membe
     return true;
 }
 
-/* Returns this member's entry in the stored membership on the first start after a restore, and NULL
- * on any other start. A freshly restored membership has no data directory IDs (incarnations),
- * because only the first leader records them. */
+/* Returns this member's entry in the stored membership if the cluster was restored from a backup
+ * and has not run since, and NULL otherwise. A freshly restored membership has no data directory
+ * IDs (incarnations), because only the first leader records them. */
 static const struct peer_info *fresh_self(const struct raft_start *start, uint64_t self,
                                           struct membership *stored)
 {

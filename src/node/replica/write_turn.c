@@ -93,7 +93,7 @@ static void release_writes(struct node *n, uint64_t member)
             first = i;
     if (count)
         release_write(n, &released[first]);
-    /* Release the remaining writes in order of arrival. */
+    /* The write with the most conflicts went first. Release the others in order of arrival. */
     for (size_t i = 0; i < count; i++)
         if (i != first)
             release_write(n, &released[i]);

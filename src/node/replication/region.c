@@ -410,9 +410,9 @@ static bool begin(struct node *n)
     replication_outbox_load_from_disk(&r->outbox, n->machine.region);
     replica_set_region_hooks(n, &hooks);
     region_conn_set_callbacks(n, &channel_events);
-    /* On the first start after a restore, tell anti-entropy that the state came from a backup. Skip
-     * this for a backup of a standby cluster, because its region-local keys never belonged to the
-     * active region. */
+    /* On the first start after a restore, notify core/region that the state came from a backup.
+     * Skip this for a backup of a standby cluster, because its region-local keys never belonged to
+     * the active region. */
     if (n->machine.region &&
         replica_is_first_start_after_restore(n, region_cluster_id(n->machine.region)))
         region_sync_on_backup_restored(r->sync);

@@ -56,7 +56,8 @@ static bool barrier_needed(const struct routing_call_state *probe)
         return true;
     routing_update_caught_up_with_leader(n);
     bool starting = !n->state.federation->caught_up;
-    /* For a key that is already shared between regions, wait for a read index in only two cases:
+    /* An outdated region table rarely matters for a key that is already shared between regions.
+     * Wait for a read index in only two cases:
      * - A GLOBAL_QUORUM request arrives while this member is still starting. Later requests need
      *   not wait, because the region table is checked again when their votes arrive.
      * - The key's prefix rule is changing, and the session token refers to a newer region table. */

@@ -540,8 +540,8 @@ static bool would_replace_cluster_ca(const struct machine *m, const struct regio
 }
 
 /* True if this region has the encryption keys for the value to restore, and has written them to its
- * replication stream (core/secret/keyring.h). Other regions then apply the keys before the value,
- * and can decrypt it. */
+ * replication stream (core/secret/keyring.h). Records are applied in causal order, so other regions
+ * then get the keys before the value, and can decrypt it. */
 static bool has_encryption_keys(struct routing_call_state *x)
 {
     struct node *n = x->call->node;

@@ -236,8 +236,8 @@ static bool is_obsolete(struct node *n, const struct kv_version *override, struc
     return false;
 }
 
-/* Deletes a flag override. Also raises an alarm if the flag will not simply stay off, because it
- * was deleted or is on for some users. */
+/* Deletes a flag override. The same transaction raises an alarm if the flag will not simply stay
+ * off, because it was deleted or is on for some users. */
 static void end_override(struct node *n, const struct kv_version *override, struct span key)
 {
     struct txn t = { .arena = &n->turn };

@@ -289,7 +289,8 @@ static bool open_for_resume(struct secret_rotation *r, struct node *n, int64_t s
 }
 
 /* Notifies a resuming client of any changed secrets, and frees `r`. The notification carries a
- * random delay (stagger), so that clients do not all react at once. */
+ * random delay (stagger), so that clients do not all react at once. Delays cannot be evenly spaced
+ * here, because only one client is notified. */
 static void close_after_resume(struct secret_rotation *r)
 {
     if (r->notifications.n)
