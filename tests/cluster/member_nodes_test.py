@@ -205,6 +205,7 @@ class ChangeBeforeTheStart(DiscoveryTest):
         """The raw write stands for that of a member which has seen the membership change."""
         self.node.stop()
         self.node.start()
+        self.put_raw({"confman/services/default/floor": b""})  # as replayed for an older change
         query, = self.block(["catalog/nodes"])
         self.put_raw({"confman/services/default/floor": b""})
         self.assertEqual(query.result()[0], 200)

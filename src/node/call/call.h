@@ -266,7 +266,7 @@ struct arena *call_get_arena_for_deferred_encoding(struct call *call);
 void call_send_grpc_with_deferred_encoding(struct call *call, const struct deferred *message);
 /* Sends one part of a streamed response. It never ends the call, because the caller may be
  * iterating over streams. It fails only in confman's gRPC API, if a value makes the message too
- * large. */
+ * large or too deeply nested. */
 enum err call_send_text(struct call *call, struct span text);
 bool call_is_websocket(const struct call *call);
 /* Sends head and tail as one WebSocket message. */
