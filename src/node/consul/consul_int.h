@@ -232,8 +232,8 @@ struct consul_api {
     /* The catalog's count of changes to the member list, as last seen. A different count means that
      * the catalog node of a cluster member has changed. */
     uint64_t member_changes;
-    /* The store's revision when the catalog node of a cluster member last changed. It is reset to 0
-     * once X-Consul-Index has been raised for that change. */
+    /* The store's revision when the members' nodes last changed, or at this member's first catalog
+     * query if that came later. It is 0 once X-Consul-Index has risen above it. */
     int64_t member_change_revision;
     bool catalog_was_read; /* a client has sent this member a catalog or health query */
     /* True if this member must propose a write that raises X-Consul-Index, because the catalog node
