@@ -17,7 +17,8 @@ class GrpcTest(unittest.TestCase):
     def setUpClass(cls):
         cls.node = vault_node()
         cls.node.start()
-        cls.channel = grpc.insecure_channel(cls.node.endpoint)
+        cls.channel = grpc.insecure_channel(cls.node.endpoint,
+                                            [("grpc.max_receive_message_length", -1)])
         cls.configs, cls.secrets = (Service(cls.channel, s) for s in ("Configs", "Secrets"))
 
     @classmethod
@@ -69,24 +70,30 @@ class GrpcTest(unittest.TestCase):
         threads = pathlib.Path(f"/proc/{self.node.process.pid}/task").glob("*/comm")
         self.assertIn("confman-encode\n", [name.read_text() for name in threads])
 
-    def test_a_config_that_is_too_large_for_a_message_is_refused(self):
-        full = grpc.StatusCode.RESOURCE_EXHAUSTED
-        for megabytes in 7, 9:
-            prefix = f"huge{megabytes}/"
-            before = self.configs.Set(key=prefix + "first", value=b"1").revision
-            live = self.configs.Watch(prefix=prefix)
-            next(live)
-            body = json.dumps({"a": "x" * megabytes * 10**6, "b": 1}).encode()
-            imported = curl(f"{self.node.url}/v1/import?format=json&prefix={prefix}", "-H",
-                            "content-type: application/json", body=body)
-            self.assertEqual(imported.status, 200)
-            self.configs.Set(key=prefix + "last", value=b"1")
-            with self.assertRaisesRegex(grpc.RpcError, full.name):
-                next(live)
-            self.refused(full, "", self.configs.Watch, prefix=prefix, revision=before)
-            self.refused(full, "", self.configs.Get, key=prefix + "a")
-            self.refused(full, "", self.configs.List, prefix=prefix)
-            self.configs.Delete(key=prefix + "a")
+    def test_every_stored_value_is_returned_unchanged(self):
+        deep = 1
+        for _ in range(510):
+            deep = [deep]
+        values = dict(big="x" * 9 * 10**6, deep=deep, empty="", many=[0] * 300000, null=None,
+                      quotes='\\"},\\', tricky={"value": '"]\\', "type": "bytes", "from": "\n"})
+        expected = [(v if isinstance(v, str) else json.dumps(v, separators=",:")).encode()
+                    for v in values.values()]
+        live = self.configs.Watch(prefix="any/")
+        before = next(live).revision
+        for name, value in values.items():
+            imported = curl(f"{self.node.url}/v1/import?format=json&prefix=any/", "-H",
+                            "content-type: application/json",
+                            body=json.dumps({name: value}).encode())
+            self.assertEqual(imported.status, 200, name)
+        resumed = self.configs.Watch(prefix="any/", revision=before)
+        next(resumed)
+        for items in ([self.configs.Get(key="any/" + name) for name in values],
+                      self.configs.List(prefix="any/").items,
+                      [next(live).item for _ in values], [next(resumed).item for _ in values]):
+            self.assertEqual([name for name, item, value in
+                              zip(values, items, expected, strict=True) if item.value != value], [])
+        live.cancel()
+        resumed.cancel()
 
     def test_conditions_and_bad_input(self):
         bad, failed = grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.FAILED_PRECONDITION

@@ -20,9 +20,9 @@ enum err native_grpc_request_to_rest(const struct grpc_method *method, struct sp
                                      const char **detail) MUST_CHECK;
 
 /* Translates the JSON of a successful response or stream event into a message, appended to out.
- * Any error other than ERR_ANSWER_TOO_LARGE is a bug. Wipes its temporary buffers. */
+ * Fails only if the JSON does not match the message, which is a bug. */
 enum err native_grpc_response_from_rest(const struct grpc_method *method, struct span json,
-                                        struct arena *arena, struct buf *out);
+                                        struct buf *out);
 
 /* Returns the gRPC status code for a REST error response, and sets *text to its message. */
 int native_grpc_status_from_rest(int status, struct span problem, struct arena *arena,

@@ -1,10 +1,10 @@
 /* Translates confman's gRPC requests into REST requests, and REST responses into gRPC messages. */
 #include "api/confman/confman.h"
+#include "api/confman/response.h"
 #include "base/check.h"
 #include "wire/jdoc/jdoc.h"
 #include "wire/json/json.h"
 #include "wire/protobuf/confman_pb.h"
-#include "wire/protojson/protojson.h"
 
 /* An error message of this size fits into GRPC_STATUS_TEXT_MAX even if every byte is escaped. */
 enum { STATUS_BYTES_MAX = 1300 };
@@ -284,98 +284,14 @@ enum err native_grpc_request_to_rest(const struct grpc_method *method, struct sp
 
 /* ---- responses ---- */
 
-static void copy(struct jsonw *w, const struct jdoc *v);
-
-/* Writes a config's value as its stored bytes, in base64 as protobuf's JSON mapping requires. */
-static void copy_value(struct jsonw *w, const struct jdoc *value, const struct jdoc *type)
-{
-    struct buf plain, text;
-    if (span_is(type->text, "bytes") && value->type == JDOC_STRING) {
-        jsonw_text(w, value->text);
-        return;
-    }
-    buf_open(&plain, w->out->alloc);
-    buf_open(&text, w->out->alloc);
-    if (value->type == JDOC_STRING && span_is(type->text, "string"))
-        buf_span(&plain, value->text);
-    else
-        jdoc_write(value, &plain);
-    base64_encode(buf_all(&plain), false, &text);
-    jsonw_text(w, buf_all(&text));
-    buf_close(&plain);
-    buf_close(&text);
-}
-
-static void copy_data(struct jsonw *w, const struct jdoc *data)
-{
-    struct buf b;
-    buf_open(&b, w->out->alloc);
-    jdoc_write(data, &b);
-    jsonw_text(w, buf_all(&b));
-    if (b.len)
-        mem_wipe(b.data, b.len);
-    buf_close(&b);
-}
-
-static void copy_member(struct jsonw *w, const struct jdoc *object, const struct jdoc *v)
-{
-    const struct jdoc *type = jdoc_get(object, "type");
-    bool from = span_is(v->name, "from");
-    jsonw_key(w, from ? SPAN("inherited_from") : v->name);
-    if (span_is(v->name, "value") && type)
-        copy_value(w, v, type);
-    else if (span_is(v->name, "data"))
-        copy_data(w, v);
-    else
-        copy(w, v);
-}
-
-static void copy(struct jsonw *w, const struct jdoc *v)
-{
-    if (v->type == JDOC_OBJECT) {
-        jsonw_object(w);
-        for (uint32_t i = 0; i < v->n; i++)
-            copy_member(w, v, &v->items[i]);
-        jsonw_object_end(w);
-    } else if (v->type == JDOC_ARRAY) {
-        jsonw_array(w);
-        for (uint32_t i = 0; i < v->n; i++)
-            copy(w, &v->items[i]);
-        jsonw_array_end(w);
-    } else if (v->type == JDOC_STRING) {
-        jsonw_text(w, v->text);
-    } else {
-        struct buf b;
-        buf_open(&b, w->out->alloc);
-        jdoc_write(v, &b);
-        jsonw_raw(w, buf_all(&b));
-        buf_close(&b);
-    }
-}
-
 enum err native_grpc_response_from_rest(const struct grpc_method *method, struct span json,
-                                        struct arena *arena, struct buf *out)
+                                        struct buf *out)
 {
-    struct jdoc *doc;
-    struct jdoc_fault fault;
-    struct jsonw w;
-    struct buf b;
-    char why[JSONR_WHY_MAX];
-    if (json.len > JDOC_BYTES_MAX)
-        return ERR_ANSWER_TOO_LARGE;
-    /* Use the parser with the higher limit, because a page of configs can have more JSON values
-     * than a single config is allowed to have. */
-    enum err e = jdoc_read_large(json, arena, &doc, &fault);
-    if (e != ERR_OK)
-        return e == ERR_BODY_TOO_LARGE ? ERR_ANSWER_TOO_LARGE : e;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    copy(&w, doc);
-    e = protojson_read(method_of(method)->response, buf_all(&b), out, why);
-    if (b.len)
-        mem_wipe(b.data, b.len);
-    buf_close(&b);
-    return e == ERR_BODY_TOO_LARGE ? ERR_ANSWER_TOO_LARGE : e;
+    struct arena scratch;
+    arena_open(&scratch, out->alloc);
+    bool good = native_grpc_message_from_json(method_of(method)->response, json, &scratch, out);
+    arena_close(&scratch);
+    return good ? ERR_OK : ERR_BODY_NOT_JSON;
 }
 
 /* Returns the gRPC code for the error named by "code" or, without that field, for the HTTP

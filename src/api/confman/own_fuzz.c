@@ -1,5 +1,5 @@
 /* Fuzzes the gRPC-to-REST translation. Any message must become one REST request or be rejected, and
- * any JSON response must become a valid message or be rejected. */
+ * no response text may crash the translation. */
 #include <stdlib.h>
 #include "api/confman/confman.h"
 #include "wire/json/json.h"
@@ -45,7 +45,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     buf_open(&out, &heap);
     if (native_grpc_request_to_rest(method, s, &arena, &r, &text) == ERR_OK)
         check(&r);
-    (void)native_grpc_response_from_rest(method, s, &arena, &out);
+    (void)native_grpc_response_from_rest(method, s, &out);
     int code = native_grpc_status_from_rest(400, s, &arena, &text);
     if (code < 1 || code > 16 || !text)
         abort();

@@ -72,18 +72,17 @@ static void finish_unary_call(struct call *call, enum err e)
 {
     if (e == ERR_OK)
         call_finish(call, 0, "");
-    else if (e == ERR_ANSWER_TOO_LARGE)
-        call_finish(call, err_grpc(e), err_native_text(e));
+    else if (e == ERR_BODY_NOT_JSON)
+        call_finish(call, 13, "the response could not be encoded");
     else
-        call_finish(call, 13, "the answer could not be made");
+        call_finish(call, err_grpc(e), err_native_text(e));
 }
 
-/* Uses the per-iteration arena, because the call's arena would keep growing during a long watch. */
 enum err call_native_grpc_send_json(struct call *call, struct span json)
 {
     struct buf b;
     buf_open(&b, &call->node->alloc);
-    enum err e = native_grpc_response_from_rest(call->method, json, &call->node->turn, &b);
+    enum err e = native_grpc_response_from_rest(call->method, json, &b);
     if (e == ERR_OK)
         send_message(call, buf_all(&b));
     if (b.len)
@@ -105,14 +104,10 @@ struct list_encoder {
 static struct encoded encode_list(const struct encoder *e, size_t budget, struct arena *arena)
 {
     const struct list_encoder *x = (const struct list_encoder *)e;
-    struct arena
-        scratch; /* The parsed JSON is freed here, because the core thread frees `arena`. */
     struct buf b;
     (void)budget;
-    arena_open(&scratch, arena->alloc);
     buf_open(&b, arena->alloc);
-    enum err err = native_grpc_response_from_rest(x->method, x->json, &scratch, &b);
-    arena_close(&scratch);
+    enum err err = native_grpc_response_from_rest(x->method, x->json, &b);
     return (struct encoded){ .err = err, .body = arena_take(arena, &b) };
 }
 

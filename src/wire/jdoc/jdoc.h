@@ -54,6 +54,9 @@ enum err jdoc_read(struct span text, struct arena *arena, struct jdoc **out,
 enum err jdoc_read_large(struct span text, struct arena *arena, struct jdoc **out,
                          struct jdoc_fault *fault) MUST_CHECK;
 
+/* Decodes one quoted JSON string of any size, without checking that it is UTF-8. */
+bool jdoc_decode_string(struct span json, struct arena *arena, struct span *out);
+
 /* Returns NULL if the member is missing, or if `object` is NULL or not an object. */
 const struct jdoc *jdoc_member(const struct jdoc *object, struct span name);
 /* Returns an object's k-th member in the order of names. k must be less than object->n. */

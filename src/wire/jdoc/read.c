@@ -129,6 +129,13 @@ static bool read_string(struct reading *r, struct span *out)
     return true;
 }
 
+bool jdoc_decode_string(struct span json, struct arena *arena, struct span *out)
+{
+    struct jdoc_fault fault;
+    struct reading r = { .text = json, .arena = arena, .fault = &fault };
+    return peek(&r) == '"' && read_string(&r, out) && r.at == json.len;
+}
+
 /* ---- numbers ---- */
 
 static void skip_digits(struct reading *r)

@@ -119,3 +119,18 @@ uint8_t *pb_put_long_varint(uint8_t *p, uint64_t v)
     p[9] = 1;
     return p + 10;
 }
+
+size_t pb_begin_bytes(struct buf *out, uint32_t field_number)
+{
+    buf_varint(out, field_number << 3 | PB_BYTES);
+    return out->len;
+}
+
+void pb_end_bytes(struct buf *out, size_t start)
+{
+    size_t len = out->len - start, n = pb_varint_size(len);
+    buf_room(out, n);
+    memmove(out->data + start + n, out->data + start, len);
+    pb_put_varint(out->data + start, len);
+    out->len += n;
+}

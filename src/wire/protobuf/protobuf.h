@@ -69,6 +69,11 @@ static inline uint8_t *pb_put_bytes(uint8_t *p, uint32_t tag, struct span s)
     return p + s.len;
 }
 
+/* Starts a field whose length is not known yet. Append its bytes to `out`, and then pass the
+ * returned offset to pb_end_bytes, which inserts the length. */
+size_t pb_begin_bytes(struct buf *out, uint32_t field_number);
+void pb_end_bytes(struct buf *out, size_t start);
+
 static inline uint64_t pb_double_bits(double v)
 {
     uint64_t bits;

@@ -115,27 +115,11 @@ static bool read_enum(const json_t *v, const struct pb_enum *e, uint64_t *out)
     return false;
 }
 
-/* Where the bytes of a field begin, until their number is known and put before them. */
-static size_t begin_bytes(struct reading *r, const struct pb_shape_field *f)
-{
-    buf_varint(r->out, f->number << 3 | PB_BYTES);
-    return r->out->len;
-}
-
-static void end_bytes(struct reading *r, size_t start)
-{
-    size_t len = r->out->len - start, n = pb_varint_size(len);
-    buf_room(r->out, n);
-    memmove(r->out->data + start + n, r->out->data + start, len);
-    pb_put_varint(r->out->data + start, len);
-    r->out->len += n;
-}
-
 static enum err read_message(struct reading *r, const struct pb_shape *shape, json_t *value);
 
 static enum err read_bytes(struct reading *r, const struct pb_shape_field *f, json_t *v)
 {
-    size_t start = begin_bytes(r, f);
+    size_t start = pb_begin_bytes(r->out, f->number);
     struct span text = jsonr_string_to_span(v);
     if (f->type == PB_IS_MESSAGE) {
         enum err e = read_message(r, f->message, v);
@@ -148,7 +132,7 @@ static enum err read_bytes(struct reading *r, const struct pb_shape_field *f, js
     } else if (!base64_decode_standard_or_url(text, r->out)) {
         return refuse(r, f->name, "must be bytes in base64");
     }
-    end_bytes(r, start);
+    pb_end_bytes(r->out, start);
     return ERR_OK;
 }
 
