@@ -1,5 +1,6 @@
 /* Plaintext access to transit keys: export, and backup and restore in Vault's format. */
 #include "base/number.h"
+#include "node/vault/convert.h"
 #include "node/vault/key.h"
 
 #define SHARED_SETTINGS                                                                            \
@@ -20,7 +21,7 @@ static const char *export_version(struct vault_work *w, const struct vault_key *
                                   const struct secret_key *v)
 {
     struct vault_key_material m;
-    struct buf b;
+    struct span pem;
     if (strcmp(w->names.word, "public-key") == 0)
         return vault_key_encode_public(w, k, v);
     if (vault_key_decrypt_material(w, k, v->number, &m))
@@ -29,9 +30,9 @@ static const char *export_version(struct vault_work *w, const struct vault_key *
         return vault_encode_base64(w, m.hmac, false);
     if (k->type->family < CRYPTO_ECDSA)
         return vault_encode_base64(w, m.key, false);
-    buf_open(&b, w->arena->alloc);
-    vault_check_err(w, crypto_export_private_pem(k->type, m.key, &b) ? ERR_OK : ERR_CORRUPT);
-    return (const char *)vault_move_buf_to_arena(w->arena, &b).data;
+    if (!vault_convert_key(w, crypto_export_private_pem, k->type, m.key, &pem))
+        vault_check_err(w, ERR_CORRUPT);
+    return arena_text(w->arena, pem);
 }
 
 static bool check_exportable(struct vault_work *w, const struct vault_key *k)
@@ -67,6 +68,8 @@ bool vault_handle_key_export_request(struct vault_work *w)
     }
     if (!json_object_size(keys))
         return VAULT_BAD(w, "version does not exist or is below the minimum decryption version");
+    if (!vault_await_key_conversions(w))
+        return false;
     audit(w, "transit_export", &k);
     return vault_respond_data(
         w, json_pack("{sssssO}", "name", k.name, "type", k.type->name, "keys", keys));
@@ -79,15 +82,13 @@ bool vault_handle_key_export_request(struct vault_work *w)
 /* Appends the components of an ECDSA or RSA key as JSON fields. The numbers are too large for
  * json_t, so the JSON text is written directly, from a template in which each # stands for the next
  * component. */
-static void write_numbers(struct vault_work *w, const struct crypto_key_type *type, struct span key,
-                          struct buf *b)
+static bool write_numbers(const struct crypto_key_type *type, struct span key, struct buf *b)
 {
     const char *form = type->family == CRYPTO_ECDSA
                            ? ",\"ec_x\":#,\"ec_y\":#,\"ec_d\":#"
                            : ",\"rsa_key\":{\"N\":#,\"E\":#,\"D\":#,\"Primes\":[#,#],"
                              "\"Precomputed\":{\"Dp\":#,\"Dq\":#,\"Qinv\":#}}";
-    if (!crypto_expand_template_with_key_components(type, key, form, b))
-        vault_check_err(w, ERR_CORRUPT);
+    return crypto_expand_template_with_key_components(type, key, form, b);
 }
 
 static const char *encode_version(struct vault_work *w, const struct vault_key *k,
@@ -114,8 +115,10 @@ static const char *encode_version(struct vault_work *w, const struct vault_key *
                    jsonr_get_bool(k->settings, "convergent_encryption") ? CONVERGENT_VERSION : 0)),
         &b);
     b.len--; /* drop the closing brace to append more fields */
-    if (numbers)
-        write_numbers(w, k->type, m.key, &b);
+    struct span fields = SPAN_NONE;
+    if (numbers && !vault_convert_key(w, write_numbers, k->type, m.key, &fields))
+        vault_check_err(w, ERR_CORRUPT);
+    buf_span(&b, fields);
     buf_u8(&b, '}');
     return (const char *)vault_move_buf_to_arena(w->arena, &b).data;
 }
@@ -197,16 +200,36 @@ bool vault_handle_key_backup_request(struct vault_work *w)
     if (has_gaps(&all))
         vault_warn(
             w, "This key's version numbers have gaps, so only confman can restore this backup.");
-    vault_respond_data(
-        w, json_pack("{ss}", "backup", vault_encode_base64(w, encode_backup(w, &all), false)));
+    struct span backup = encode_backup(w, &all);
+    if (!vault_await_key_conversions(w))
+        return false;
+    vault_respond_data(w, json_pack("{ss}", "backup", vault_encode_base64(w, backup, false)));
     audit(w, "transit_backup", &k);
     return vault_key_save(w, &k);
 }
 
 /* ---- restore ---- */
 
-static bool read_numbers(struct vault_work *w, const struct crypto_key_type *type, json_t *entry,
-                         struct span *key)
+/* Converts the result of read_numbers to the private key, preceded by its size, and the public
+ * key. */
+static bool build_key_pair(const struct crypto_key_type *type, struct span input, struct buf *out)
+{
+    const char *numbers[CRYPTO_NUMBERS_MAX] = { (const char *)input.data };
+    struct buf key;
+    for (size_t i = 1; i < CRYPTO_NUMBERS_MAX; i++)
+        numbers[i] = strchr(numbers[i - 1], 0) + 1;
+    buf_open(&key, out->alloc);
+    bool good = crypto_key_from_components(type, numbers, &key);
+    buf_sized(out, buf_all(&key));
+    good = good && crypto_export_public_key(type, buf_all(&key), out);
+    if (key.len)
+        mem_wipe(key.data, key.len);
+    buf_close(&key);
+    return good;
+}
+
+/* Returns the components of an ECDSA or RSA key as CRYPTO_NUMBERS_MAX consecutive C strings. */
+static struct span read_numbers(struct vault_work *w, json_t *entry)
 {
     json_t *rsa = json_object_get(entry, "rsa_key"), *primes = json_object_get(rsa, "Primes");
     json_t *more = json_object_get(rsa, "Precomputed");
@@ -218,17 +241,27 @@ static bool read_numbers(struct vault_work *w, const struct crypto_key_type *typ
                                            json_object_get(more, "Dp"),
                                            json_object_get(more, "Dq"),
                                            json_object_get(more, "Qinv") };
-    const char *numbers[CRYPTO_NUMBERS_MAX];
     struct buf b;
-    for (size_t i = 0; i < CRYPTO_NUMBERS_MAX; i++) {
-        buf_open(&b, w->arena->alloc);
-        jsonr_append_unquoted(values[i] ? values[i] : json_null(), &b);
-        numbers[i] = (const char *)vault_move_buf_to_arena(w->arena, &b).data;
-    }
     buf_open(&b, w->arena->alloc);
-    bool good = crypto_key_from_components(type, numbers, &b);
-    *key = vault_move_buf_to_arena(w->arena, &b);
-    return good;
+    for (size_t i = 0; i < CRYPTO_NUMBERS_MAX; i++) {
+        jsonr_append_unquoted(values[i] ? values[i] : json_null(), &b);
+        buf_u8(&b, 0);
+    }
+    return vault_move_buf_to_arena(w->arena, &b);
+}
+
+/* Sets m->key and m->public_key from one version in a backup. */
+static bool read_key(struct vault_work *w, const struct crypto_key_type *type, json_t *entry,
+                     struct vault_key_material *m)
+{
+    if (type->family >= CRYPTO_ECDSA)
+        return vault_convert_key(w, build_key_pair, type, read_numbers(w, entry), &m->public_key) &&
+               (!m->public_key.len || span_sized(&m->public_key, SIZE_MAX, &m->key));
+    if (vault_decode_base64(w, jsonr_get_string(entry, "key"), &m->key) ||
+        (type->family != CRYPTO_HMAC && m->key.len != type->bytes))
+        return false;
+    return type->family != CRYPTO_ED25519 ||
+           vault_convert_key(w, crypto_export_public_key, type, m->key, &m->public_key);
 }
 
 static bool restore_version(struct vault_work *w, struct vault_key *k, int64_t number,
@@ -237,18 +270,12 @@ static bool restore_version(struct vault_work *w, struct vault_key *k, int64_t n
     enum crypto_family family = k->type->family;
     int64_t created_s = jsonr_get_integer(entry, "creation_time");
     struct vault_key_material m = { 0 };
-    struct buf b;
     if (!json_is_object(json_object_get(entry, "rsa_key")))
         json_object_del(entry, "rsa_key");
-    bool good = family >= CRYPTO_ECDSA
-                    ? read_numbers(w, k->type, entry, &m.key)
-                    : !vault_decode_base64(w, jsonr_get_string(entry, "key"), &m.key) &&
-                          (family == CRYPTO_HMAC || m.key.len == k->type->bytes);
-    buf_open(&b, w->arena->alloc);
-    good = good && (family < CRYPTO_ED25519 || crypto_export_public_key(k->type, m.key, &b)) &&
-           !vault_decode_base64(
-               w, jsonr_get_string(entry, family == CRYPTO_HMAC ? "key" : "hmac_key"), &m.hmac);
-    m.public_key = vault_move_buf_to_arena(w->arena, &b);
+    bool good =
+        read_key(w, k->type, entry, &m) &&
+        !vault_decode_base64(w, jsonr_get_string(entry, family == CRYPTO_HMAC ? "key" : "hmac_key"),
+                             &m.hmac);
     if (!good || m.hmac.len < VAULT_HMAC_KEY || created_s < 0 || created_s > UINT32_MAX)
         return VAULT_BAD(w, "version %lld in the backup is not a key of its type",
                          (long long)number);
@@ -344,7 +371,8 @@ bool vault_handle_key_restore_request(struct vault_work *w)
     if (k.latest && !jsonr_get_bool(w->in, "force"))
         return VAULT_FAIL(w, 500, VAULT_ONE_ERROR("key \"%s\" already exists"), name);
     struct secret_keys replaced = k.versions;
-    if (!restore_settings(w, &k, policy) || !restore_versions(w, &k, policy, archive))
+    if (!restore_settings(w, &k, policy) || !restore_versions(w, &k, policy, archive) ||
+        !vault_await_key_conversions(w))
         return false;
     int64_t first = jsonr_get_integer(k.settings, "min_available_version");
     if (!k.versions.n || k.oldest > k.latest || k.oldest < first)

@@ -1,0 +1,64 @@
+/* Collects a request's key conversions, runs them on a worker thread and keeps their results. */
+#include "node/vault/convert.h"
+
+/* This many conversions run at once, so that a request for a few versions needs no second pass. */
+enum { INLINE_CONVERSIONS = 4 };
+
+struct conversion {
+    struct conversion *next;
+    const struct crypto_key_type *type;
+    struct span input;
+    bool succeeded;
+    size_t offset, len; /* of the result in w->job_result */
+};
+
+struct conversions {
+    vault_key_converter *convert;
+    struct conversion *queued;
+    size_t count;
+};
+
+static void convert_all(void *arguments, struct buf *out)
+{
+    const struct conversions *all = arguments;
+    for (struct conversion *c = all->queued; c; c = c->next) {
+        c->offset = out->len;
+        c->succeeded = all->convert(c->type, c->input, out);
+        c->len = out->len - c->offset;
+    }
+}
+
+bool vault_convert_key(struct vault_work *w, vault_key_converter *convert,
+                       const struct crypto_key_type *type, struct span input, struct span *out)
+{
+    if (!w->state)
+        w->state = ARENA_NEW(w->arena, struct conversions);
+    struct conversions *all = w->state;
+    CHECK(!all->convert || all->convert == convert);
+    all->convert = convert;
+    if (!w->job_result.data && ++all->count > INLINE_CONVERSIONS) {
+        struct conversion *c = ARENA_NEW(w->arena, struct conversion);
+        *c = (struct conversion){ .next = all->queued, .type = type, .input = input };
+        all->queued = c;
+        *out = SPAN("");
+        return true;
+    }
+    /* Results are found by their input, because the key may have changed during the job. */
+    for (const struct conversion *c = all->queued; c; c = c->next)
+        if (c->type == type && span_equal(c->input, input)) {
+            *out = span_of(w->job_result.data + c->offset, c->len);
+            return c->succeeded;
+        }
+    struct buf b;
+    buf_open(&b, w->arena->alloc);
+    bool succeeded = convert(type, input, &b);
+    *out = vault_move_buf_to_arena(w->arena, &b);
+    return succeeded;
+}
+
+bool vault_await_key_conversions(struct vault_work *w)
+{
+    struct conversions *all = w->state;
+    return !all || !all->queued || w->job_result.data || w->err != ERR_OK ||
+           vault_run_on_worker(w, VAULT_LANE_SLOW, convert_all, all);
+}
