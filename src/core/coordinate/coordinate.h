@@ -159,6 +159,9 @@ enum err consul_kv_plan_txn(const struct kv *kv, int64_t now_ms, const struct co
                             size_t n, const struct consul_kv_budget *budget, struct arena *arena,
                             struct consul_kv_plan *out) MUST_CHECK;
 
+/* Copies the plan's results out of the store, so that they stay valid after a compaction.
+ * consul_kv_plan_txn does this itself if the plan writes. */
+void consul_kv_copy_results(struct consul_kv_plan *plan, struct arena *arena);
 /* Returns the plan's compares and writes as one store transaction. If there are more than
  * KV_OPS_MAX writes, they are grouped into nested transactions. */
 struct kv_txn consul_kv_plan_to_txn(const struct consul_kv_plan *plan, struct arena *arena);

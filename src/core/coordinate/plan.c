@@ -635,15 +635,13 @@ static bool write_all(struct plan *p)
     return true;
 }
 
-/* Copies the results into the arena, because they are reported after the write, when a compaction
- * may have freed the versions that they point at. */
-static void copy_results(struct plan *p)
+void consul_kv_copy_results(struct consul_kv_plan *plan, struct arena *arena)
 {
-    for (size_t i = 0; i < p->out->n_told; i++) {
-        struct coordinate_result *t = &p->out->told[i];
-        t->entry.key = arena_copy(p->arena, t->entry.key);
-        t->entry.session = arena_copy(p->arena, t->entry.session);
-        t->entry.value = t->with_value ? arena_copy(p->arena, t->entry.value) : SPAN_NONE;
+    for (size_t i = 0; i < plan->n_told; i++) {
+        struct coordinate_result *t = &plan->told[i];
+        t->entry.key = arena_copy(arena, t->entry.key);
+        t->entry.session = arena_copy(arena, t->entry.session);
+        t->entry.value = t->with_value ? arena_copy(arena, t->entry.value) : SPAN_NONE;
     }
 }
 
@@ -693,7 +691,7 @@ enum err consul_kv_plan_txn(const struct kv *kv, int64_t now_ms, const struct co
     if (!write_all(&p))
         return ERR_TOO_MANY_OPS;
     if (out->n_ops)
-        copy_results(&p);
+        consul_kv_copy_results(out, arena);
     return ERR_OK;
 }
 

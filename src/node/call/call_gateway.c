@@ -7,9 +7,14 @@
 #include "api/http/dry_run.h"
 #include "node/call/call_int.h"
 #include "base/check.h"
+#include "node/call/encode.h"
 #include "wire/json/json.h"
 
+/* A response of this estimated size is converted to JSON on a worker thread. */
+enum { LARGE_RESPONSE_BYTES = 1 << 20 };
+
 struct gate {
+    struct span converted; /* JSON from a worker thread, which is sent instead of `text` */
     struct buf message; /* the protobuf response being encoded */
     struct buf text;    /* JSON of the whole response, or of the current line */
     struct span rest;   /* unread remainder of the request body */
@@ -95,7 +100,9 @@ void call_gateway_finish(struct call *call, int code, const char *text)
         gateway_error(code, text, false, &g->text);
     }
     json_answer(&g->answer, gateway_http(code), buf_all(&g->text));
-    if (code == 0 && !g->text.len)
+    if (code == 0 && g->converted.len)
+        g->answer.body = g->converted;
+    else if (code == 0 && !g->text.len)
         g->answer.body = SPAN("\n"); /* an empty stream gets an empty line */
     call_cleanup(call);
     call->ended = true;
@@ -103,6 +110,51 @@ void call_gateway_finish(struct call *call, int code, const char *text)
         g->due = true;
     else
         call_answer_http(call, &g->answer);
+}
+
+struct json_encoder {
+    struct encoder encoder; /* must be first */
+    const struct grpc_method *method;
+    struct span message; /* in gate.message, which is freed with the call */
+};
+
+static struct encoded convert_to_json(const struct encoder *e, size_t budget, struct arena *arena)
+{
+    const struct json_encoder *x = (const struct json_encoder *)e;
+    struct buf b;
+    (void)budget;
+    buf_open(&b, arena->alloc);
+    gateway_write(x->method, x->message, &b);
+    return (struct encoded){ .body = arena_take(arena, &b) };
+}
+
+static void on_converted(struct call *call, void *context, const struct encoded *result)
+{
+    (void)context;
+    CHECK(!call_gateway(call)->feeding); /* The result is sent before this function returns. */
+    call->node->metrics.methods[call->method->number].sent++;
+    call_gateway(call)->converted = result->body;
+    call_end(call, result->err);
+}
+
+static void send_reply(struct call *call, const struct reply *reply)
+{
+    struct node *n = call->node;
+    if (reply->err != ERR_OK || call->answer_bytes < LARGE_RESPONSE_BYTES ||
+        call->method->kind != GRPC_UNARY || call_is_websocket(call) ||
+        call->work != &call->handler) {
+        call_send_grpc_reply(call, reply);
+        return;
+    }
+    struct buf *message = call_gateway_message_begin(call);
+    etcd_encode(call->method, &n->header, reply, &n->apply, message);
+    struct json_encoder *x = ARENA_NEW(&call->arena, struct json_encoder);
+    /* This much memory is reserved already, so the response to an applied write is not refused. */
+    *x = (struct json_encoder){ .encoder = { .encode = convert_to_json,
+                                             .input_bytes = call->answer_bytes },
+                                .method = call->method,
+                                .message = buf_all(message) };
+    call_run_response_encoder(call, &x->encoder, on_converted, NULL);
 }
 
 void call_gateway_free(struct call *call)
@@ -213,7 +265,7 @@ static void on_authenticated(struct call *call)
 
 const struct work_ops call_gateway_ops = { .known = on_authenticated,
                                            .read = call_execute_after_read_index,
-                                           .replied = call_send_grpc_reply };
+                                           .replied = send_reply };
 
 static void on_websocket_message(struct call *call, struct span text)
 {

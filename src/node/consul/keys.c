@@ -8,8 +8,8 @@
 
 enum {
     ENTRIES_MAX = 100000, /* maximum entries in one response */
-    /* A ?recurse response above this size is encoded on a worker thread. */
-    LARGE_TREE_BYTES = 4 << 20,
+    /* The response to ?recurse or to a transaction above this size is encoded on a worker thread. */
+    LARGE_RESPONSE_BYTES = 4 << 20,
     RANDOM_BYTES = 16,
     /* The cluster version from which one transaction may delete a key and then put it again. */
     LEVEL_RECREATES = 10,
@@ -174,7 +174,7 @@ static struct encoded encode_tree(const struct encoder *e, size_t budget, struct
     return (struct encoded){ .body = arena_take(arena, &b) };
 }
 
-static void on_tree_encoded(struct call *call, void *context, const struct encoded *result)
+static void on_encoded(struct call *call, void *context, const struct encoded *result)
 {
     struct http_answer *a = context;
     a->body = result->body;
@@ -206,7 +206,7 @@ static void respond_with_large_tree(struct consul_query *q, const struct kv_rang
     }
     consul_build_json_response(SPAN_NONE, &x->head);
     consul_add_meta_headers(q, index, &x->head);
-    call_run_response_encoder(q->owner, &x->encoder, on_tree_encoded, &x->head);
+    call_run_response_encoder(q->owner, &x->encoder, on_encoded, &x->head);
 }
 
 static struct span node_of(struct consul_query *q, struct span agent)
@@ -255,7 +255,7 @@ static void respond_to_read(struct consul_query *q)
         q->request.timed_out && q->call.blocks && !ahead && !consul_query_keys_may_have_changed(q);
     uint64_t index = same ? q->call.index : index_of(q);
     if (!is_session_query(q) && q->call.recurse && !q->call.keys &&
-        admit_estimate_pairs_size(found.items, found.n, false) > LARGE_TREE_BYTES) {
+        admit_estimate_pairs_size(found.items, found.n, false) > LARGE_RESPONSE_BYTES) {
         respond_with_large_tree(q, &found, index);
         return;
     }
@@ -303,10 +303,47 @@ static void respond_with_bool(struct consul_query *q, bool truth)
     consul_respond(q->owner, &a);
 }
 
+struct txn_encoder {
+    struct encoder encoder; /* must be first */
+    const struct consul_kv_plan *plan;
+    int64_t revision;
+    struct http_answer head; /* the response without its body */
+};
+
+static struct encoded encode_txn(const struct encoder *e, size_t budget, struct arena *arena)
+{
+    const struct txn_encoder *x = (const struct txn_encoder *)e;
+    struct http_answer a;
+    (void)budget;
+    consul_build_txn_response(x->plan, x->revision, arena, &a);
+    return (struct encoded){ .body = a.body };
+}
+
+/* Planning has reserved result_bytes of memory, so the encoder cannot be refused after a write. */
+static void respond_with_large_txn(struct consul_query *q, int64_t revision)
+{
+    struct call *call = q->owner;
+    struct txn_encoder *x = ARENA_NEW(&call->arena, struct txn_encoder);
+    *x = (struct txn_encoder){ .encoder = { .encode = encode_txn,
+                                            .input_bytes = q->plan.result_bytes },
+                               .plan = &q->plan,
+                               .revision = revision };
+    if (q->plan.n_ops)
+        call->audited = true; /* A client that disconnects now does not cancel the write. */
+    else
+        consul_kv_copy_results(&q->plan, &call->arena);
+    consul_build_json_response(SPAN_NONE, &x->head);
+    call_run_response_encoder(call, &x->encoder, on_encoded, &x->head);
+}
+
 static void respond_with_outcome(struct consul_query *q, int64_t revision)
 {
     struct http_answer a;
     const struct consul_kv_plan *p = &q->plan;
+    if (q->call.op == CONSUL_TXN && !p->n_faults && p->result_bytes > LARGE_RESPONSE_BYTES) {
+        respond_with_large_txn(q, revision);
+        return;
+    }
     if (q->call.op == CONSUL_TXN) {
         consul_build_txn_response(p, revision, &q->owner->arena, &a);
     } else if (p->n_faults && p->faults[0].unknown_session) {
