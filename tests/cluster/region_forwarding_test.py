@@ -299,10 +299,14 @@ class Refusals(unittest.TestCase):
                     {"X-Vault-Token": self.key})
             eventually(lambda: not any(r["connected"] for r in self.us.get("regions")["regions"]
                                        if not r["self"]))
-            # Both requests wait for the other region, so they share one outage.
-            with ThreadPoolExecutor(1) as pool:
+            # All requests wait for the other region, so they share one outage.
+            with ThreadPoolExecutor(2) as pool:
                 forwarded = pool.submit(self.consul)
+                known = pool.submit(self.vault, "secret/data/unreachable")
                 self.assertEqual(self.vault("new/a").status, 503)
+            self.assertEqual(known.result().status, 503)
+            eventually(lambda: self.records(self.logs[1],
+                                            asked=["confman/secret/secret/unreachable"]))
             request_id = forwarded.result().headers["x-request-id"]
             record, = eventually(lambda: self.records(self.logs[1], request_id=request_id))
             self.assertIn(record["result"], ("region_unreachable", "home_silent"))

@@ -63,6 +63,28 @@ class AuditTest(DiscoveryTest):
                          [(write[0], "ann", "permission_denied") for write in WRITES + more])
         self.assertEqual(lines[0]["asked"], ["confman/kv/a"])
 
+    def test_a_denied_change_of_several_keys_is_logged_with_them(self):
+        self.must("PUT", "/v1/config/app/a", {"value": 0})
+        self.enable_auth()
+        changes = [{"key": "app/a", "value": 1}]
+        draft = {"title": "t", "changes": changes}
+        writes = [("/v1/txn", changes), ("/v1/drafts", draft),
+                  ("/v1/import?format=json&prefix=app/", {"a": 1}),
+                  ("/v1/rollback", {"revision": 1, "key": "app/a"}),
+                  ("/v1/rollback", {"revision": 1, "prefix": "app/"}),
+                  ("/v1/rollouts", {"changes": changes})]
+        tool = dict(jsonrpc="2.0", id=1, method="tools/call",
+                    params=dict(name="propose_change", arguments=draft))
+        for token in self.add_reader("reader", "confman/"), self.add_reader("other", "other/"):
+            for path, body in writes:
+                self.assertEqual(self.call("POST", path, body, token)[0], 403, path)
+            self.must("POST", "/mcp", tool, token)
+        lines = [line for line in self.refusals() if line["request"] != "tool"]
+        self.assertEqual(len(lines), 2 * (len(writes) + 1))
+        prefix = "confman/config/default/app/"
+        self.assertEqual([line for line in lines
+                          if not {prefix, prefix + "a"} & set(line.get("asked", ()))], [])
+
     def test_a_search_by_user_finds_the_requests_of_its_vault_tokens(self):
         self.enable_auth()
         ann = Client(self.vault_port, self.add_reader("ann", "confman/"))

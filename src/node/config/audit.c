@@ -1,6 +1,7 @@
 /* The audit log: formats one JSON line per audited request, and writes and rotates the file on a
  * worker thread. */
 #include "node/config/config_int.h"
+#include "api/rest/change/rollout.h"
 #include "api/rest/config/export.h"
 #include <stdio.h>
 #include <time.h>
@@ -606,17 +607,47 @@ void audit_save_request_keys(struct call *call, const struct request *r)
     call->audit_keys = arena_take_text(&call->arena, &b);
 }
 
+/* True if the call is a REST write whose request is still the read from which the write will be
+ * planned. That read covers the keys or prefixes that the write would change. */
+static bool is_at_initial_read(const struct rest_call *rest)
+{
+    return (rest->change || rest->secret) &&
+           (rest->request.type == REQUEST_RANGE ||
+            (rest->request.type == REQUEST_TXN && !request_writes(&rest->request)));
+}
+
+static void write_read_keys(struct jsonw *w, const struct request *r)
+{
+    jsonw_put_array(w, "asked");
+    if (r->type == REQUEST_RANGE && r->range.key.len)
+        write_bytes(w, r->range.key);
+    for (size_t i = 0; r->type == REQUEST_TXN && i < r->txn.n_success && i < AUDIT_KEYS_MAX; i++)
+        if (r->txn.success[i].type == KV_OP_RANGE)
+            write_bytes(w, r->txn.success[i].range.key);
+    jsonw_array_end(w);
+}
+
+static void write_change_keys(struct jsonw *w, const struct change_set *c)
+{
+    jsonw_put_array(w, "asked");
+    for (size_t i = 0; i < c->n && i < AUDIT_KEYS_MAX; i++)
+        if (c->items[i].key.len)
+            write_bytes(w, c->items[i].key);
+    jsonw_array_end(w);
+}
+
 static void write_unproposed_keys(struct jsonw *w, const struct call *call,
                                   const struct call_resource *resources, size_t count)
 {
-    if (count > 1 || (count && (resources->key.len || !call->audit_keys)))
+    const struct rest_call *rest = call->rest;
+    if (rest && rest->rollout && rest->rollout->start.set)
+        write_change_keys(w, rest->rollout->start.set);
+    else if (count > 1 || (count && (resources->key.len || !call->audit_keys)))
         write_resources(w, resources, count);
-    else if (call->rest && call->rest->request.type == REQUEST_TXN)
-        write_requested_keys(w, &call->rest->request.txn);
-    else if (call->rest && call->rest->secret && call->rest->request.type == REQUEST_RANGE)
-        /* A write to a secret starts as a read of its key. */
-        write_resources(
-            w, &(struct call_resource){ CALL_PUT, .key = call->rest->request.range.key }, 1);
+    else if (rest && is_at_initial_read(rest))
+        write_read_keys(w, &rest->request);
+    else if (rest && rest->request.type == REQUEST_TXN)
+        write_requested_keys(w, &rest->request.txn);
     else if (call->audit_keys)
         buf_text(w->out, call->audit_keys);
 }

@@ -175,6 +175,12 @@ static bool changes_home_data(const struct vault_work *w)
            !(w->route->access & (VAULT_OPEN | VAULT_USER | VAULT_KEY_USE | VAULT_REGIONAL));
 }
 
+/* The audit log names the key, or else the path. An unknown path might contain a token. */
+static struct span audited_key(const struct vault_work *w)
+{
+    return span_text(w->key ? w->key : w->route ? w->request.path : "");
+}
+
 static void on_caught_up(struct call *call)
 {
     struct vault_work *w = call_vault(call);
@@ -188,8 +194,11 @@ static void on_caught_up(struct call *call)
  * cas_required. */
 static bool catch_up_with_home(struct vault_work *w)
 {
-    if (w->node->machine.regions && !w->caught_up && !w->begun)
+    if (w->node->machine.regions && !w->caught_up && !w->begun) {
+        audit_save_resource_keys(w->call,
+                                 &(struct call_resource){ CALL_PUT, .key = audited_key(w) }, 1);
         w->waits = w->node->subsystems.hooks->regions->catch_up(w->call, on_caught_up);
+    }
     return !w->waits;
 }
 
@@ -284,12 +293,6 @@ static void refused(struct call_request *request, enum err e)
     call_answer_http(w->call, &w->answer);
 }
 
-/* The audit log names the key, or else the path. An unknown path might contain a token. */
-static void set_audited_key(struct vault_work *w)
-{
-    w->resource.key = span_text(w->key ? w->key : w->route ? w->request.path : "");
-}
-
 /* Other requests that write nothing are not logged, because many reads use POST. */
 static void audit_no_op_deletion(struct vault_work *w)
 {
@@ -297,14 +300,14 @@ static void audit_no_op_deletion(struct vault_work *w)
         return;
     enum vault_op op = w->route->op;
     if (w->request.method == VAULT_DEL || op == VAULT_DELETE || op == VAULT_DESTROY) {
-        set_audited_key(w);
+        w->resource.key = audited_key(w);
         call_audit_no_op_write(&w->pipeline);
     }
 }
 
 static void send_error(struct vault_work *w)
 {
-    set_audited_key(w);
+    w->resource.key = audited_key(w);
     if (w->pipeline.call)
         call_refuse(&w->pipeline, w->err_status == 403 ? ERR_PERMISSION_DENIED : w->err);
     else
