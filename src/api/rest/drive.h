@@ -140,8 +140,9 @@ static inline void drive_take_message(void *context, struct span text)
 
 static inline void drive_batch(struct drive *d, const struct watch_batch *batch)
 {
-    rest_watch_encode_events(d->m.kv, batch, REST_SSE, &d->arena, drive_take_event, d);
-    rest_watch_encode_events(d->m.kv, batch, REST_WEBSOCKET, &d->arena, drive_take_message, d);
+    rest_watch_encode_events(d->m.kv, batch, REST_SSE, NULL, &d->arena, drive_take_event, d);
+    rest_watch_encode_events(d->m.kv, batch, REST_WEBSOCKET, NULL, &d->arena, drive_take_message,
+                             d);
 }
 
 static inline void drive_watch(struct drive *d)

@@ -693,13 +693,38 @@ TEST(rest_watch_tells_events)
     EXPECT(kv_history(d.m.kv, &cursor, changes, 2) == 2);
     struct watch_batch batch = { NULL, two + 1, 1 };
     struct heard h = { .arena = &d.arena };
-    rest_watch_encode_events(d.m.kv, &batch, REST_WEBSOCKET, &d.arena, hear, &h);
+    rest_watch_encode_events(d.m.kv, &batch, REST_WEBSOCKET, NULL, &d.arena, hear, &h);
     EXPECT(span_is(h.text, "{\"type\":\"delete\",\"revision\":4,"
                            "\"item\":{\"key\":\"a b\",\"environment\":\"default\","
                            "\"revision\":4}}"));
     batch.changes = two;
-    rest_watch_encode_events(d.m.kv, &batch, REST_WEBSOCKET, &d.arena, hear, &h);
+    rest_watch_encode_events(d.m.kv, &batch, REST_WEBSOCKET, NULL, &d.arena, hear, &h);
     EXPECT(contains(h.text, "{\"type\":\"put\",\"revision\":3,\"item\":{\"key\":\"a b\""));
+    EXPECT(drive_close(&d));
+}
+
+static void keep_event(void *context, struct span text)
+{
+    *(struct span *)context = text;
+}
+
+TEST(rest_watch_shares_an_event_between_watchers_of_one_form)
+{
+    struct drive d;
+    struct map cache;
+    struct kv_change change;
+    struct span first, second, websocket;
+    drive_open(&d);
+    map_open(&cache, d.arena.alloc);
+    EXPECT(ask(&d, "PUT", "/v1/config/a", "{\"value\":1}") == 201);
+    EXPECT(kv_history(d.m.kv, &(struct kv_cursor){ .revision = 2 }, &change, 1) == 1);
+    struct watch_batch b = { NULL, (const struct kv_change *[]){ &change }, 1 };
+    rest_watch_encode_events(d.m.kv, &b, REST_SSE, &cache, &d.arena, keep_event, &first);
+    rest_watch_encode_events(d.m.kv, &b, REST_WEBSOCKET, &cache, &d.arena, keep_event, &websocket);
+    rest_watch_encode_events(d.m.kv, &b, REST_SSE, &cache, &d.arena, keep_event, &second);
+    EXPECT(first.data == second.data && span_starts(first, SPAN("id: 2\n")));
+    EXPECT(span_starts(websocket, SPAN("{\"type\":\"put\"")));
+    map_close(&cache);
     EXPECT(drive_close(&d));
 }
 

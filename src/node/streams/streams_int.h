@@ -30,6 +30,8 @@ struct streams {
     struct watcher_catch_up behind;
     /* Cache of encoded events, shared by the watchers that receive the same history. */
     struct etcd_events alike;
+    /* The cache of rest_watch_encode_events. It is empty between rounds of events. */
+    struct map rest_events;
     /* True if a stream is marked to be ended once the current round of events has been sent. */
     bool some_end;
     struct watch_stream *watches;

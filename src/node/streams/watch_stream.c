@@ -190,7 +190,8 @@ static void send_message(struct watch_stream *s, const struct watch_batch *batch
         return;
     }
     if (!s->etcd) {
-        rest_watch_encode_events(n->machine.kv, batch, form_of(s), &n->apply, emit_text, s);
+        rest_watch_encode_events(n->machine.kv, batch, form_of(s), &n->state.streams->rest_events,
+                                 &n->apply, emit_text, s);
         return;
     }
     if (send_deferred(s, batch, revision))
@@ -270,6 +271,15 @@ static void end_marked_streams(struct node *n)
     }
 }
 
+static void clear_rest_event_cache(struct node *n)
+{
+    struct map *cache = &n->state.streams->rest_events;
+    if (!cache->n)
+        return;
+    map_close(cache);
+    map_open(cache, &n->alloc);
+}
+
 void watch_stream_deliver_changes(struct node *n, const struct machine_done *d)
 {
     struct watch_batch *batches;
@@ -279,6 +289,7 @@ void watch_stream_deliver_changes(struct node *n, const struct machine_done *d)
                                &n->apply, &batches, &n_batches);
     for (size_t i = 0; i < n_batches; i++)
         send_events(batches[i].watcher->owner, &batches[i], &alike);
+    clear_rest_event_cache(n);
     end_marked_streams(n);
 }
 
@@ -471,12 +482,14 @@ static void on_caught_up(struct node *n, struct watcher *w)
 static void on_step_done(struct node *n)
 {
     n->state.streams->alike = (struct etcd_events){ .arena = &n->apply };
+    clear_rest_event_cache(n);
     end_marked_streams(n);
 }
 
 void watch_stream_init(struct node *n)
 {
     n->state.streams->alike.arena = &n->apply;
+    map_open(&n->state.streams->rest_events, &n->alloc);
     n->state.streams->behind = (struct watcher_catch_up){ .hub = n->state.streams->hub,
                                                           .has_room = has_drained,
                                                           .tell = send_history,

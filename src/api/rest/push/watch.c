@@ -80,17 +80,29 @@ static struct span event_text(const char *type, int64_t revision, const struct k
     return arena_take(arena, &b);
 }
 
+static struct span encode_change(const struct kv *kv, const struct kv_version *v,
+                                 enum rest_watch_form form, struct map *cache, struct arena *arena)
+{
+    const char *type = v->tombstone ? "delete" : "put";
+    if (!cache || form == REST_REFETCH)
+        return event_text(type, v->mod_revision, kv, v, form, arena);
+    uint64_t key = (uintptr_t)v + form; /* unique, because a version is larger than any form */
+    struct span *text = map_get(cache, key);
+    if (!text) {
+        text = ARENA_NEW(arena, struct span);
+        *text = event_text(type, v->mod_revision, kv, v, form, arena);
+        map_set(cache, key, text);
+    }
+    return *text;
+}
+
 void rest_watch_encode_events(const struct kv *kv, const struct watch_batch *batch,
-                              enum rest_watch_form form, struct arena *arena,
+                              enum rest_watch_form form, struct map *cache, struct arena *arena,
                               void (*emit)(void *, struct span), void *context)
 {
-    for (size_t i = 0; i < batch->n; i++) {
-        const struct kv_version *v = batch->changes[i]->now;
-        const char *type = v->tombstone ? "delete" : "put";
-        if (form == REST_REFETCH && i + 1 < batch->n)
-            continue; /* send only one "refetch" event, for the batch's last change */
-        emit(context, event_text(type, v->mod_revision, kv, v, form, arena));
-    }
+    for (size_t i = 0; i < batch->n; i++)
+        if (form != REST_REFETCH || i + 1 == batch->n) /* One "refetch" event covers the batch. */
+            emit(context, encode_change(kv, batch->changes[i]->now, form, cache, arena));
 }
 
 struct span rest_watch_encode_ready_event(int64_t revision, enum rest_watch_form form,

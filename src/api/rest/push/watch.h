@@ -1,6 +1,7 @@
 /* watch: the events of /v1/watch, as server-sent events or WebSocket messages. */
 #pragma once
 #include "api/rest/rest.h"
+#include "base/map.h"
 #include "core/watch/watch.h"
 
 /*
@@ -13,9 +14,11 @@
  */
 enum rest_watch_form { REST_SSE, REST_WEBSOCKET, REST_REFETCH };
 
-/* Encodes a batch of watch events, and calls `emit` with each SSE block or WebSocket message. */
+/* Encodes a batch of watch events, and calls `emit` with each SSE block or WebSocket message.
+ * `cache` may be NULL. It lets watchers share the encoded events, and must be emptied before the
+ * store changes or the arena is reset. */
 void rest_watch_encode_events(const struct kv *kv, const struct watch_batch *batch,
-                              enum rest_watch_form form, struct arena *arena,
+                              enum rest_watch_form form, struct map *cache, struct arena *arena,
                               void (*emit)(void *context, struct span text), void *context);
 
 /* Returns the "ready" event, which opens a stream and reports the revision that it starts from. */
