@@ -18,7 +18,19 @@ struct walk {
     const struct prepared_query
         *query; /* visit only the instances that this prepared query selects; may be NULL */
     struct arena *scratch; /* for evaluating the prepared query */
+    const struct catalog_tags *last_miss; /* see matches_tag */
 };
+
+/* True if `tag` is empty or the instance has it. Instances with equal tags share one set, so
+ * *last_miss, the latest set without the tag, saves most comparisons in a large service. */
+static bool matches_tag(const struct catalog_instance *i, struct span tag,
+                        const struct catalog_tags **last_miss)
+{
+    if (!tag.len || (i->tags != *last_miss && catalog_instance_has_tag(i, tag)))
+        return true;
+    *last_miss = i->tags;
+    return false;
+}
 
 static void walk_open(struct dns_lookup *l, const struct catalog_service *s, struct span tag,
                       struct walk *out)
@@ -29,14 +41,12 @@ static void walk_open(struct dns_lookup *l, const struct catalog_service *s, str
     uint64_t random = prng_next(&l->zone->prng);
     if (n > 2 && n % primes[random % 12] != 0)
         step = primes[random % 12] % n;
-    *out = (struct walk){ &s->instances,
-                          tag,
-                          (uint32_t)((random >> 32) * n >> 32),
-                          step,
-                          n < ZONE_SCAN_MAX ? n : ZONE_SCAN_MAX,
-                          CATALOG_WARNING,
-                          NULL,
-                          NULL };
+    *out = (struct walk){ .list = &s->instances,
+                          .tag = tag,
+                          .at = (uint32_t)((random >> 32) * n >> 32),
+                          .step = step,
+                          .left = n < ZONE_SCAN_MAX ? n : ZONE_SCAN_MAX,
+                          .worst = CATALOG_WARNING };
     l->zone->scanned += out->left;
 }
 
@@ -47,8 +57,7 @@ static const struct catalog_instance *walk_next(struct walk *w)
         w->left--;
         w->at += w->step;
         w->at -= w->at >= w->list->n ? w->list->n : 0;
-        if (catalog_instance_status(i) <= w->worst &&
-            (!w->tag.len || catalog_instance_has_tag(i, w->tag)) &&
+        if (matches_tag(i, w->tag, &w->last_miss) && catalog_instance_status(i) <= w->worst &&
             (!w->query || prepared_query_matches_instance(w->query, i, w->scratch)))
             return i;
     }
@@ -308,9 +317,13 @@ static void put_txt_records(struct dns_lookup *l, struct walk *w)
  * got NXDOMAIN. */
 static bool is_tag_suffix(const struct catalog_service *s, struct span tag)
 {
-    for (uint32_t i = 0; i < s->instances.n; i++)
-        for (uint32_t k = 0; k < s->instances.items[i]->tags->n; k++) {
-            struct span t = s->instances.items[i]->tags->items[k];
+    const struct catalog_tags *tags = NULL;
+    for (uint32_t i = 0; i < s->instances.n; i++) {
+        if (s->instances.items[i]->tags == tags)
+            continue;
+        tags = s->instances.items[i]->tags;
+        for (uint32_t k = 0; k < tags->n; k++) {
+            struct span t = tags->items[k];
             size_t behind = t.len > tag.len ? t.len - tag.len : 0;
             bool same = behind && t.data[behind - 1] == '.';
             for (size_t j = 0; same && j < tag.len; j++)
@@ -318,14 +331,16 @@ static bool is_tag_suffix(const struct catalog_service *s, struct span tag)
             if (same)
                 return true;
         }
+    }
     return false;
 }
 
 static bool has_tag(const struct catalog_service *s, struct span tag)
 {
+    const struct catalog_tags *last_miss = NULL;
     bool has = false;
     for (uint32_t i = 0; !has && i < s->instances.n; i++)
-        has = catalog_instance_has_tag(s->instances.items[i], tag);
+        has = matches_tag(s->instances.items[i], tag, &last_miss);
     return has;
 }
 
@@ -370,9 +385,10 @@ static void put_records(struct dns_lookup *l, const struct catalog_service *s, s
 static bool has_instance(const struct catalog_service *s, struct span tag,
                          enum catalog_status worst)
 {
+    const struct catalog_tags *last_miss = NULL;
     for (uint32_t k = 0; s && k < s->instances.n; k++) {
         const struct catalog_instance *i = s->instances.items[k];
-        if (catalog_instance_status(i) <= worst && (!tag.len || catalog_instance_has_tag(i, tag)))
+        if (matches_tag(i, tag, &last_miss) && catalog_instance_status(i) <= worst)
             return true;
     }
     return false;
