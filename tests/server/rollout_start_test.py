@@ -67,3 +67,17 @@ def test_a_key_is_written_just_after_the_start_is_proposed():
                     ("PUT", "config/other", {"value": 1})) == [201, 409, 409, 409, 201]
         rollout, = http(member, "GET", "rollouts")["items"]
         assert rollout["state"] != "undone"
+
+
+@confman_only
+@pytest.mark.parametrize("written, retries", [(3, 1), (0, 0)])
+def test_a_start_does_not_make_a_kill_switch_retry(written, retries):
+    def change(key, n):
+        return {"changes": [{"kind": "flag", "key": key, "value": flag(n)}]}
+
+    with server() as member:
+        for name in "ab":
+            http(member, "PUT", "flags/" + name, flag(1), 201)
+        assert race(member, ("POST", "rollouts", change("a", 2)),
+                    ("POST", "txn", change("b", written))) == [201, 200]
+        assert member.metrics()["confman_changes_repeated_total"] == retries
