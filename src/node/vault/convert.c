@@ -3,6 +3,9 @@
 
 /* This many conversions run at once, so that a request for a few versions needs no second pass. */
 enum { INLINE_CONVERSIONS = 4 };
+/* A waiting request can hold several megabytes. While this many wait, others convert their keys on
+ * the core thread, which limits the memory without refusing them. */
+enum { WAITING_REQUESTS_MAX = 32 };
 
 struct conversion {
     struct conversion *next;
@@ -16,6 +19,7 @@ struct conversions {
     vault_key_converter *convert;
     struct conversion *queued;
     size_t count;
+    bool may_wait;
 };
 
 static void convert_all(void *arguments, struct buf *out)
@@ -31,12 +35,15 @@ static void convert_all(void *arguments, struct buf *out)
 bool vault_convert_key(struct vault_work *w, vault_key_converter *convert,
                        const struct crypto_key_type *type, struct span input, struct span *out)
 {
-    if (!w->state)
-        w->state = ARENA_NEW(w->arena, struct conversions);
     struct conversions *all = w->state;
-    CHECK(!all->convert || all->convert == convert);
-    all->convert = convert;
-    if (!w->job_result.data && ++all->count > INLINE_CONVERSIONS) {
+    if (!all) {
+        size_t waiting = thread_count_jobs(vault_state(w->node)->lanes[VAULT_LANE_CONVERT]);
+        all = w->state = ARENA_NEW(w->arena, struct conversions);
+        *all =
+            (struct conversions){ .convert = convert, .may_wait = waiting < WAITING_REQUESTS_MAX };
+    }
+    CHECK(all->convert == convert);
+    if (all->may_wait && !w->job_result.data && ++all->count > INLINE_CONVERSIONS) {
         struct conversion *c = ARENA_NEW(w->arena, struct conversion);
         *c = (struct conversion){ .next = all->queued, .type = type, .input = input };
         all->queued = c;
@@ -60,5 +67,5 @@ bool vault_await_key_conversions(struct vault_work *w)
 {
     struct conversions *all = w->state;
     return !all || !all->queued || w->job_result.data || w->err != ERR_OK ||
-           vault_run_on_worker(w, VAULT_LANE_SLOW, convert_all, all);
+           vault_run_on_worker(w, VAULT_LANE_CONVERT, convert_all, all);
 }

@@ -43,9 +43,15 @@ enum { ACCESSOR_DIGITS = BEARER_HASH };
 
 #define VAULT_RECORDS "confman/vault/"
 
-/* The worker thread pools. They are separate so that neither a slow remote server nor RSA key
- * generation delays signatures. */
-enum vault_lane { VAULT_LANE_CRYPTO, VAULT_LANE_SLOW, VAULT_LANE_NETWORK, VAULT_LANES };
+/* The worker thread pools. They are separate so that neither a slow remote server nor the
+ * generation or backup of RSA keys delays signatures. */
+enum vault_lane {
+    VAULT_LANE_CRYPTO,
+    VAULT_LANE_SLOW,
+    VAULT_LANE_NETWORK,
+    VAULT_LANE_CONVERT,
+    VAULT_LANES
+};
 /* Maximum threads per pool; a thread starts when the others are busy. */
 enum { VAULT_LANE_THREADS = 4 };
 
