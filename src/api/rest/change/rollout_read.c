@@ -88,6 +88,8 @@ static enum err read_start(struct request_parser *a, const struct jdoc *body, st
     if (e == ERR_OK && c->list && c->list->n > CHANGES_MAX)
         e = http_refuse(a->detail, ERR_CHANGES,
                         "a rollout takes 120 changes, or 60 with a change_log");
+    if (e == ERR_OK && c->list) /* The audit log needs the keys even if the request is refused. */
+        change_set_parse_items(c, arena);
     return e;
 }
 
