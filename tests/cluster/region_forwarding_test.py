@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 
+from lib.discovery import b64
 from lib.etcd_api import pb
 from lib.node import confman_only
 from lib.regions import Federation, eventually, request
@@ -59,6 +60,16 @@ class Placement(unittest.TestCase):
         self.us.get("keys?prefix=app/eu/&consistency=home")
         self.us.cli("del", "app/eu/", "--prefix")
         self.assertEqual(self.eu.cli("del", "app/", "--prefix"), "1\n")
+
+    def test_a_large_forwarded_response_in_json(self):
+        values = [bytes([i]) * 400000 for i in range(4)]
+        for i, value in enumerate(values):
+            self.kv.Put(pb.PutRequest(key=b"app/eu/large/%d" % i, value=value), metadata=HOME)
+        deleted = request(self.us.door.port, "POST", "/v3/kv/deleterange", dict(
+            key=b64("app/eu/large/"), range_end=b64("app/eu/large0"), prev_kv=True),
+            {"Grpc-Metadata-Consistency": "home"})
+        self.assertEqual(deleted.status, 200)
+        self.assertTrue([kv["value"] for kv in deleted.json["prev_kvs"]] == list(map(b64, values)))
 
     def test_compares_and_reads_count(self):
         shared = b"app/eu/mixed"

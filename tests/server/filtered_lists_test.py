@@ -301,7 +301,8 @@ class HiddenItemsCountAgainstNoLimit(unittest.TestCase):
 class LargeLists(unittest.TestCase):
     def test_a_page_has_more_json_values_than_one_config_may_have(self):
         node = self.enterContext(Node())
-        channel = self.enterContext(grpc.insecure_channel(node.endpoint))
+        channel = self.enterContext(grpc.insecure_channel(
+            node.endpoint, [("grpc.max_receive_message_length", -1)]))
         list_configs = channel.unary_unary("/confman.v1.Configs/List")
 
         def put_nine(value):
@@ -316,6 +317,4 @@ class LargeLists(unittest.TestCase):
                                              env=dict(os.environ, CONFMAN_ENDPOINT=node.endpoint))
             self.assertIn(b"big8", output.lower())
         put_nine("x" * 1000000)
-        with self.assertRaises(grpc.RpcError) as refused:
-            list_configs(b"", timeout=60)
-        self.assertIn("in pages", refused.exception.details())
+        self.assertIn(b"big8", list_configs(b"", timeout=60))

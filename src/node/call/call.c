@@ -519,6 +519,8 @@ void call_send_grpc_reply(struct call *call, const struct reply *reply)
     }
     if (!call_try_encode_reply_on_network_thread(call, reply)) {
         etcd_encode(call->method, &n->header, reply, &n->apply, call_message_begin(call));
+        if (call_try_finish_large_gateway_response(call))
+            return;
         call_message_end(call);
     }
     if (call->method->kind == GRPC_UNARY)

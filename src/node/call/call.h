@@ -259,6 +259,9 @@ void call_refuse_http(struct call *call, enum err e, const char *detail);
  * call_message_end. */
 struct buf *call_message_begin(struct call *call);
 void call_message_end(struct call *call);
+/* Replaces call_message_end and call_end if the message is a large response in etcd's JSON API: a
+ * worker thread converts it, and the call ends later. Otherwise returns false and does nothing. */
+bool call_try_finish_large_gateway_response(struct call *call);
 /* Returns an arena for a response that a network thread will encode later. The arena is valid for
  * this loop iteration. Returns NULL if the core thread has to encode the response itself. */
 struct arena *call_get_arena_for_deferred_encoding(struct call *call);

@@ -137,24 +137,19 @@ static void on_converted(struct call *call, void *context, const struct encoded 
     call_end(call, result->err);
 }
 
-static void send_reply(struct call *call, const struct reply *reply)
+bool call_try_finish_large_gateway_response(struct call *call)
 {
-    struct node *n = call->node;
-    if (reply->err != ERR_OK || call->answer_bytes < LARGE_RESPONSE_BYTES ||
-        call->method->kind != GRPC_UNARY || call_is_websocket(call) ||
-        call->work != &call->handler) {
-        call_send_grpc_reply(call, reply);
-        return;
-    }
-    struct buf *message = call_gateway_message_begin(call);
-    etcd_encode(call->method, &n->header, reply, &n->apply, message);
+    if (call->answer_bytes < LARGE_RESPONSE_BYTES || !call_gateway(call) ||
+        call->method->kind != GRPC_UNARY || call_is_websocket(call) || call->work != &call->handler)
+        return false;
     struct json_encoder *x = ARENA_NEW(&call->arena, struct json_encoder);
     /* This much memory is reserved already, so the response to an applied write is not refused. */
     *x = (struct json_encoder){ .encoder = { .encode = convert_to_json,
                                              .input_bytes = call->answer_bytes },
                                 .method = call->method,
-                                .message = buf_all(message) };
+                                .message = buf_all(&call_gateway(call)->message) };
     call_run_response_encoder(call, &x->encoder, on_converted, NULL);
+    return true;
 }
 
 void call_gateway_free(struct call *call)
@@ -265,7 +260,7 @@ static void on_authenticated(struct call *call)
 
 const struct work_ops call_gateway_ops = { .known = on_authenticated,
                                            .read = call_execute_after_read_index,
-                                           .replied = send_reply };
+                                           .replied = call_send_grpc_reply };
 
 static void on_websocket_message(struct call *call, struct span text)
 {

@@ -26,9 +26,8 @@ struct long_range {
     int64_t revision, since_ms;
 };
 
-static void close_parts(struct long_range *x)
+static void close_parts(struct node *n, struct long_range *x)
 {
-    struct node *n = x->call->node;
     CHECK(!x->parts || n->state.serve->readings_open > 0);
     for (size_t i = 0; i < x->n_parts; i++)
         if (x->parts[i].work)
@@ -39,10 +38,8 @@ static void close_parts(struct long_range *x)
     x->n_parts = 0;
 }
 
-static void on_call_ended(struct call *call)
+static void free_read(struct node *n, struct long_range *x)
 {
-    struct long_range *x = (struct long_range *)call->work;
-    struct node *n = call->node;
     size_t i = 0;
     while (i < n->state.serve->readings.n && n->state.serve->readings.items[i] != x)
         i++;
@@ -50,8 +47,13 @@ static void on_call_ended(struct call *call)
     n->state.serve->readings.n--;
     for (; i < n->state.serve->readings.n; i++)
         n->state.serve->readings.items[i] = n->state.serve->readings.items[i + 1];
-    close_parts(x);
+    close_parts(n, x);
     mem_free(&n->alloc, x, sizeof(*x));
+}
+
+static void on_call_ended(struct call *call)
+{
+    free_read(call->node, (struct long_range *)call->work);
 }
 
 static const struct work_ops long_range_work = { .gone = on_call_ended };
@@ -220,7 +222,10 @@ static void answer_whole(struct long_range *x)
         reply.txn = (struct kv_txn_result){ x->succeeded, ops, x->n_parts };
     else
         reply.range = ops[0].range;
+    /* The call may outlive the read, because a worker thread converts large responses to JSON. */
+    call_pop_work_item(x->call, &x->work);
     call_answer(x->call, &reply);
+    free_read(n, x);
 }
 
 static struct span move_to_arena(struct long_range *x, struct buf *b)

@@ -8,7 +8,7 @@
 
 enum {
     ENTRIES_MAX = 100000, /* maximum entries in one response */
-    /* The response to ?recurse or to a transaction above this size is encoded on a worker thread. */
+    /* A ?recurse or transaction response above this size is encoded on a worker thread. */
     LARGE_RESPONSE_BYTES = 4 << 20,
     RANDOM_BYTES = 16,
     /* The cluster version from which one transaction may delete a key and then put it again. */

@@ -380,6 +380,8 @@ static void send_grpc_response(struct routing_call_state *x)
     enum err e = call_reserve_response_memory(call, x->answer->body.len);
     if (e == ERR_OK) {
         buf_span(call_message_begin(call), x->answer->body);
+        if (call_try_finish_large_gateway_response(call))
+            return;
         call_message_end(call);
     }
     if (e == ERR_OK || x->reads || call->waiter.dry_run)
