@@ -85,6 +85,10 @@ class AuditTest(DiscoveryTest):
         self.assertEqual([line for line in lines
                           if not {prefix, prefix + "a"} & set(line.get("asked", ()))], [])
 
+    def test_an_error_of_a_handler_is_logged_with_the_keys(self):
+        self.assertEqual(self.call("PUT", "session/create", {"Node": "missing"})[0], 500)
+        self.assertEqual([line["asked"] for line in self.refusals()], [["confman/session/"]])
+
     def test_a_search_by_user_finds_the_requests_of_its_vault_tokens(self):
         self.enable_auth()
         ann = Client(self.vault_port, self.add_reader("ann", "confman/"))

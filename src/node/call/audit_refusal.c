@@ -30,6 +30,16 @@ void call_save_forwarded_error_for_audit(struct call *call, enum err e)
         call->conn->relay->refusal = e;
 }
 
+/* Includes the running request's keys, if it has any. */
+static void log_refused_write(struct call *call, enum err e)
+{
+    const struct call_request *r = call_get_running_request(call);
+    if (r && r->n_resources && (r->n_resources > 1 || r->resources->key.len))
+        audit_log_rejected_write(call, r->resources, r->n_resources, e);
+    else
+        audit_log_rejected_write(call, NULL, 0, e);
+}
+
 void call_audit_refusal(struct call *call, enum err e)
 {
     call_save_forwarded_error_for_audit(call, e);
@@ -39,7 +49,7 @@ void call_audit_refusal(struct call *call, enum err e)
      * place that does so. */
     audit_log_if_secret_denied(call, e);
     if (call->writes || is_rest_write(call)) {
-        audit_log_rejected_write(call, NULL, 0, e);
+        log_refused_write(call, e);
     } else if (e == ERR_BODY_TOO_LARGE || e == ERR_MESSAGE_TOO_LARGE ||
                e == ERR_REQUEST_TOO_LARGE) {
         audit_log_oversized(call, e);
@@ -54,10 +64,8 @@ void call_audit_cancellation(struct call *call)
      * a client to end a stream. */
     if (call->audited || call->begun || !call->node->params.audit_log[0])
         return;
-    const struct call_request *r = call_get_running_request(call);
     if (call->writes || is_rest_write(call) || (login_is_pending(call) && has_write_method(call)))
-        audit_log_rejected_write(call, r ? r->resources : NULL, r ? r->n_resources : 0,
-                                 ERR_REQUEST_CANCELED);
+        log_refused_write(call, ERR_REQUEST_CANCELED);
 }
 
 void call_audit_no_op_write(const struct call_request *request)
