@@ -7,8 +7,10 @@ used between two of its responses, so the load of the machine has little effect 
 """
 import base64
 import concurrent.futures
+import contextlib
 import functools
 import http.client
+import itertools
 import json
 import random
 import socket
@@ -305,10 +307,39 @@ def translated(s: Server) -> None:
                            params=dict(name="find_configs")))
     with grpc.insecure_channel(s.endpoint, UNLIMITED) as channel:
         call = channel.unary_unary("/confman.v1.Configs/List")
-        s.observe("gRPC List, refused", lambda: (call.future(b"").code().value[0], b""))
-        for i in range(8, 15):
-            s.ask("DELETE", f"/v1/config/dense/k{i}")
         s.observe("gRPC List", lambda: (0, call(b"")))
+
+
+def watchers(s: Server) -> None:
+    def write(label: str, path: str, body: object) -> None:
+        def put_and_settle() -> tuple[int, bytes]:
+            result, before = s.ask("PUT", path, body), 0.0
+            while s.core_ms() - before > 50:    # Some streams are served after the response.
+                before = s.core_ms()
+                time.sleep(0.3)
+            return result
+        s.observe(f"a write for 100 x {label}", put_and_settle)
+
+    values = (dict(value=f"line {i} of text\n" * 60000) for i in itertools.count())
+    key = dict(create_request=dict(key=b64("confman/config/default/a")))
+    for path, body in (("/v1/watch?key=a", b""), ("/v1/subscribe?prefix=a", b""),
+                       ("/v1/subscribe?prefix=a&resolve=true", b""), ("/v3/watch", encode(key))):
+        s.ask("PUT", "/v1/config/a", dict(value=1))
+        with contextlib.ExitStack() as stack:
+            for _ in range(100):
+                link = http.client.HTTPConnection(s.endpoint)
+                stack.callback(link.close)
+                link.request("POST" if body else "GET", path, body)
+                assert stack.enter_context(link.getresponse()).status == 200
+            write(path, "/v1/config/a", next(values))
+    for method, path, value in (
+            ("/confman.v1.Configs/Watch", "/v1/config/a", next(values)),
+            ("/flagd.sync.v1.FlagSyncService/SyncFlags", "/v1/flags/f", LARGE_FLAG)):
+        with grpc.insecure_channel(s.endpoint, UNLIMITED) as channel:
+            streams = [channel.unary_stream(method)(b"") for _ in range(100)]
+            for stream in streams:
+                next(stream)
+            write(method, path, value)
 
 
 def transit(s: Server) -> None:
@@ -327,7 +358,7 @@ def transit(s: Server) -> None:
 
 if __name__ == "__main__":
     for group in (files, changes, keys, transactions, patterns, services, vips, others, uncached,
-                  discovery, translated, transit):
+                  discovery, translated, watchers, transit):
         if group.__name__ in sys.argv or len(sys.argv) == 1:
             server = Server(args=["--consul-config-prefix", "configs",
                                   "--flag-cache-bytes",

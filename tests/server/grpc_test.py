@@ -95,6 +95,18 @@ class GrpcTest(unittest.TestCase):
         live.cancel()
         resumed.cancel()
 
+    def test_watchers_with_overlapping_prefixes_get_their_own_events(self):
+        expected = {"sh/": ["sh/a", "sh/b"], "sh/a": ["sh/a"], "sh/b": ["sh/b"]}
+        watches = {prefix: self.configs.Watch(prefix=prefix) for prefix in expected}
+        for watch in watches.values():
+            self.addCleanup(watch.cancel)
+            next(watch)
+        for n in "123":
+            self.rest("POST", "/v1/txn", [dict(key=k, value=k + n) for k in expected["sh/"]])
+            for prefix, keys in expected.items():
+                self.assertEqual([next(watches[prefix]).item.value.decode() for _ in keys],
+                                 [k + n for k in keys])
+
     def test_conditions_and_bad_input(self):
         bad, failed = grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.FAILED_PRECONDITION
         self.configs.Set(key="c", value=b"1", if_version=0)

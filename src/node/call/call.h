@@ -23,6 +23,7 @@ struct conn;
 struct flagd_call;
 struct gate;
 struct http_answer;
+struct map;
 struct mcp_call;
 struct node;
 struct subsystem;
@@ -268,9 +269,13 @@ struct arena *call_get_arena_for_deferred_encoding(struct call *call);
 /* Sends a deferred message, which must be allocated from call_get_arena_for_deferred_encoding. */
 void call_send_grpc_with_deferred_encoding(struct call *call, const struct deferred *message);
 /* Sends one part of a streamed response. It never ends the call, because the caller may be
- * iterating over streams. It fails only in confman's gRPC API, if a value makes the message too
- * large or too deeply nested. */
+ * iterating over streams. It fails only in confman's gRPC API, if the text does not match the
+ * method's message. */
 enum err call_send_text(struct call *call, struct span text);
+/* Like call_send_text, for an event that many streams get. Its gRPC message is stored in `arena`,
+ * and in `cache` under the address of the text, so that it is encoded only once. */
+enum err call_send_shared_event(struct call *call, struct span text, struct map *cache,
+                                struct arena *arena);
 bool call_is_websocket(const struct call *call);
 /* Sends head and tail as one WebSocket message. */
 void call_send_websocket_text(struct call *call, struct span head, struct span tail);

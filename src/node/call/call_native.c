@@ -91,6 +91,25 @@ enum err call_native_grpc_send_json(struct call *call, struct span json)
     return e;
 }
 
+enum err call_send_shared_event(struct call *call, struct span text, struct map *cache,
+                                struct arena *arena)
+{
+    if (!call_is_native_grpc(call))
+        return call_send_text(call, text);
+    struct encoded *message = map_get(cache, (uintptr_t)text.data);
+    if (!message) {
+        struct buf b;
+        buf_open(&b, arena->alloc);
+        message = ARENA_NEW(arena, struct encoded);
+        message->err = native_grpc_response_from_rest(call->method, text, &b);
+        message->body = arena_take(arena, &b);
+        map_set(cache, (uintptr_t)text.data, message);
+    }
+    if (message->err == ERR_OK)
+        send_message(call, message->body);
+    return message->err;
+}
+
 /* ---- large lists of configs, which a worker thread converts ---- */
 
 enum { LARGE_LIST_BYTES = 256 << 10 };

@@ -30,7 +30,8 @@ struct streams {
     struct watcher_catch_up behind;
     /* Cache of encoded events, shared by the watchers that receive the same history. */
     struct etcd_events alike;
-    /* The cache of rest_watch_encode_events. It is empty between rounds of events. */
+    /* The cache of rest_watch_encode_events and call_send_shared_event. Its keys are the addresses
+     * of store versions and of texts. It is empty between rounds of events. */
     struct map rest_events;
     /* True if a stream is marked to be ended once the current round of events has been sent. */
     bool some_end;

@@ -145,7 +145,10 @@ static void end_later(struct watch_stream *s, enum err e)
 static void emit_text(void *context, struct span text)
 {
     struct watch_stream *s = context;
-    enum err e = s->ends ? ERR_OK : call_send_text(s->call, text);
+    struct node *n = s->node;
+    if (s->ends)
+        return;
+    enum err e = call_send_shared_event(s->call, text, &n->state.streams->rest_events, &n->apply);
     if (e != ERR_OK)
         end_later(s, e);
 }
