@@ -14,6 +14,7 @@ struct walk {
     const struct catalog_list *list;
     struct span tag; /* only instances with this tag are visited; empty for all */
     uint32_t at, step, left;
+    uint32_t matched;          /* at most ZONE_SCAN_MAX */
     enum catalog_status worst; /* the worst status to include */
     const struct prepared_query
         *query; /* visit only the instances that this prepared query selects; may be NULL */
@@ -45,21 +46,23 @@ static void walk_open(struct dns_lookup *l, const struct catalog_service *s, str
                           .tag = tag,
                           .at = (uint32_t)((random >> 32) * n >> 32),
                           .step = step,
-                          .left = n < ZONE_SCAN_MAX ? n : ZONE_SCAN_MAX,
+                          .left = n,
                           .worst = CATALOG_WARNING };
     l->zone->scanned += out->left;
 }
 
 static const struct catalog_instance *walk_next(struct walk *w)
 {
-    while (w->left > 0) {
+    while (w->left > 0 && w->matched < ZONE_SCAN_MAX) {
         const struct catalog_instance *i = w->list->items[w->at];
         w->left--;
         w->at += w->step;
         w->at -= w->at >= w->list->n ? w->list->n : 0;
         if (matches_tag(i, w->tag, &w->last_miss) && catalog_instance_status(i) <= w->worst &&
-            (!w->query || prepared_query_matches_instance(w->query, i, w->scratch)))
+            (!w->query || prepared_query_matches_instance(w->query, i, w->scratch))) {
+            w->matched++;
             return i;
+        }
     }
     return NULL;
 }

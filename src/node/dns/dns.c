@@ -97,24 +97,36 @@ bool dns_server_is_client_allowed(struct dns_server *d, const uint8_t address[16
     return false;
 }
 
-/* Handles one batch per loop iteration, so that peers, the disk and other clients are not
- * starved. */
+/* Handles at most one batch per loop iteration, so that peers, the disk and other clients are not
+ * starved. A batch of costly queries is spread over several iterations. */
 static void on_datagrams(void *context, int fd, int events)
 {
+    enum { STEP_US = 2000 };
     struct dns_server *d = context;
-    struct udp_datagram *items;
     size_t i = 0;
     CHECK(events != 0);
     while (udp_fd(d->udp[i]) != fd)
         i++;
-    size_t n = udp_receive(d->udp[i], &items);
-    for (size_t k = 0; k < n; k++) {
-        struct dns_client client = { .from = items[k].from, .udp = d->udp[i], .index = k };
-        if (dns_server_is_client_allowed(d, client.from))
-            items[k].out_len =
-                dns_server_answer_query(d, &client, items[k].in, items[k].out, UDP_OUT_BYTES);
+    struct dns_batch *b = &d->batches[i];
+    bool resumed = b->answered < b->n;
+    if (!resumed) {
+        b->n = udp_receive(d->udp[i], &b->items);
+        b->answered = 0;
     }
-    d->node->metrics.dns_unsent += udp_send_responses(d->udp[i]);
+    for (int64_t until_us = loop_clock_us() + STEP_US; b->answered < b->n;) {
+        struct udp_datagram *query = &b->items[b->answered];
+        struct dns_client client = { .from = query->from, .udp = d->udp[i], .index = b->answered };
+        if (dns_server_is_client_allowed(d, client.from))
+            query->out_len =
+                dns_server_answer_query(d, &client, query->in, query->out, UDP_OUT_BYTES);
+        if (++b->answered < b->n && loop_clock_us() >= until_us)
+            break;
+    }
+    bool paused = b->answered < b->n;
+    if (paused != resumed) /* The socket is writable, so this calls back in the next iteration. */
+        loop_change(d->node->loop, fd, paused ? LOOP_READ | LOOP_WRITE : LOOP_READ);
+    if (!paused)
+        d->node->metrics.dns_unsent += udp_send_responses(d->udp[i]);
 }
 
 /* ---- lifecycle ---- */

@@ -38,6 +38,12 @@ struct dns_stream {
     struct dns_waiter *waiter; /* the query that waits for a recursor; later ones wait behind it */
 };
 
+/* The queries that a UDP socket received last. */
+struct dns_batch {
+    struct udp_datagram *items;
+    size_t n, answered;
+};
+
 /* The source of a query: either the TCP connection `stream`, or datagram number `index` of the last
  * batch that `udp` received. */
 struct dns_client {
@@ -58,6 +64,7 @@ struct dns_server {
     size_t n_exchanges, n_waiters;
     struct arena arena; /* scratch memory for one response */
     struct udp *udp[DNS_SOCKETS_MAX];
+    struct dns_batch batches[DNS_SOCKETS_MAX];
     int tcp[DNS_SOCKETS_MAX];
     size_t n;
     struct dns_stream *streams;
