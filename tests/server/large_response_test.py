@@ -1,19 +1,9 @@
 """Costly responses are built on worker threads, and equal the ordinary ones."""
-import base64
-import contextlib
 import json
-import pathlib
-
-import pytest
 
 from lib.discovery import DiscoveryTest, b64
-from lib.node import confman_only, wait_until
-from lib.vault_servers import Confman
-
-
-def thread_names(node):
-    threads = pathlib.Path(f"/proc/{node.process.pid}/task").glob("*/comm")
-    return [name.read_text().strip() for name in threads]
+from lib.node import wait_until
+from lib.threads import thread_names
 
 
 class LargeResponseTest(DiscoveryTest):
@@ -79,28 +69,19 @@ class LargeResponseTest(DiscoveryTest):
             request.connection.close()
         wait_until(lambda: self.metric("confman_answer_bytes") == 0, 60, "the memory is free")
 
-
-@confman_only
-@pytest.mark.parametrize("kind", ["ecdsa-p256", "ed25519", "rsa-2048"])
-def test_a_transit_key_with_many_versions_survives_a_backup(kind):
-    def export_one_by_one(name, what):
-        return {str(v): vault.read(f"transit/export/{what}/{name}/{v}")["keys"][str(v)]
-                for v in range(1, 7)}
-
-    with contextlib.closing(Confman()) as vault:
-        vault.write("transit/keys/k", type=kind, exportable=True, allow_plaintext_backup=True)
-        for _ in range(5):
-            vault.write("transit/keys/k/rotate")
-        threads = thread_names(vault.node).count("confman-vault")
-        backup = vault.read("transit/backup/k")["backup"]
-        vault.write("transit/restore/copy", backup=backup)
-        assert thread_names(vault.node).count("confman-vault") > threads
-        for what in "signing-key", "public-key", "hmac-key":
-            assert vault.read(f"transit/export/{what}/copy")["keys"] == export_one_by_one("k", what)
-
-        damaged = json.loads(base64.b64decode(backup))
-        damaged["policy"]["keys"]["6"].update(key="", ec_d="x", rsa_key={})
-        status, answer = vault.ask("PUT", "transit/restore/bad",
-                                   {"backup": b64(json.dumps(damaged))})
-        assert status == 400 and "version 6" in answer["errors"][0]
-        assert vault.status("transit/keys/bad") == 404
+    def test_json_watchers_of_large_values_take_turns_and_miss_nothing(self):
+        streams = []
+        for keys in 20 * [self.KEYS, {"key": b64("k/a")}]:
+            link = self.send("POST", "/v3/watch", {"create_request": keys}).connection
+            self.addCleanup(link.close)
+            streams.append(link.getresponse())
+            self.assertTrue(json.loads(streams[-1].readline())["result"]["created"])
+        values = [self.VALUES[0], b"small", self.VALUES[1]]
+        for value in values:
+            self.put_raw({"k/a": value})
+        for stream in streams:
+            events = []
+            while len(events) < len(values):
+                events += json.loads(stream.readline())["result"]["events"]
+            self.assertTrue([e["kv"]["value"] for e in events] == list(map(b64, values)))
+        self.assertGreater(self.metric("confman_watch_fell_behind_total"), 0)
