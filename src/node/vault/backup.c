@@ -147,6 +147,10 @@ static struct span encode_backup(struct vault_work *w, const struct vault_key *k
     const char *comma = "";
     vault_set_number(policy, "min_available_version", first);
     vault_set_string(policy, "name", k->name);
+    if (jsonr_get_bool(k->settings, "imported_key"))
+        json_object_update_new(policy,
+                               json_pack("{sbsb}", "Imported", true, "AllowImportedKeyRotation",
+                                         vault_key_may_rotate(k)));
     vault_set_number(policy, "type", k->type->number);
     vault_set_number(policy, "kdf", jsonr_get_bool(policy, "derived") ? KDF_HKDF : 0);
     vault_set_number(policy, "convergent_version",
@@ -179,6 +183,17 @@ static struct span encode_backup(struct vault_work *w, const struct vault_key *k
     return vault_move_buf_to_arena(w->arena, &b);
 }
 
+/* True if this backup's write has conflicted with another backup of the same version. That one has
+ * updated backup_info already. Writing it again would make n concurrent backups retry n times. */
+static bool is_recorded_by_concurrent_backup(struct vault_work *w, const struct vault_key *k)
+{
+    enum { CONCURRENT_MS = 10000 };
+    json_t *info = json_object_get(k->settings, "backup_info");
+    return w->pipeline.conflicts && jsonr_get_integer(info, "version") == k->latest &&
+           strcmp(jsonr_get_string(info, "time"),
+                  vault_format_time(w, vault_now_ms(w) - CONCURRENT_MS)) >= 0;
+}
+
 bool vault_handle_key_backup_request(struct vault_work *w)
 {
     struct vault_key k;
@@ -191,6 +206,7 @@ bool vault_handle_key_backup_request(struct vault_work *w)
                                                                    : "exporting");
     if (k.latest < k.oldest)
         return VAULT_BAD(w, VAULT_KEY_RETIRED);
+    bool recorded = is_recorded_by_concurrent_backup(w, &k);
     json_object_set_new(k.settings, "backup_info",
                         json_pack("{sssI}", "time", vault_format_time(w, vault_now_ms(w)),
                                   "version", (json_int_t)k.latest));
@@ -203,9 +219,13 @@ bool vault_handle_key_backup_request(struct vault_work *w)
     struct span backup = encode_backup(w, &all);
     if (!vault_await_key_conversions(w))
         return false;
-    vault_respond_data(w, json_pack("{ss}", "backup", vault_encode_base64(w, backup, false)));
+    const char *text = vault_encode_base64(w, backup, false);
+    if (strlen(text) > (size_t)w->node->params.request_bytes_max)
+        vault_warn(w, VAULT_TEXT(w, "To restore this backup, raise --request-bytes-max to %zu.",
+                                 strlen(text)));
+    vault_respond_data(w, json_pack("{ss}", "backup", text));
     audit(w, "transit_backup", &k);
-    return vault_key_save(w, &k);
+    return recorded || vault_key_save(w, &k);
 }
 
 /* ---- restore ---- */
@@ -297,11 +317,22 @@ static bool restore_settings(struct vault_work *w, struct vault_key *k, json_t *
         return VAULT_BAD(w, "cannot restore the backup: %s", why);
     if (jsonr_get_bool(settings, "derived") && jsonr_get_integer(policy, "kdf") != KDF_HKDF)
         return VAULT_BAD(w, "cannot restore the backup: only HKDF derives keys here");
+    const char *prefix = jsonr_get_string(policy, "version_template");
+    if (prefix[0] && strcmp(prefix, "vault:v{{version}}:") != 0)
+        return VAULT_BAD(w, "cannot restore the backup: version_template is not supported");
+    if (jsonr_get_bool(policy, "soft_deleted"))
+        return VAULT_BAD(w, "cannot restore the backup: its key is soft-deleted");
     vault_set_string(settings, "type", type->name);
     vault_set_number(settings, "auto_rotate_period",
                      jsonr_get_integer(policy, "auto_rotate_period") / NS_PER_S);
     k->versions = (struct secret_keys){ 0 };
-    return vault_key_init_settings(w, k, settings);
+    if (!vault_key_init_settings(w, k, settings))
+        return false;
+    if (jsonr_get_bool(policy, "Imported"))
+        json_object_update_new(
+            k->settings, json_pack("{sbsb}", "imported_key", true, "imported_key_allow_rotation",
+                                   jsonr_get_bool(policy, "AllowImportedKeyRotation")));
+    return true;
 }
 
 static bool restore_versions_with_gaps(struct vault_work *w, struct vault_key *k, json_t *archive)

@@ -286,12 +286,25 @@ static int64_t next_version(struct vault_work *w, const struct vault_key *k)
         last, regions_get_key_version_range_index(w->node->machine.regions, k->ring.at));
 }
 
+bool vault_key_may_rotate(const struct vault_key *k)
+{
+    return !jsonr_get_bool(k->settings, "imported_key") ||
+           jsonr_get_bool(k->settings, "imported_key_allow_rotation");
+}
+
 bool vault_key_rotate(struct vault_work *w, struct vault_key *k)
 {
     struct vault_key_material m = { .hmac = vault_random_bytes(w, VAULT_HMAC_KEY) };
     int64_t size = jsonr_get_integer(k->settings, "key_size");
+    if (!vault_key_may_rotate(k))
+        return VAULT_FAIL(w, 500,
+                          VAULT_ONE_ERROR("imported key %s does not allow rotation within Vault"),
+                          k->name);
     if (!vault_ensure_root_key(w))
         return false;
+    /* As in Vault, a key with a generated version no longer counts as imported. */
+    json_object_del(k->settings, "imported_key");
+    json_object_del(k->settings, "imported_key_allow_rotation");
     if (k->type->family == CRYPTO_HMAC) {
         m.key = m.hmac =
             size > 0 && size <= VAULT_HMAC_KEY_MAX ? vault_random_bytes(w, (size_t)size) : m.hmac;
@@ -398,6 +411,10 @@ bool vault_key_rotate_if_due(struct vault_work *w, struct vault_key *k)
     if ((period_s < ROTATE_MIN_S || age_s < period_s || !replica_clock_is_trusted(w->node)) &&
         reserved_count(w, count_key(w, k, k->latest)) < ENCRYPTIONS_ROTATE)
         return true;
+    if (!vault_key_may_rotate(k)) {
+        vault_warn(w, "This key is due for rotation, but was imported without allow_rotation.");
+        return true;
+    }
     if (k->versions.n < SECRET_KEYS_MAX &&
         vault_store_get(w, k->at)->value_size < SECRET_RECORD_MAX - 8192)
         return vault_key_rotate(w, k) && vault_write_and_rerun(w, NULL);
@@ -481,6 +498,9 @@ static bool describe(struct vault_work *w, const struct vault_key *k)
                                           family >= CRYPTO_ED25519, "backup_info",
                                           json_object_get(k->settings, "backup_info")));
     vault_set_string(out, "name", k->name);
+    if (jsonr_get_bool(k->settings, "imported_key"))
+        json_object_set_new(out, "imported_key_allow_rotation",
+                            json_boolean(vault_key_may_rotate(k)));
     vault_set_number(out, "latest_version", k->latest);
     vault_set_number(out, "min_decryption_version", k->oldest);
     if (jsonr_get_bool(k->settings, "convergent_encryption"))

@@ -82,6 +82,8 @@ void vault_key_save_id_in_settings(struct vault_work *w, struct vault_key *k,
                                    const struct secret_keys *old_versions);
 /* Validates the settings of a new key and assigns them to k. */
 bool vault_key_init_settings(struct vault_work *w, struct vault_key *k, json_t *settings);
+/* False for a key that was imported into Vault without allow_rotation, and then restored here. */
+bool vault_key_may_rotate(const struct vault_key *k);
 /* Generates the next version and saves the key. */
 bool vault_key_rotate(struct vault_work *w, struct vault_key *k);
 /* Rotates the key if its latest version is too old or has performed too many encryptions. */
