@@ -116,6 +116,8 @@ class GrpcTest(unittest.TestCase):
         self.refused(bad, "the key is empty", self.configs.Get)
         self.refused(bad, "not JSON", self.configs.Set, key="c", type="json",
                      value=b'1,"change_log":"x"')
+        self.refused(bad, "too many values", self.configs.Set, key="c", type="json",
+                     value=json.dumps([0] * 300000).encode())
         self.refused(bad, "type", self.configs.Set, key="c", type="colour", value=b"1")
         self.refused(bad, "not UTF-8", self.configs.Set, key="c", type="string", value=b"\xff")
         self.refused(bad, "JSON object", self.secrets.Set, path="c", data="[]")

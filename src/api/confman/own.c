@@ -2,6 +2,7 @@
 #include "api/confman/confman.h"
 #include "api/confman/response.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "wire/jdoc/jdoc.h"
 #include "wire/json/json.h"
 #include "wire/protobuf/confman_pb.h"
@@ -60,14 +61,15 @@ static enum err refuse(struct request_builder *m, const char *detail)
     return ERR_BAD_REQUEST;
 }
 
-/* True if `text` is exactly one JSON value. The text is copied into a REST request body, where
- * anything more could inject additional fields. */
-static bool is_json(struct request_builder *m, struct span text, bool object)
+/* Returns NULL if `text` is exactly one JSON value, and otherwise the reason. The text is copied
+ * into a REST request body, where anything more could inject additional fields. */
+static const char *json_error(struct request_builder *m, struct span text, bool object)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;
-    return jdoc_read(text, m->arena, &doc, &fault) == ERR_OK &&
-           (!object || doc->type == JDOC_OBJECT);
+    if (jdoc_read(text, m->arena, &doc, &fault) != ERR_OK)
+        return fault.why;
+    return !object || doc->type == JDOC_OBJECT ? NULL : "it has another type";
 }
 
 static enum err put_value(struct request_builder *m, struct jsonw *w, struct span value,
@@ -87,10 +89,12 @@ static enum err put_value(struct request_builder *m, struct jsonw *w, struct spa
         buf_close(&b);
     } else if (!span_is(type, "number") && !span_is(type, "boolean") && !span_is(type, "json")) {
         return refuse(m, "type: must be string, number, boolean, json or bytes");
-    } else if (is_json(m, value, false)) {
-        jsonw_raw(w, value);
     } else {
-        return refuse(m, "value: is not JSON, as its type says");
+        const char *why = json_error(m, value, false);
+        if (why)
+            return refuse(m,
+                          arena_format(m->arena, "value: is not JSON that can be stored: %s", why));
+        jsonw_raw(w, value);
     }
     jsonw_put_text(w, "type", text ? SPAN("string") : type.len ? type : SPAN("bytes"));
     return ERR_OK;
@@ -208,8 +212,9 @@ static enum err set_secret(struct request_builder *m, struct span message)
     add_text_param(m, "namespace", r.namespace);
     add_text_param(m, "reason", r.reason);
     add_number_param(m, "version", r.has_if_version, r.if_version);
-    if (!is_json(m, r.data, true))
-        return refuse(m, "data: must be a JSON object");
+    const char *why = json_error(m, r.data, true);
+    if (why)
+        return refuse(m, arena_format(m->arena, "data: must be a JSON object: %s", why));
     buf_text(&m->body, "{\"data\":");
     buf_span(&m->body, r.data);
     buf_text(&m->body, "}");
