@@ -809,7 +809,7 @@ static bool unconfirmed(struct waiter *t)
 static enum err confirm(struct waiter *t)
 {
     struct call *call = call_of(t);
-    return call->conn && !call->ended ? login_recheck_credential(call) : ERR_DEADLINE;
+    return call->conn && !call->ended ? login_recheck_credential(call) : ERR_REQUEST_CANCELED;
 }
 
 static const struct waiter_ops waiter_ops = { .replied = on_replied,
