@@ -141,6 +141,11 @@ static void check_still_referenced(struct validator *c, struct span key, struct 
         dangling_find_references(&c->dangling, kind, environment, name);
     else if (!dangling_check_removed_rules(&c->dangling, environment, kv_value(now), after))
         add_error(c, ERR_REFERENCE_LIMIT, &f);
+    if (c->err == ERR_OK && dangling_search_is_incomplete(&c->dangling)) {
+        f.message = SPAN("the deleted keys have too many references to check: delete the "
+                         "referring keys first, or use force=true");
+        add_error(c, ERR_REFERENCE_LIMIT, &f);
+    }
 }
 
 static void add_limit_error(struct validator *c)

@@ -268,6 +268,8 @@ void dangling_find_references(struct dangling_refs_search *m, enum reference_kin
  * to check in all environments. */
 bool dangling_check_removed_rules(struct dangling_refs_search *m, struct span environment,
                                   struct span before, struct span after);
+/* True if the search has reached its limit, and may have missed references. */
+bool dangling_search_is_incomplete(const struct dangling_refs_search *m);
 /* Fills in the error for a dangling reference. It names the referring key only if the caller is
  * allowed to read that key. */
 void dangling_build_error(const struct config_callbacks *world, enum reference_kind kind,

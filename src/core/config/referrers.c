@@ -5,7 +5,7 @@
 #include "core/flag/flag.h"
 
 enum {
-    REFERRERS_EXAMINED_MAX = 10000, /* referring keys examined per request */
+    REFERRERS_EXAMINED_MAX = 250000, /* referring keys examined per request */
     /* Limit on the number of shared flag rules that one write removes, multiplied by the number of
      * environments. */
     RULE_CHECKS_MAX = 100000,
@@ -192,6 +192,11 @@ void dangling_find_references(struct dangling_refs_search *m, enum reference_kin
         if (!span_equal(heir, environment))
             check_environment(&t, heir);
     }
+}
+
+bool dangling_search_is_incomplete(const struct dangling_refs_search *m)
+{
+    return m->looked > REFERRERS_EXAMINED_MAX;
 }
 
 bool dangling_check_removed_rules(struct dangling_refs_search *m, struct span environment,
