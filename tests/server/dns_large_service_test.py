@@ -1,11 +1,11 @@
-"""DNS lookups by tag in a service with more instances than one answer considers."""
+"""DNS lookups that match few instances of a large service."""
 import socket
 
 import dns.message
 import dns.rcode
 
 from lib.discovery import SECONDS, DiscoveryTest
-from lib.dns_client import HOST, addresses
+from lib.dns_client import HOST, addresses, ask
 
 
 class LargeServiceTest(DiscoveryTest):
@@ -25,3 +25,8 @@ class LargeServiceTest(DiscoveryTest):
             answers = [dns.message.from_wire(link.recv(4096)) for _ in cases]
         self.assertEqual({a.id: (a.rcode(), addresses(a)) for a in answers},
                          {i: case[1:] for i, case in enumerate(cases)})
+
+        self.must("POST", "/v1/register", dict(service="web", host="fd00::1", port=1))
+        for _ in range(30):
+            self.assertEqual(addresses(ask(self.dns_port, "web.service.consul", "AAAA")),
+                             ["fd00::1"])

@@ -45,7 +45,7 @@ enum {
     /* Maximum number of registrations that are parsed for one response, to find tagged addresses
      * such as lan_ipv6. */
     ZONE_TAGGED_MAX = 1000,
-    ZONE_SCAN_MAX = 10000, /* matching instances considered for one response */
+    ZONE_SCAN_MAX = 10000, /* after this many instances, no more SRV targets are looked up */
 };
 
 struct dns_zone;

@@ -14,7 +14,6 @@ struct walk {
     const struct catalog_list *list;
     struct span tag; /* only instances with this tag are visited; empty for all */
     uint32_t at, step, left;
-    uint32_t matched;          /* at most ZONE_SCAN_MAX */
     enum catalog_status worst; /* the worst status to include */
     const struct prepared_query
         *query; /* visit only the instances that this prepared query selects; may be NULL */
@@ -53,16 +52,14 @@ static void walk_open(struct dns_lookup *l, const struct catalog_service *s, str
 
 static const struct catalog_instance *walk_next(struct walk *w)
 {
-    while (w->left > 0 && w->matched < ZONE_SCAN_MAX) {
+    while (w->left > 0) {
         const struct catalog_instance *i = w->list->items[w->at];
         w->left--;
         w->at += w->step;
         w->at -= w->at >= w->list->n ? w->list->n : 0;
         if (matches_tag(i, w->tag, &w->last_miss) && catalog_instance_status(i) <= w->worst &&
-            (!w->query || prepared_query_matches_instance(w->query, i, w->scratch))) {
-            w->matched++;
+            (!w->query || prepared_query_matches_instance(w->query, i, w->scratch)))
             return i;
-        }
     }
     return NULL;
 }
