@@ -187,7 +187,7 @@ static struct span encode_backup(struct vault_work *w, const struct vault_key *k
  * updated backup_info already. Writing it again would make n concurrent backups retry n times. */
 static bool is_recorded_by_concurrent_backup(struct vault_work *w, const struct vault_key *k)
 {
-    enum { CONCURRENT_MS = 10000 };
+    enum { CONCURRENT_MS = 60000 };
     json_t *info = json_object_get(k->settings, "backup_info");
     return w->pipeline.conflicts && jsonr_get_integer(info, "version") == k->latest &&
            strcmp(jsonr_get_string(info, "time"),

@@ -21,9 +21,10 @@ static bool open(struct node *n)
     struct vault_state *s = n->state.vault = mem_zero(&n->alloc, sizeof(*s));
     s->prng.state = loop_random();
     token_counts_open(&s->tokens, &n->alloc, loop_random());
+    /* Backups convert their keys one at a time, so that their writes rarely conflict. */
     for (size_t lane = 0; lane < VAULT_LANES; lane++)
         s->lanes[lane] = thread_pool_open(&n->alloc, n->loop, "confman-vault", THREAD_NORMAL,
-                                          VAULT_LANE_THREADS);
+                                          lane == VAULT_LANE_CONVERT ? 1 : VAULT_LANE_THREADS);
     buf_open(&s->swept, &n->alloc);
     arena_open_small(&s->mounts_arena, &n->alloc);
     map_open(&s->role_ids, &n->alloc);
