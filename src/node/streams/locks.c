@@ -655,17 +655,27 @@ void locks_on_state_replaced(struct node *n)
 
 void locks_resume_ready_waiters(struct node *n)
 {
+    enum { STEP_US = 10000 };
     struct locks *all = &n->state.streams->locks;
+    if (!all->due)
+        return;
+    int64_t until_us = loop_clock_us() + STEP_US;
     size_t count = 0;
     for (struct contender *l = all->due; l; l = l->due_next)
         count++;
     /* An observer with a full queue is requeued for a later iteration. */
     for (; count > 0 && all->due; count--) {
         struct contender *l = all->due;
+        bool is_blocked = l->step == STEP_OBSERVE && !admit_stream_has_space(l->call);
         remove_from_due(all, l);
         if (l->step == STEP_OBSERVE)
             observe(l);
         else
             acquire_or_wait(l);
+        /* Blocked observers alone must not keep the event loop running. */
+        if (!is_blocked && loop_clock_us() >= until_us) {
+            node_request_loop_iteration(n);
+            return;
+        }
     }
 }
