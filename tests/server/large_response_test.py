@@ -69,19 +69,19 @@ class LargeResponseTest(DiscoveryTest):
             request.connection.close()
         wait_until(lambda: self.metric("confman_answer_bytes") == 0, 60, "the memory is free")
 
-    def test_json_watchers_of_large_values_take_turns_and_miss_nothing(self):
+    def test_json_watchers_share_only_equal_messages(self):
         streams = []
-        for keys in 20 * [self.KEYS, {"key": b64("k/a")}]:
-            link = self.send("POST", "/v3/watch", {"create_request": keys}).connection
+        for i in range(24):
+            watch = dict(self.KEYS, watch_id=1 + i // 8, prev_kv=bool(i % 2))
+            link = self.send("POST", "/v3/watch", {"create_request": watch}).connection
             self.addCleanup(link.close)
-            streams.append(link.getresponse())
-            self.assertTrue(json.loads(streams[-1].readline())["result"]["created"])
-        values = [self.VALUES[0], b"small", self.VALUES[1]]
-        for value in values:
+            streams.append((watch, link.getresponse()))
+            self.assertTrue(json.loads(streams[-1][1].readline())["result"]["created"])
+        for n, value in enumerate([self.VALUES[0], b"small", self.VALUES[1]]):
             self.put_raw({"k/a": value})
-        for stream in streams:
-            events = []
-            while len(events) < len(values):
-                events += json.loads(stream.readline())["result"]["events"]
-            self.assertTrue([e["kv"]["value"] for e in events] == list(map(b64, values)))
-        self.assertGreater(self.metric("confman_watch_fell_behind_total"), 0)
+            for watch, stream in streams:
+                result = json.loads(stream.readline())["result"]
+                event, = result["events"]
+                self.assertEqual((int(result["watch_id"]), "prev_kv" in event),
+                                 (watch["watch_id"], watch["prev_kv"] and n > 0))
+                self.assertTrue(event["kv"]["value"] == b64(value))

@@ -46,7 +46,7 @@ struct buf *call_gateway_message_begin(struct call *call)
     return &call_gateway(call)->message;
 }
 
-static void send_line(struct call *call)
+static void send_text(struct call *call, struct span text)
 {
     static const struct http_header headers[] = {
         { { (const uint8_t *)"content-type", 12 }, { (const uint8_t *)"application/json", 16 } },
@@ -55,19 +55,62 @@ static void send_line(struct call *call)
     struct gate *g = call_gateway(call);
     if (!call->begun)
         call_begin_text_stream(call, headers, 2);
-    call_send_text(call, buf_all(&g->text));
+    call_send_text(call, text);
     buf_shrink(&g->text, KEEP_BYTES);
     buf_shrink(&g->message, KEEP_BYTES);
+}
+
+static void send_line(struct call *call)
+{
+    send_text(call, buf_all(&call_gateway(call)->text));
+}
+
+/* Returns a stream's message as a line of JSON. A change often sends the same message to many
+ * streams, so the latest conversions are kept until the end of the loop iteration. */
+static struct span convert_stream_message(struct call *call, struct span message)
+{
+    struct gateway_cache *cache = &call->node->state.serve->gateway_cache;
+    struct gateway_conversion *c = cache->items;
+    for (; c < cache->items + GATEWAY_CACHE_ITEMS; c++)
+        if (c->method == call->method && span_equal(buf_all(&c->message), message))
+            return buf_all(&c->line);
+    c = &cache->items[cache->added++ % GATEWAY_CACHE_ITEMS];
+    if (!c->method) {
+        buf_open(&c->message, &call->node->alloc);
+        buf_open(&c->line, &call->node->alloc);
+    }
+    c->method = call->method;
+    buf_reset(&c->message);
+    buf_span(&c->message, message);
+    buf_reset(&c->line);
+    gateway_write(call->method, message, &c->line);
+    buf_u8(&c->line, '\n');
+    return buf_all(&c->line);
+}
+
+void call_gateway_clear_cache(struct node *n)
+{
+    struct gateway_cache *cache = &n->state.serve->gateway_cache;
+    for (size_t i = 0; i < cache->added && i < GATEWAY_CACHE_ITEMS; i++) {
+        buf_close(&cache->items[i].message);
+        buf_close(&cache->items[i].line);
+        cache->items[i].method = NULL;
+    }
+    cache->added = 0;
 }
 
 void call_gateway_message_end(struct call *call)
 {
     struct gate *g = call_gateway(call);
-    gateway_write(call->method, buf_all(&g->message), &g->text);
-    if (!call_is_websocket(call) && gateway_streams(call->method))
-        buf_u8(&g->text, '\n');
-    if (!buffers_response(call))
-        send_line(call);
+    if (buffers_response(call)) {
+        gateway_write(call->method, buf_all(&g->message), &g->text);
+        if (gateway_streams(call->method))
+            buf_u8(&g->text, '\n');
+        return;
+    }
+    struct span line = convert_stream_message(call, buf_all(&g->message));
+    line.len -= call_is_websocket(call); /* A WebSocket message has no newline. */
+    send_text(call, line);
 }
 
 /* Streams the piece if the protocol allows it, and otherwise buffers it until the end. */

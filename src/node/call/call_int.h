@@ -46,6 +46,17 @@ struct share {
     struct conn *first, *last;
 };
 
+enum { GATEWAY_CACHE_ITEMS = 4 };
+
+/* The latest messages that streams of etcd's JSON API have sent in this loop iteration. */
+struct gateway_cache {
+    size_t added;
+    struct gateway_conversion {
+        const struct grpc_method *method; /* NULL if the item is unused */
+        struct buf message, line;
+    } items[GATEWAY_CACHE_ITEMS];
+};
+
 struct serve {
     struct share share;
     struct tls_context *tls;
@@ -96,6 +107,7 @@ struct serve {
     char body_limit[200];  /* error text that states the body size limit */
     struct ws_limits ws_limits, gate_ws_limits;
     struct gateway_access access;
+    struct gateway_cache gateway_cache;
     /* `answering` is the call whose REST response is being encoded. `secret_withheld` is set if the
      * response needs a secret, which may be read only after a read index. The call then waits for a
      * read index and reads again. */
@@ -442,6 +454,7 @@ void call_gateway_send_piece(struct call *call, enum gateway_part part);
 void call_gateway_finish(struct call *call, int code, const char *text);
 /* Continues after a wait: dispatches the next message or ends the call. */
 void call_gateway_resume(struct call *call);
+void call_gateway_clear_cache(struct node *n);
 void call_gateway_free(struct call *call);
 
 /* ---- call_native.c ---- */

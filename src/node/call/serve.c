@@ -157,6 +157,7 @@ static void connections_close(struct node *n)
 {
     struct serve *s = n->state.serve;
     call_free_ended(n);
+    call_gateway_clear_cache(n);
     download_close(n);
     if (s->tls)
         tls_context_close(s->tls);
@@ -189,6 +190,7 @@ static bool connections_run(struct node *n)
     bool more = net_flush(n->state.serve->net);
     n->state.room = n->state.room || conn_any_bytes_sent_this_loop_iteration(n);
     call_free_ended(n);
+    call_gateway_clear_cache(n);
     call_reset_loop_iteration_time_budget(n);
     return more;
 }

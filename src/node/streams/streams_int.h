@@ -33,7 +33,6 @@ struct streams {
     /* The cache of rest_watch_encode_events and call_send_shared_event. Its keys are the addresses
      * of store versions and of texts. It is empty between rounds of events. */
     struct map rest_events;
-    size_t gateway_bytes; /* size of the events that this round has sent through etcd's JSON API */
     /* True if a stream is marked to be ended once the current round of events has been sent. */
     bool some_end;
     struct watch_stream *watches;

@@ -17,10 +17,6 @@ enum { SCHEDULE_DELAY_MS = 1000 };
 /* Schedules are checked in steps, because each stream may have to load its flags into the cache. */
 enum { SCHEDULE_STEP_US = 2000 };
 
-/* The bytes of events that one round of deliveries converts for etcd's JSON API. */
-enum { GATEWAY_ROUND_BYTES = 4 << 20 };
-enum { PAIR_BYTES = 128 }; /* overhead of an encoded key-value pair, with a typical key */
-
 struct watch_stream {
     struct work work;
     struct node *node;
@@ -162,7 +158,7 @@ static void emit_text(void *context, struct span text)
  * each watcher's message. */
 static bool send_deferred(struct watch_stream *s, const struct watch_batch *batch, int64_t revision)
 {
-    enum { DEFER_FROM_BYTES = 1024 };
+    enum { DEFER_FROM_BYTES = 1024, PAIR_BYTES = 128 /* overhead per pair, with a typical key */ };
     size_t bytes = 0;
     for (size_t i = 0; i < batch->n; i++)
         bytes += PAIR_BYTES + batch->changes[i]->now->value_size;
@@ -211,32 +207,13 @@ static void send_message(struct watch_stream *s, const struct watch_batch *batch
     }
 }
 
-/* etcd's JSON API converts each watcher's events separately, which would block the core thread if
- * there are many. Returns false if the batch has to wait for a later round. */
-static bool admit_gateway_events(struct node *n, const struct watch_batch *batch)
-{
-    struct streams *all = n->state.streams;
-    if (all->gateway_bytes >= GATEWAY_ROUND_BYTES) {
-        all->behind.idle = 0;
-        node_request_loop_iteration(n);
-        return false;
-    }
-    for (size_t i = 0; i < batch->n; i++) {
-        const struct kv_change *c = batch->changes[i];
-        all->gateway_bytes += PAIR_BYTES + kv_key(c->now).len + c->now->value_size;
-        all->gateway_bytes += batch->watcher->prev_kv && c->prev ? c->prev->value_size : 0;
-    }
-    return true;
-}
-
 /* Sends as many events as the queue allows. The watcher falls behind for the rest. */
 static void send_events(struct watch_stream *s, const struct watch_batch *batch,
                         struct etcd_events *alike)
 {
     struct node *n = s->node;
     for (size_t at = 0, count; at < batch->n && !s->ends; at += count) {
-        if (!has_queue_space(s) ||
-            (!at && call_gateway(s->call) && !admit_gateway_events(n, batch))) {
+        if (!has_queue_space(s)) {
             n->metrics.watch_fell_behind += batch->watcher->synced;
             watch_mark_unsynced(n->state.streams->hub, batch->watcher,
                                 batch->changes[at]->now->mod_revision);
@@ -297,10 +274,9 @@ static void end_marked_streams(struct node *n)
     }
 }
 
-static void end_delivery_round(struct node *n)
+static void clear_rest_event_cache(struct node *n)
 {
     struct map *cache = &n->state.streams->rest_events;
-    n->state.streams->gateway_bytes = 0;
     if (!cache->n)
         return;
     map_close(cache);
@@ -316,7 +292,7 @@ void watch_stream_deliver_changes(struct node *n, const struct machine_done *d)
                                &n->apply, &batches, &n_batches);
     for (size_t i = 0; i < n_batches; i++)
         send_events(batches[i].watcher->owner, &batches[i], &alike);
-    end_delivery_round(n);
+    clear_rest_event_cache(n);
     end_marked_streams(n);
 }
 
@@ -509,7 +485,7 @@ static void on_caught_up(struct node *n, struct watcher *w)
 static void on_step_done(struct node *n)
 {
     n->state.streams->alike = (struct etcd_events){ .arena = &n->apply };
-    end_delivery_round(n);
+    clear_rest_event_cache(n);
     end_marked_streams(n);
 }
 
