@@ -392,6 +392,12 @@ long tcp_read(int fd, void *data, size_t len)
     }
 }
 
+bool tcp_has_input(int fd)
+{
+    char byte;
+    return recv(fd, &byte, 1, MSG_PEEK | MSG_DONTWAIT) > 0;
+}
+
 long tcp_write(int fd, struct span data)
 {
     for (;;) {

@@ -82,6 +82,7 @@ enum { TCP_AGAIN = -1, TCP_GONE = -2 };
 /* Bytes moved; 0 from read: the peer has ended; TCP_AGAIN: not now; TCP_GONE: broken. */
 long tcp_read(int fd, void *data, size_t len);
 long tcp_write(int fd, struct span data);
+bool tcp_has_input(int fd);                    /* true if tcp_read would return data */
 void tcp_peer(int fd, char out[TCP_PEER_MAX]); /* "127.0.0.1:4711", for the log */
 bool tcp_end(int fd); /* our side: we send no more, and still read; false: it is broken */
 void tcp_close(int fd);

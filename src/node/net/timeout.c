@@ -63,6 +63,14 @@ static void check_http1(struct transport *t, int64_t age)
         time_out(t);
 }
 
+/* A new client is not late if a busy server has yet to read its request. */
+static void check_new(struct transport *t, int64_t age)
+{
+    const struct params *p = t->on->options->params;
+    if (age > p->head_timeout_ms && (age > p->idle_timeout_ms || !tcp_has_input(t->fd)))
+        time_out(t);
+}
+
 static void check_timeouts(struct transport *t, int64_t now)
 {
     const struct params *p = t->on->options->params;
@@ -73,8 +81,8 @@ static void check_timeouts(struct transport *t, int64_t now)
         drop(t);
     else if (t->closing)
         return;
-    else if (t->protocol == PROTOCOL_NEW && age > p->head_timeout_ms)
-        time_out(t);
+    else if (t->protocol == PROTOCOL_NEW)
+        check_new(t, age);
     else if (t->protocol == PROTOCOL_HTTP1)
         check_http1(t, age);
     else if (t->protocol == PROTOCOL_HTTP2)

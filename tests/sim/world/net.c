@@ -569,6 +569,13 @@ long tcp_read(int fd, void *data, size_t len)
     return (long)n;
 }
 
+/* No time passes while a simulated node works, so it never falls behind on its input. */
+bool tcp_has_input(int fd)
+{
+    (void)fd;
+    return false;
+}
+
 long tcp_write(int fd, struct span data)
 {
     struct sock *s = sock_of(fd);
