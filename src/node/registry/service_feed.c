@@ -20,6 +20,9 @@ enum {
     /* Interval between attempts to send a service's full state to the subscribers that wait for
      * it. */
     FEED_RETRY_MS = 20,
+    /* New subscribers of a service with this many instances wait for the end of the loop iteration,
+     * so that those which arrive together share one encoding of its state. */
+    FEED_LARGE_INSTANCES = 100,
 };
 
 struct push_feed {
@@ -219,14 +222,17 @@ static void refresh_due_feeds(struct node *n)
     }
 }
 
+/* The time budget starts after the first subscriber, so that others can share its encoded state
+ * before a write outdates it. */
 static void continue_pass(struct node *n)
 {
     struct service_feeds *all = feeds_of(n);
-    int64_t began_us = loop_clock_us();
+    int64_t until_us = 0;
     do {
         all->unexamined--;
         try_to_catch_up(n, all->first_behind);
-    } while (all->unexamined && all->first_behind && loop_clock_us() - began_us < FEED_BUDGET_US);
+        until_us = until_us ? until_us : loop_clock_us() + FEED_BUDGET_US;
+    } while (all->unexamined && all->first_behind && loop_clock_us() < until_us);
 }
 
 bool service_feeds_send_updates_step(struct node *n)
@@ -393,7 +399,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     s->n++;
     push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
     fall_behind(n, u);
-    if (call_event_loop_budget_is_spent(n))
+    if (f->told.n >= FEED_LARGE_INSTANCES || call_event_loop_budget_is_spent(n))
         begin_pass(n);
     else
         try_to_catch_up(n, u);
