@@ -69,6 +69,16 @@ def test_a_restore_keeps_or_refuses_restrictions():
 
 
 @confman_only
+def test_a_restore_warns_that_it_omits_a_certificate_chain():
+    with contextlib.closing(Confman()) as vault:
+        create_key(vault)
+        backup = read_backup(vault, "k")
+        backup["policy"]["keys"]["1"]["certificate_chain"] = ["AAAA"]
+        answer = vault.write("transit/restore/copy", backup=b64(json.dumps(backup)))
+        assert "certificate chain of version 1" in answer["warnings"][0]
+
+
+@confman_only
 def test_a_backup_above_the_request_limit_has_a_warning():
     with contextlib.closing(Confman(args=["--request-bytes-max", "16384"])) as vault:
         create_key(vault)

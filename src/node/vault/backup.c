@@ -302,6 +302,9 @@ static bool restore_version(struct vault_work *w, struct vault_key *k, int64_t n
     if (jsonr_get_bool(k->settings, "convergent_encryption") &&
         jsonr_get_integer(entry, "convergent_version") != CONVERGENT_VERSION)
         return VAULT_BAD(w, "only version 3 of convergent encryption is offered here");
+    if (json_array_size(json_object_get(entry, "certificate_chain")))
+        vault_warn(w, VAULT_TEXT(w, "The certificate chain of version %lld was not restored.",
+                                 (long long)number));
     return vault_key_add_version(w, k, number, created_s * 1000, &m);
 }
 
