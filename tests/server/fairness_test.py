@@ -6,6 +6,7 @@ import contextlib
 import http.client
 import itertools
 import json
+import signal
 import socket
 import struct
 import threading
@@ -39,8 +40,8 @@ def register(node, *numbers):
 class Connection:
     """A client that sends everything in one write, and reads only when it is asked to."""
 
-    def __init__(self, node):
-        self.socket = socket.create_connection(("127.0.0.1", node.port), 120)
+    def __init__(self, node, host="127.0.0.1"):
+        self.socket = socket.create_connection(("127.0.0.1", node.port), 120, (host, 0))
         self.stream = self.socket.makefile("rb")
 
     def close(self):
@@ -100,6 +101,29 @@ def head(path):
     fields = ((b":method", b"HEAD"), (b":scheme", b"http"), (b":path", path.encode()),
               (b":authority", b"localhost"))
     return b"".join(http2.literal(*f) for f in fields), None
+
+
+@confman_only
+@pytest.mark.check
+def test_a_host_with_many_connections_does_not_delay_another():
+    def stream(method, path, **body):
+        fields = ((b":method", method), (b":scheme", b"http"), (b":path", path),
+                  (b":authority", b"localhost"), (b"content-type", b"application/json"))
+        return b"".join(http2.literal(*f) for f in fields), json.dumps(body).encode()
+
+    costly = stream(b"POST", b"/v1/schemas/x", schema=dict(pattern="^(x+)+$"), value="x" * 40 + "!")
+    put = stream(b"PUT", b"/v1/config/done", value=1)
+    loads = [("127.0.0.1", 12)] * 8 + [("127.0.0.2", 20)]
+    with Node() as node, contextlib.ExitStack() as stack:
+        node.process.send_signal(signal.SIGSTOP)
+        clients = [stack.enter_context(contextlib.closing(Connection(node, host)))
+                   for host, _ in loads]
+        for client, (_, count) in zip(clients, loads):
+            client.send_streams([costly] * count + [put])
+        node.process.send_signal(signal.SIGCONT)
+        versions = [json.loads(client.bodies(count + 1)[-1])["version"]
+                    for client, (_, count) in zip(clients, loads)]
+    assert versions[-1] < len(loads), "the other host finished last"
 
 
 @confman_only

@@ -514,8 +514,7 @@ static struct span user_of(const struct call *call)
                                            : login_connection_user(call);
 }
 
-/* Identifies the call's user or, if there is none, its host. */
-static uint64_t owner_of(const struct call *call)
+uint64_t admit_hash_user_or_host(const struct call *call)
 {
     struct span user = user_of(call);
     const char *peer = call->from ? call->from->peer : "", *port = strrchr(peer, ':');
@@ -589,7 +588,7 @@ enum err admit_reserve_memory(struct call *call, size_t bytes)
         return ERR_ANSWER_TOO_LARGE;
     }
     if (!call->answer_bytes)
-        call->answer_owner = owner_of(call);
+        call->answer_owner = admit_hash_user_or_host(call);
     if (s->answer_bytes + bytes > s->answer_bytes_max || exceeds_share(call, bytes)) {
         admit_count_refusal(call);
         begin_eviction(call);

@@ -35,15 +35,20 @@ enum {
     DESCRIPTORS_KEPT = 128, /* reserved for files, peers and other non-client use */
 };
 
+enum { SHARE_QUEUES = 61 };
+
 /* The state for limiting how long one event loop iteration spends on requests (share.c). */
 struct share {
     int64_t ends_us; /* when the time runs out; 0 before the iteration's first request */
     bool spent;
     bool timers_began; /* a request's timer has fired in this iteration */
     unsigned etcd_calls;
-    /* Round-robin queue of the connections that have calls postponed to a later event loop
-     * iteration. */
-    struct conn *first, *last;
+    /* Round-robin queues of the connections that have calls postponed to a later event loop
+     * iteration. The caller's hash selects the queue. */
+    struct share_queue {
+        struct conn *first, *last;
+    } queues[SHARE_QUEUES];
+    size_t n_conns, current_queue;
 };
 
 enum { GATEWAY_CACHE_ITEMS = 4 };

@@ -2,7 +2,9 @@
  *
  * One read from a socket, or one read index, can release hundreds of costly requests. Once an
  * iteration has spent its share on them, further calls are postponed. Each connection keeps its
- * postponed calls in order, and the connections take turns, one call at a time. */
+ * postponed calls in order, and the connections take turns, one call at a time. Callers take turns
+ * too, so that one with hundreds of connections does not delay the others. A caller is a user, or a
+ * host if the call is not authenticated yet. */
 #include "base/check.h"
 #include "node/call/call_int.h"
 
@@ -18,6 +20,7 @@ struct postponed {
     struct call *call;
     void (*resume)(struct call *call, enum err e);
     enum err e;
+    struct share_queue *queue; /* the connection waits there while this is its first call */
 };
 
 void call_reset_loop_iteration_time_budget(struct node *n)
@@ -59,9 +62,32 @@ inline bool call_must_yield_to_event_loop(struct call *call)
 
 static void join_turns(struct share *s, struct conn *c)
 {
+    struct share_queue *q = c->postponed->queue;
     c->next_turn = NULL;
-    *(s->first ? &s->last->next_turn : &s->first) = c;
-    s->last = c;
+    *(q->first ? &q->last->next_turn : &q->first) = c;
+    q->last = c;
+    s->n_conns++;
+}
+
+static void leave_turns(struct share *s, struct conn *c)
+{
+    struct share_queue *q = c->postponed->queue;
+    struct conn *before = NULL;
+    for (struct conn *at = q->first; at != c; at = at->next_turn)
+        before = at;
+    *(before ? &before->next_turn : &q->first) = c->next_turn;
+    if (q->last == c)
+        q->last = before;
+    s->n_conns--;
+}
+
+static struct conn *next_conn(struct share *s)
+{
+    CHECK(s->n_conns > 0);
+    do
+        s->current_queue = (s->current_queue + 1) % SHARE_QUEUES;
+    while (!s->queues[s->current_queue].first);
+    return s->queues[s->current_queue].first;
 }
 
 void call_postpone_behind_other_calls_on_conn(struct call *call,
@@ -70,13 +96,15 @@ void call_postpone_behind_other_calls_on_conn(struct call *call,
 {
     struct node *n = call->node;
     struct conn *c = call->conn;
+    struct share *s = &n->state.serve->share;
     struct postponed *p = mem_alloc(&n->alloc, sizeof(*p));
     *p = (struct postponed){ .call = call, .resume = resume, .e = e };
+    p->queue = &s->queues[admit_hash_user_or_host(call) % SHARE_QUEUES];
     call_hold(call);
-    if (!c->postponed)
-        join_turns(&n->state.serve->share, c);
     *(c->postponed ? &c->last_postponed->next : &c->postponed) = p;
     c->last_postponed = p;
+    if (c->postponed == p)
+        join_turns(s, c);
     node_request_loop_iteration(n);
 }
 
@@ -107,35 +135,28 @@ static struct postponed pop_postponed(struct conn *c)
 bool call_resume_postponed_calls_step(struct node *n)
 {
     struct share *s = &n->state.serve->share;
-    if (!s->first)
+    if (!s->n_conns)
         return false;
     /* Start a new time budget for the postponed calls, so that new requests cannot starve them. */
     begin_share(n);
     do {
-        struct conn *c = s->first;
+        struct conn *c = next_conn(s);
+        leave_turns(s, c);
         struct postponed p = pop_postponed(c);
-        s->first = c->next_turn;
         if (c->postponed)
             join_turns(s, c);
         if (!call_release_hold(p.call))
             continue;
         p.resume(p.call, p.e);
         conn_close_if_half_closed_and_waiting(c);
-    } while (s->first && !call_event_loop_budget_is_spent(n));
+    } while (s->n_conns && !call_event_loop_budget_is_spent(n));
     return true; /* The calls may have queued proposals or reads for the next iteration. */
 }
 
 void conn_drop_postponed_calls(struct conn *c)
 {
-    struct share *s = &c->node->state.serve->share;
-    struct conn *before = NULL;
-    if (!c->postponed)
-        return;
-    for (struct conn *at = s->first; at != c; at = at->next_turn)
-        before = at;
-    *(before ? &before->next_turn : &s->first) = c->next_turn;
-    if (s->last == c)
-        s->last = before;
+    if (c->postponed)
+        leave_turns(&c->node->state.serve->share, c);
     while (c->postponed) {
         bool open = call_release_hold(pop_postponed(c).call);
         CHECK(!open);
