@@ -326,6 +326,18 @@ static void skip_user(struct import *im, const char *path)
     report_skipped(im, path, "Vault does not give out passwords");
 }
 
+static void report_certificate_chains(struct import *im, const char *path, json_t *key)
+{
+    const char *number;
+    json_t *version;
+    json_object_foreach(json_object_get(key, "keys"), number, version)
+    {
+        if (jsonr_get_string(version, "certificate_chain")[0])
+            report_skipped(im, TEXT(im, "%s: certificate chain of version %s", path, number),
+                           "confman does not store certificate chains");
+    }
+}
+
 static void copy_key(struct import *im, const char *path)
 {
     const char *name = strrchr(path, '/') + 1;
@@ -339,6 +351,7 @@ static void copy_key(struct import *im, const char *path)
                              : read_or_skip(im, TEXT(im, "%sbackup/%s", im->mount, name));
         if (json_object_set_new(backup, "force", json_boolean(here)) == 0)
             store(im, "transit keys", TEXT(im, "%srestore/%s", im->mount, name), backup, !here);
+        report_certificate_chains(im, path, there);
     } else if (there) {
         report_skipped(
             im, path, "Vault gives out a key only if it has exportable and allow_plaintext_backup");
