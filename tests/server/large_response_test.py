@@ -1,6 +1,8 @@
 """Costly responses are built on worker threads, and equal the ordinary ones."""
 import json
 
+import pytest
+
 from lib.discovery import DiscoveryTest, b64
 from lib.node import wait_until
 from lib.threads import thread_names
@@ -85,3 +87,20 @@ class LargeResponseTest(DiscoveryTest):
                 self.assertEqual((int(result["watch_id"]), "prev_kv" in event),
                                  (watch["watch_id"], watch["prev_kv"] and n > 0))
                 self.assertTrue(event["kv"]["value"] == b64(value))
+
+    @pytest.mark.check
+    def test_a_large_change_reaches_many_streams_over_several_iterations(self):
+        streams = []
+        for path in 30 * ["watch?prefix=a", "watch?key=a", "subscribe?prefix=a"]:
+            link = self.send("GET", "/v1/" + path).connection
+            self.addCleanup(link.close)
+            streams.append(link.getresponse())
+        self.must("PUT", "/v1/config/a", dict(value="large" * 280000))
+        self.assertGreater(self.metric("confman_watch_fell_behind_total") +
+                           self.metric("confman_push_fell_behind_total"), 0)
+        self.must("PUT", "/v1/config/a", dict(value="last"))
+        for stream in streams:
+            text = b""
+            while b'"last"' not in text:
+                text += next(stream)
+            self.assertEqual(text.count(b"large"), 280000)

@@ -68,6 +68,9 @@ bool admit_stream_has_space(struct call *call);
 /* Like admit_stream_has_space, but also needs the queue to be half empty, so that a lagging stream
  * does not pause and resume for every message. */
 bool admit_stream_has_drained(struct call *call);
+/* Call at the end of each event loop iteration. Returns true if streams were paused because the
+ * iteration had queued too much, and can now continue. */
+bool admit_end_stream_iteration(struct node *n);
 /* True if there is memory to send a new client its initial state. */
 bool admit_has_space_for_new_stream(const struct node *n);
 /* Records the size of a push stream's queue, after a message was added to it. */

@@ -16,6 +16,9 @@ enum { INITIAL_STATE_PERCENT = 100, FULL_STATE_PERCENT = 150, CHANGES_PERCENT = 
 /* While memory is short, a client must empty its send queue within this time or its stream is
  * aborted, even if the client is still reading. */
 enum { STREAM_DRAIN_S = 60 };
+/* How much the send queues may grow in one event loop iteration. Copying a large change to hundreds
+ * of streams at once would otherwise block the core thread long enough to cause an election. */
+enum { ITERATION_GROWTH_BYTES = 64 << 20 };
 
 /* True if the send queues use at most `percent` of --queue-bytes-max. Other network memory
  * (non_queue_bytes) does not count, because it could keep the streams paused forever. It is
@@ -39,6 +42,24 @@ size_t admit_get_stream_queue_limit_bytes(const struct node *n)
                                                               : 1;
 }
 
+static bool queues_have_grown_too_fast(struct serve *s)
+{
+    size_t used = net_memory_used_bytes(s->net);
+    if (!s->iteration_queue_limit)
+        s->iteration_queue_limit = used + ITERATION_GROWTH_BYTES;
+    s->streams_paused |= used >= s->iteration_queue_limit;
+    return s->streams_paused;
+}
+
+bool admit_end_stream_iteration(struct node *n)
+{
+    struct serve *s = n->state.serve;
+    bool paused = s->streams_paused;
+    s->iteration_queue_limit = 0;
+    s->streams_paused = false;
+    return paused;
+}
+
 inline bool admit_stream_has_space(struct call *call)
 {
     size_t queued = call_queued_bytes(call), limit = admit_get_stream_queue_limit_bytes(call->node);
@@ -46,7 +67,7 @@ inline bool admit_stream_has_space(struct call *call)
         call->pushes = call->conn->pushes = true;
     if (!queued)
         call->queue_peak_bytes = call->undrained_s = 0;
-    return queued < limit &&
+    return queued < limit && !queues_have_grown_too_fast(call->node->state.serve) &&
            (limit > 1 || queues_are_below(call->node->state.serve, percent_for(call)));
 }
 

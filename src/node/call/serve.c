@@ -189,6 +189,8 @@ static bool connections_run(struct node *n)
 {
     bool more = net_flush(n->state.serve->net);
     n->state.room = n->state.room || conn_any_bytes_sent_this_loop_iteration(n);
+    if (admit_end_stream_iteration(n))
+        more = n->state.room = true;
     call_free_ended(n);
     call_gateway_clear_cache(n);
     call_reset_loop_iteration_time_budget(n);
