@@ -1,4 +1,5 @@
 """Costly responses are built on worker threads, and equal the ordinary ones."""
+import itertools
 import json
 
 import pytest
@@ -104,3 +105,14 @@ class LargeResponseTest(DiscoveryTest):
             while b'"last"' not in text:
                 text += next(stream)
             self.assertEqual(text.count(b"large"), 280000)
+
+    @pytest.mark.check
+    def test_a_backlog_above_the_limit_of_one_iteration_is_delivered(self):
+        first = self.must("PUT", "/v1/config/a", dict(value=0))["revision"]
+        for value in [b"%d" % i + b"x" * 1400000 for i in range(50)] + [b"last"]:
+            self.must("PUT", "/v1/config/a", b'{"value":"%s"}' % value)
+        for route in "watch", "subscribe":
+            link = self.send("GET", f"/v1/{route}?prefix=a&revision={first}").connection
+            self.addCleanup(link.close)
+            lines = itertools.takewhile(lambda line: b'"last"' not in line, link.getresponse())
+            self.assertEqual(sum(b"xxxx" in line for line in lines), 50)

@@ -68,6 +68,9 @@ bool admit_stream_has_space(struct call *call);
 /* Like admit_stream_has_space, but also needs the queue to be half empty, so that a lagging stream
  * does not pause and resume for every message. */
 bool admit_stream_has_drained(struct call *call);
+/* False once this loop iteration has queued too much for streams of the call's kind. Code that
+ * sends a change to many streams without a time budget lets them catch up later instead. */
+bool admit_stream_may_grow_now(const struct call *call);
 /* Call at the end of each event loop iteration. Returns true if streams were paused because the
  * iteration had queued too much, and can now continue. */
 bool admit_end_stream_iteration(struct node *n);

@@ -42,24 +42,6 @@ size_t admit_get_stream_queue_limit_bytes(const struct node *n)
                                                               : 1;
 }
 
-static bool queues_have_grown_too_fast(struct serve *s)
-{
-    size_t used = net_memory_used_bytes(s->net);
-    if (!s->iteration_queue_limit)
-        s->iteration_queue_limit = used + ITERATION_GROWTH_BYTES;
-    s->streams_paused |= used >= s->iteration_queue_limit;
-    return s->streams_paused;
-}
-
-bool admit_end_stream_iteration(struct node *n)
-{
-    struct serve *s = n->state.serve;
-    bool paused = s->streams_paused;
-    s->iteration_queue_limit = 0;
-    s->streams_paused = false;
-    return paused;
-}
-
 inline bool admit_stream_has_space(struct call *call)
 {
     size_t queued = call_queued_bytes(call), limit = admit_get_stream_queue_limit_bytes(call->node);
@@ -67,14 +49,35 @@ inline bool admit_stream_has_space(struct call *call)
         call->pushes = call->conn->pushes = true;
     if (!queued)
         call->queue_peak_bytes = call->undrained_s = 0;
-    return queued < limit && !queues_have_grown_too_fast(call->node->state.serve) &&
+    return queued < limit &&
            (limit > 1 || queues_are_below(call->node->state.serve, percent_for(call)));
+}
+
+/* Watches have their own count, so that they and subscriptions cannot starve each other. */
+static size_t *iteration_growth_of(const struct call *call)
+{
+    struct serve *s = call->node->state.serve;
+    return call->watch ? &s->watch_queue_growth : &s->other_queue_growth;
+}
+
+inline bool admit_stream_may_grow_now(const struct call *call)
+{
+    return *iteration_growth_of(call) < ITERATION_GROWTH_BYTES;
+}
+
+bool admit_end_stream_iteration(struct node *n)
+{
+    struct serve *s = n->state.serve;
+    bool paused = s->watch_queue_growth >= ITERATION_GROWTH_BYTES ||
+                  s->other_queue_growth >= ITERATION_GROWTH_BYTES;
+    s->watch_queue_growth = s->other_queue_growth = 0;
+    return paused;
 }
 
 bool admit_stream_has_drained(struct call *call)
 {
     return call_queued_bytes(call) <= (size_t)call->node->params.watch_queue_bytes / 2 &&
-           admit_stream_has_space(call);
+           admit_stream_has_space(call) && admit_stream_may_grow_now(call);
 }
 
 bool admit_has_space_for_new_stream(const struct node *n)
@@ -96,8 +99,10 @@ static size_t own_queued_bytes(const struct call *call)
 inline void admit_record_stream_send_queue_size(struct call *call)
 {
     size_t queued = own_queued_bytes(call);
-    if (queued > call->queue_peak_bytes)
-        call->queue_peak_bytes = queued;
+    if (queued <= call->queue_peak_bytes)
+        return;
+    *iteration_growth_of(call) += queued - call->queue_peak_bytes;
+    call->queue_peak_bytes = queued;
 }
 
 /* Returns the memory that a push stream's send queue holds. That is the queue's peak size, because

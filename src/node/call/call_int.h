@@ -111,10 +111,8 @@ struct serve {
     size_t body_bytes_max; /* request body limit, except for imports */
     char body_limit[200];  /* error text that states the body size limit */
     struct ws_limits ws_limits, gate_ws_limits;
-    /* The network memory at which streams pause for the rest of this loop iteration; 0 until the
-     * first stream asks for space. */
-    size_t iteration_queue_limit;
-    bool streams_paused;
+    /* The bytes by which the send queues of push streams have grown in this loop iteration. */
+    size_t watch_queue_growth, other_queue_growth;
     struct gateway_access access;
     struct gateway_cache gateway_cache;
     /* `answering` is the call whose REST response is being encoded. `secret_withheld` is set if the

@@ -252,6 +252,11 @@ static void read_waves_too(struct subscription *u, int64_t revision)
     fall_behind(u, next < revision ? next : revision);
 }
 
+static bool accepts_changes(const struct subscription *u)
+{
+    return push_has_queue_space(u->stream) && admit_stream_may_grow_now(u->stream->call);
+}
+
 /* Sends each subscriber the changes that apply to its rollout wave. Returns false, and sends
  * nothing, if no rollout affects the view. */
 static bool send_per_subscriber(struct node *n, struct view *v, struct view_changes h)
@@ -274,7 +279,7 @@ static bool send_per_subscriber(struct node *n, struct view *v, struct view_chan
         if (u->resolved) {
             if (text.len && u->known)
                 delivery_due(u->known, w.revision);
-        } else if (text.len && push_has_queue_space(u->stream)) {
+        } else if (text.len && accepts_changes(u)) {
             send_own_changes(u, w.revision, text);
         } else if (text.len) {
             fall_behind(u, w.revision);
@@ -300,7 +305,7 @@ static void send_to_view(struct node *n, struct view *v, const struct watch_batc
     for (struct subscription *u = v->first; u; u = u->next) {
         if (u->behind || u->resolved || u->seen >= revision)
             continue;
-        if (push_has_queue_space(u->stream)) {
+        if (accepts_changes(u)) {
             send_changes(u, revision, buf_all(tail));
         } else {
             fall_behind(u, revision);
@@ -389,7 +394,7 @@ static void send_rollout_history(struct node *n, struct subscription *u,
         rollout_delta_advance_to_next_revision(n, &w, batch->changes + i, end - i, &scratch);
         struct span text =
             rollout_encode_changes_for_client(n, &w, u->view->scope, u->stream->labels, &scratch);
-        if (text.len && !push_has_queue_space(u->stream)) {
+        if (text.len && !accepts_changes(u)) {
             watch_mark_unsynced(n->state.streams->subscriptions->hub, batch->watcher, w.revision);
             break;
         }
@@ -413,7 +418,7 @@ static void send_history(struct node *n, const struct watch_batch *batch)
         end = revision_end(batch, i);
         if (!past->texts[i].len)
             continue;
-        if (!push_has_queue_space(u->stream)) {
+        if (!accepts_changes(u)) {
             watch_mark_unsynced(n->state.streams->subscriptions->hub, batch->watcher, revision);
             return;
         }

@@ -213,7 +213,7 @@ static void send_events(struct watch_stream *s, const struct watch_batch *batch,
 {
     struct node *n = s->node;
     for (size_t at = 0, count; at < batch->n && !s->ends; at += count) {
-        if (!has_queue_space(s)) {
+        if (!has_queue_space(s) || !admit_stream_may_grow_now(s->call)) {
             n->metrics.watch_fell_behind += batch->watcher->synced;
             watch_mark_unsynced(n->state.streams->hub, batch->watcher,
                                 batch->changes[at]->now->mod_revision);
