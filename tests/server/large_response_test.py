@@ -92,13 +92,13 @@ class LargeResponseTest(DiscoveryTest):
     @pytest.mark.check
     def test_a_large_change_reaches_many_streams_over_several_iterations(self):
         streams = []
-        for path in 30 * ["watch?prefix=a", "watch?key=a", "subscribe?prefix=a"]:
+        for path in 27 * ["watch?prefix=a", "watch?key=a", "subscribe?prefix=a", "subscribe?key=a"]:
             link = self.send("GET", "/v1/" + path).connection
             self.addCleanup(link.close)
             streams.append(link.getresponse())
         self.must("PUT", "/v1/config/a", dict(value="large" * 280000))
-        self.assertGreater(self.metric("confman_watch_fell_behind_total") +
-                           self.metric("confman_push_fell_behind_total"), 0)
+        for kind in "watch", "push":
+            self.assertGreater(self.metric(f"confman_{kind}_fell_behind_total"), 0)
         self.must("PUT", "/v1/config/a", dict(value="last"))
         for stream in streams:
             text = b""

@@ -349,28 +349,30 @@ static size_t revision_end(const struct watch_batch *b, size_t from)
     return end;
 }
 
-/* Encodes a batch of past changes. The result is cached, so that all subscribers of the view that
- * receive this batch in the same catch-up step share one encoding. */
-static const struct view_history *encode_history(struct node *n, struct view *v,
-                                                 const struct watch_batch *b)
+/* Encodes the revision that starts at index `from` of a batch of past changes. The result is
+ * cached, so that all subscribers of the view that receive this batch in the same catch-up step
+ * share one encoding. Later revisions wait until a subscriber has space for them. */
+static struct span encode_past_revision(struct node *n, struct view *v, const struct watch_batch *b,
+                                        size_t from)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
-    struct buf *tail = &p->tail;
     struct view_history *past = v->past;
-    if (past && v->past_step == p->step && past->changes == b->changes && past->n == b->n)
-        return past;
-    past = ARENA_NEW(&n->apply, struct view_history);
-    *past = (struct view_history){ b->changes, b->n, ARENA_ARRAY(&n->apply, struct span, b->n) };
-    for (size_t i = 0, end; i < b->n; i = end) {
-        end = revision_end(b, i);
-        buf_shrink(tail, KEEP_BYTES);
-        past->texts[i] = SPAN_NONE;
-        if (push_encode_changes(n->machine.kv, v->scope, b->changes + i, end - i, &n->apply, tail))
-            past->texts[i] = arena_copy(&n->apply, buf_all(tail));
+    if (!past || v->past_step != p->step || past->changes != b->changes || past->n != b->n) {
+        past = v->past = ARENA_NEW(&n->apply, struct view_history);
+        *past = (struct view_history){ .changes = b->changes,
+                                       .n = b->n,
+                                       .texts = ARENA_ARRAY(&n->apply, struct span, b->n) };
+        v->past_step = p->step;
     }
-    v->past = past;
-    v->past_step = p->step;
-    return past;
+    CHECK(from <= past->n_encoded);
+    if (from == past->n_encoded) {
+        past->n_encoded = revision_end(b, from);
+        buf_shrink(&p->tail, KEEP_BYTES);
+        bool any = push_encode_changes(n->machine.kv, v->scope, b->changes + from,
+                                       past->n_encoded - from, &n->apply, &p->tail);
+        past->texts[from] = any ? arena_copy(&n->apply, buf_all(&p->tail)) : SPAN_NONE;
+    }
+    return past->texts[from];
 }
 
 /* Sends past changes to a subscription that a rollout affects. The changes of revision N are
@@ -412,11 +414,11 @@ static void send_history(struct node *n, const struct watch_batch *batch)
         send_rollout_history(n, u, batch);
         return;
     }
-    const struct view_history *past = encode_history(n, u->view, batch);
     for (size_t i = 0, end; i < batch->n; i = end) {
         int64_t revision = batch->changes[i]->now->mod_revision;
         end = revision_end(batch, i);
-        if (!past->texts[i].len)
+        struct span text = encode_past_revision(n, u->view, batch, i);
+        if (!text.len)
             continue;
         if (!accepts_changes(u)) {
             watch_mark_unsynced(n->state.streams->subscriptions->hub, batch->watcher, revision);
@@ -424,7 +426,7 @@ static void send_history(struct node *n, const struct watch_batch *batch)
         }
         if (s->due < revision)
             s->due = revision;
-        send_changes(u, revision, past->texts[i]);
+        send_changes(u, revision, text);
     }
 }
 

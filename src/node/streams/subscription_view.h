@@ -27,6 +27,7 @@ struct view_history {
     /* texts[i] is the encoded message for the revision whose first change is changes[i]. It is
      * empty if there is nothing to send. */
     struct span *texts;
+    size_t n_encoded; /* `texts` covers this many of the changes */
 };
 
 struct subscription {
