@@ -92,7 +92,7 @@ class LargeResponseTest(DiscoveryTest):
     @pytest.mark.check
     def test_a_large_change_reaches_many_streams_over_several_iterations(self):
         streams = []
-        for path in 27 * ["watch?prefix=a", "watch?key=a", "subscribe?prefix=a", "subscribe?key=a"]:
+        for path in 8 * ["watch?prefix=a", "watch?key=a", "subscribe?prefix=a", "subscribe?key=a"]:
             link = self.send("GET", "/v1/" + path).connection
             self.addCleanup(link.close)
             streams.append(link.getresponse())
@@ -109,10 +109,10 @@ class LargeResponseTest(DiscoveryTest):
     @pytest.mark.check
     def test_a_backlog_above_the_limit_of_one_iteration_is_delivered(self):
         first = self.must("PUT", "/v1/config/a", dict(value=0))["revision"]
-        for value in [b"%d" % i + b"x" * 1400000 for i in range(50)] + [b"last"]:
+        for value in [b"%d" % i + b"x" * 1400000 for i in range(15)] + [b"last"]:
             self.must("PUT", "/v1/config/a", b'{"value":"%s"}' % value)
         for route in "watch", "subscribe":
             link = self.send("GET", f"/v1/{route}?prefix=a&revision={first}").connection
             self.addCleanup(link.close)
             lines = itertools.takewhile(lambda line: b'"last"' not in line, link.getresponse())
-            self.assertEqual(sum(b"xxxx" in line for line in lines), 50)
+            self.assertEqual(sum(b"xxxx" in line for line in lines), 15)

@@ -18,7 +18,7 @@ enum { INITIAL_STATE_PERCENT = 100, FULL_STATE_PERCENT = 150, CHANGES_PERCENT = 
 enum { STREAM_DRAIN_S = 60 };
 /* How much the send queues may grow in one event loop iteration. Copying a large change to hundreds
  * of streams at once would otherwise block the core thread long enough to cause an election. */
-enum { ITERATION_GROWTH_BYTES = 64 << 20 };
+enum { ITERATION_GROWTH_BYTES = 16 << 20 };
 
 /* True if the send queues use at most `percent` of --queue-bytes-max. Other network memory
  * (non_queue_bytes) does not count, because it could keep the streams paused forever. It is
