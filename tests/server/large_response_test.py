@@ -92,7 +92,8 @@ class LargeResponseTest(DiscoveryTest):
     @pytest.mark.check
     def test_a_large_change_reaches_many_streams_over_several_iterations(self):
         streams = []
-        for path in 8 * ["watch?prefix=a", "watch?key=a", "subscribe?prefix=a", "subscribe?key=a"]:
+        for path in (8 * ["watch?prefix=a", "watch?key=a"] +
+                     50 * ["subscribe?prefix=a", "subscribe?key=a"]):
             link = self.send("GET", "/v1/" + path).connection
             self.addCleanup(link.close)
             streams.append(link.getresponse())
@@ -107,7 +108,7 @@ class LargeResponseTest(DiscoveryTest):
             self.assertEqual(text.count(b"large"), 280000)
 
     @pytest.mark.check
-    def test_a_backlog_above_the_limit_of_one_iteration_is_delivered(self):
+    def test_a_backlog_of_large_values_is_delivered(self):
         first = self.must("PUT", "/v1/config/a", dict(value=0))["revision"]
         for value in [b"%d" % i + b"x" * 1400000 for i in range(15)] + [b"last"]:
             self.must("PUT", "/v1/config/a", b'{"value":"%s"}' % value)

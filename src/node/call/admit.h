@@ -68,8 +68,10 @@ bool admit_stream_has_space(struct call *call);
 /* Like admit_stream_has_space, but also needs the queue to be half empty, so that a lagging stream
  * does not pause and resume for every message. */
 bool admit_stream_has_drained(struct call *call);
-/* False once this loop iteration has queued too much for streams of the call's kind. Code that
- * sends a change to many streams without a time budget lets them catch up later instead. */
+/* Counts the changes queued for a watch or subscription against this loop iteration's limit. */
+void admit_count_queued_changes(struct call *call, size_t bytes);
+/* False once streams of the call's kind have reached that limit. The stream then catches up in a
+ * later iteration. */
 bool admit_stream_may_grow_now(const struct call *call);
 /* Call at the end of each event loop iteration. Returns true if streams were paused because the
  * iteration had queued too much, and can now continue. */

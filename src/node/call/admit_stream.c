@@ -16,9 +16,10 @@ enum { INITIAL_STATE_PERCENT = 100, FULL_STATE_PERCENT = 150, CHANGES_PERCENT = 
 /* While memory is short, a client must empty its send queue within this time or its stream is
  * aborted, even if the client is still reading. */
 enum { STREAM_DRAIN_S = 60 };
-/* How much the send queues may grow in one event loop iteration. Copying a large change to hundreds
- * of streams at once would otherwise block the core thread long enough to cause an election. */
-enum { ITERATION_GROWTH_BYTES = 16 << 20 };
+/* The bytes of changes that one event loop iteration may queue. Sending a large change to hundreds
+ * of streams at once would otherwise block the core thread long enough to cause an election.
+ * Subscriptions get more, because a revision costs each of them only one copy. */
+enum { WATCH_ITERATION_BYTES = 16 << 20, SUBSCRIPTION_ITERATION_BYTES = 128 << 20 };
 
 /* True if the send queues use at most `percent` of --queue-bytes-max. Other network memory
  * (non_queue_bytes) does not count, because it could keep the streams paused forever. It is
@@ -53,24 +54,25 @@ inline bool admit_stream_has_space(struct call *call)
            (limit > 1 || queues_are_below(call->node->state.serve, percent_for(call)));
 }
 
-/* Watches have their own count, so that they and subscriptions cannot starve each other. */
-static size_t *iteration_growth_of(const struct call *call)
+inline void admit_count_queued_changes(struct call *call, size_t bytes)
 {
     struct serve *s = call->node->state.serve;
-    return call->watch ? &s->watch_queue_growth : &s->other_queue_growth;
+    *(call->watch ? &s->watch_change_bytes : &s->subscription_change_bytes) += bytes;
 }
 
 inline bool admit_stream_may_grow_now(const struct call *call)
 {
-    return *iteration_growth_of(call) < ITERATION_GROWTH_BYTES;
+    const struct serve *s = call->node->state.serve;
+    return call->watch ? s->watch_change_bytes < WATCH_ITERATION_BYTES
+                       : s->subscription_change_bytes < SUBSCRIPTION_ITERATION_BYTES;
 }
 
 bool admit_end_stream_iteration(struct node *n)
 {
     struct serve *s = n->state.serve;
-    bool paused = s->watch_queue_growth >= ITERATION_GROWTH_BYTES ||
-                  s->other_queue_growth >= ITERATION_GROWTH_BYTES;
-    s->watch_queue_growth = s->other_queue_growth = 0;
+    bool paused = s->watch_change_bytes >= WATCH_ITERATION_BYTES ||
+                  s->subscription_change_bytes >= SUBSCRIPTION_ITERATION_BYTES;
+    s->watch_change_bytes = s->subscription_change_bytes = 0;
     return paused;
 }
 
@@ -99,10 +101,8 @@ static size_t own_queued_bytes(const struct call *call)
 inline void admit_record_stream_send_queue_size(struct call *call)
 {
     size_t queued = own_queued_bytes(call);
-    if (queued <= call->queue_peak_bytes)
-        return;
-    *iteration_growth_of(call) += queued - call->queue_peak_bytes;
-    call->queue_peak_bytes = queued;
+    if (queued > call->queue_peak_bytes)
+        call->queue_peak_bytes = queued;
 }
 
 /* Returns the memory that a push stream's send queue holds. That is the queue's peak size, because

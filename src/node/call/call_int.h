@@ -111,8 +111,8 @@ struct serve {
     size_t body_bytes_max; /* request body limit, except for imports */
     char body_limit[200];  /* error text that states the body size limit */
     struct ws_limits ws_limits, gate_ws_limits;
-    /* The bytes by which the send queues of push streams have grown in this loop iteration. */
-    size_t watch_queue_growth, other_queue_growth;
+    /* The changes that this loop iteration has queued for watches and for subscriptions. */
+    size_t watch_change_bytes, subscription_change_bytes;
     struct gateway_access access;
     struct gateway_cache gateway_cache;
     /* `answering` is the call whose REST response is being encoded. `secret_withheld` is set if the

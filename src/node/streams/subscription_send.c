@@ -22,6 +22,7 @@ static void send_changes(struct subscription *u, int64_t revision, struct span t
 {
     struct buf *b = subscription_begin_message(u, PUSH_CHANGES);
     push_send_message(u->stream, PUSH_CHANGES, u->id ? 0 : revision, buf_all(b), tail);
+    admit_count_queued_changes(u->stream->call, tail.len);
     u->seen = revision;
     u->stream->call->node->metrics.push_changes++;
     if (u->view->scope->kind == DELIVERY_FLAGS)
@@ -381,6 +382,7 @@ static struct span encode_past_revision(struct node *n, struct view *v, const st
 static void send_rollout_history(struct node *n, struct subscription *u,
                                  const struct watch_batch *batch)
 {
+    enum { ENCODING_COST = 7 }; /* of a byte that is encoded for one subscriber, in copied bytes */
     int64_t from = batch->changes[0]->now->mod_revision - 1;
     struct arena scratch;
     size_t i = 0;
@@ -402,6 +404,7 @@ static void send_rollout_history(struct node *n, struct subscription *u,
         }
         if (text.len)
             send_own_changes(u, w.revision, text);
+        admit_count_queued_changes(u->stream->call, ENCODING_COST * text.len);
     }
     arena_close(&scratch);
 }
@@ -410,6 +413,11 @@ static void send_history(struct node *n, const struct watch_batch *batch)
 {
     struct subscription *u = batch->watcher->owner;
     struct delivery_scope *s = u->view->scope;
+    if (!admit_stream_may_grow_now(u->stream->call)) { /* Avoid encoding changes in vain. */
+        watch_mark_unsynced(n->state.streams->subscriptions->hub, batch->watcher,
+                            batch->changes[0]->now->mod_revision);
+        return;
+    }
     if (u->waves) {
         send_rollout_history(n, u, batch);
         return;

@@ -220,7 +220,10 @@ static void send_events(struct watch_stream *s, const struct watch_batch *batch,
             return;
         }
         count = changes_per_message(n, batch, at);
+        size_t before = call_queued_bytes(s->call);
         send_message(s, &(struct watch_batch){ batch->watcher, batch->changes + at, count }, alike);
+        size_t after = call_queued_bytes(s->call);
+        admit_count_queued_changes(s->call, after > before ? after - before : 0);
     }
 }
 
