@@ -421,9 +421,14 @@ static bool effective(const struct kv *kv, const struct delivery_scope *s, enum 
     size_t level = *from = level_of(s, environment);
     if (level == s->n_levels || !wants(s, *key))
         return false;
-    for (size_t i = 0; i < level; i++)
-        if (kv_get(kv, join(arena, keys, s->levels[i], "/", *key), now->mod_revision))
+    /* If the same revision has deleted an override, that change already reports the new value. */
+    bool knows_previous = now->mod_revision > kv_compact_revision(kv);
+    for (size_t i = 0; i < level; i++) {
+        struct span override = join(arena, keys, s->levels[i], "/", *key);
+        if (kv_get(kv, override, now->mod_revision) ||
+            (knows_previous && kv_get(kv, override, now->mod_revision - 1)))
             return false;
+    }
     *out = now->tombstone ? NULL : now;
     for (size_t i = level + 1; i < s->n_levels && !*out; i++) {
         *out = kv_get(kv, join(arena, keys, s->levels[i], "/", *key), now->mod_revision);
