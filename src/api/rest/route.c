@@ -328,6 +328,10 @@ static enum err check_environment_header(const struct http_request *http, const 
 static enum err check_headers(const struct http_request *http, const struct rest_call *c,
                               bool reads, struct arena *arena, const char **detail)
 {
+    struct span range;
+    if (c->writes && http_header_find(http, "content-range", &range)) /* RFC 9110 14.5 */
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "Content-Range is not supported; send the whole value");
     enum err e = check_environment_header(http, c, reads, arena, detail);
     return e == ERR_OK ? check_header_dry_run(http, c, arena, detail) : e;
 }
