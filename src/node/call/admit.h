@@ -66,7 +66,7 @@ size_t admit_get_stream_queue_limit_bytes(const struct node *n);
  * one, and try again later if the result is false. */
 bool admit_stream_has_space(struct call *call);
 /* Like admit_stream_has_space, but also needs the queue to be half empty, so that a lagging stream
- * does not pause and resume for every message. */
+ * does not pause and resume for every message. Includes admit_stream_may_grow_now. */
 bool admit_stream_has_drained(struct call *call);
 /* Counts the changes queued for a watch or subscription against this loop iteration's limit. */
 void admit_count_queued_changes(struct call *call, size_t bytes);
