@@ -287,6 +287,7 @@ class KvTest(unittest.TestCase):
                 ("secret/data/odd", {"data": {}, "options": {"later": 1}}, "options.later"),
                 ("secret/data/odd", {"data": {}, "options": {"cass": 0}}, "only option is cas"),
                 ("secret/data/odd", {"data": {}, "options": {"CAS": "0"}}, "only option is cas"),
+                ("secret/data/odd", {"data": {}, "option": {"cas": 0}}, "option is not offered"),
                 ("secret/metadata/odd", {"later" * 50: 1}, "a member that is not offered")):
             a = self.vault(path, json.dumps(body).encode())
             self.assertEqual(a.status, 400, (path, body, a))
