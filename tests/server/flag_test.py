@@ -118,6 +118,12 @@ class FlagTest(ServerTest):
         self.assertEqual(bulk.json["eventStreams"][0]["endpoint"]["requestUri"],
                          "/ofrep/v1/events?environment=" + self.environment)
 
+    def test_a_past_list_reports_its_revision(self):
+        before = self.put("colour", COLOUR).json["revision"]
+        self.put("colour", COLOUR)
+        past = curl(f"{self.node.url}/v1/flags?environment={self.environment}&revision={before}")
+        self.assertEqual(past.json["revision"], before)
+
     def test_events(self):
         before = self.put("colour", COLOUR).json["revision"]
         now = self.put("colour", COLOUR).json["revision"]

@@ -940,7 +940,7 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
-    jsonw_put_number(w, "revision", reply->revision);
+    jsonw_put_number(w, "revision", a->flag->revision ? a->flag->revision : reply->revision);
     if (v)
         jsonw_put_text(w, "next", name_of(last));
     rest_mark_list_if_acl_filtered(w, a->call);
