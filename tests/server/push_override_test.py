@@ -1,4 +1,4 @@
-"""A transaction that changes a key in two inherited environments reports it once."""
+"""Subscriptions to an environment that inherits from others."""
 import contextlib
 import json
 
@@ -22,3 +22,20 @@ class OverrideTest(DiscoveryTest):
                 message = next(e for e in iter(events.next, None) if e["event"] == "changes")
                 self.assertEqual([c.get("value") for c in json.loads(message["data"])["changes"]],
                                  [change.get("value")])
+
+    def set_parent(self, environment, parent):
+        self.must("PUT", "/v1/environments/" + environment, dict(parent=parent))
+
+    def test_history_is_replayed_only_if_the_ancestors_never_changed(self):
+        self.set_parent("staging", "default")
+        self.set_parent("other", "default")
+        self.set_parent("prod", "staging")
+        for environment, parent in ("prod", "staging"), ("staging", "default"):
+            for meanwhile, expected in (parent, "changes"), ("other", "environment"):
+                before = self.must("GET", "/v1/status")["revision"]
+                self.set_parent(environment, meanwhile)
+                self.must("PUT", "/v1/config/a", dict(value=before))
+                self.set_parent(environment, parent)
+                events = self.subscribe(f"&revision={before}")
+                self.assertEqual(next(e["event"] for e in iter(events.next, None)
+                                      if e["event"] in ("changes", "environment")), expected)

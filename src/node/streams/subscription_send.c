@@ -96,13 +96,42 @@ static void fall_behind(struct subscription *u, int64_t revision)
     node_request_loop_iteration(n);
 }
 
+static bool has_same_ancestry_at(const struct kv *kv, const struct delivery_scope *s,
+                                 int64_t revision, struct arena *arena)
+{
+    struct span levels[DELIVERY_LEVELS_MAX];
+    size_t count = push_list_environments(kv, s, revision, arena, levels);
+    bool same = count == s->n_levels;
+    for (size_t i = 0; i < count && same; i++)
+        same = span_equal(levels[i], s->levels[i]);
+    return same;
+}
+
+/* True if the scope's ancestors were the same at every revision from `revision` on. History is
+ * replayed with the current ancestors, so a parent that was changed and changed back counts too.
+ * Returns false if there are too many versions to examine. */
+static bool has_same_ancestry_since(const struct kv *kv, const struct delivery_scope *s,
+                                    int64_t revision, struct arena *arena)
+{
+    enum { VERSIONS_MAX = 16 };
+    const struct kv_version *versions[VERSIONS_MAX];
+    for (size_t i = 0; i < s->n_levels && !s->own; i++) {
+        struct span key = ARENA_JOIN(arena, push_get_environments_range().key, s->levels[i]);
+        size_t count = kv_versions(kv, key, 0, versions, VERSIONS_MAX);
+        for (size_t k = 0; k < count && versions[k]->mod_revision > revision; k++)
+            if (k + 1 == VERSIONS_MAX ||
+                !has_same_ancestry_at(kv, s, versions[k]->mod_revision, arena))
+                return false;
+    }
+    return has_same_ancestry_at(kv, s, revision, arena);
+}
+
 /* Resumes a subscription by first sending the changes after the client's revision. */
 void subscription_resume_from_client_revision(struct subscription *subscription,
                                               const struct push_message *m)
 {
     struct node *n = subscription->stream->call->node;
     const struct kv *kv = n->machine.kv;
-    struct span levels[DELIVERY_LEVELS_MAX];
     const struct delivery_scope *s = subscription->view->scope;
     int64_t now = kv_revision(kv), revision = m->revision;
     if (subscription->stream->labels.len && !m->fresh && s->kind != DELIVERY_FLAGS)
@@ -125,11 +154,7 @@ void subscription_resume_from_client_revision(struct subscription *subscription,
         push_send_notice(subscription->stream, PUSH_COMPACTED, &subscription->id, now);
         return;
     }
-    size_t count = push_list_environments(kv, s, revision, &n->turn, levels);
-    bool same = count == s->n_levels;
-    for (size_t i = 0; i < count && same; i++)
-        same = span_equal(levels[i], s->levels[i]);
-    if (same)
+    if (has_same_ancestry_since(kv, s, revision, &n->turn))
         fall_behind(subscription, revision + 1);
     else
         push_send_notice(subscription->stream, PUSH_ENVIRONMENT, &subscription->id, now);
@@ -201,12 +226,9 @@ static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
 {
     struct span levels[DELIVERY_LEVELS_MAX];
     struct delivery_scope *s = v->scope;
-    size_t count = push_list_environments(n->machine.kv, s, 0, &n->apply, levels);
-    bool same = count == s->n_levels;
-    for (size_t i = 0; i < count && same; i++)
-        same = span_equal(levels[i], s->levels[i]);
-    if (same)
+    if (has_same_ancestry_at(n->machine.kv, s, 0, &n->apply))
         return false;
+    size_t count = push_list_environments(n->machine.kv, s, 0, &n->apply, levels);
     delivery_scope_levels(n->state.streams->subscriptions->table, s, levels, count);
     subscription_remove_view_watchers(n, v);
     subscription_add_view_watchers(n, v);
