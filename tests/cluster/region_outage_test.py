@@ -142,6 +142,7 @@ class WithoutFailover(ThreeRegions):
         before = ap.get("flags")["revision"]
         pushed, ofrep = (self.enterContext(contextlib.closing(Events(ap.door.port, path)))
                          for path in ("/v1/subscribe?flags=", "/ofrep/v1/events"))
+        ofrep.next()  # the initial event
         library = Driver(ap.door.endpoint)
         library.ask("copy", "default", "-", 1)
         library.ask("wait", 2, PATIENCE * 1000)

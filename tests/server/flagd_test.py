@@ -240,6 +240,7 @@ class FlagdTest(ServerTest):
             return time.strftime("%FT%TZ", time.gmtime(seconds))
 
         ofrep = open_ofrep()
+        ofrep.next()  # the initial event
         stream = self.channel.unary_stream(
             "/flagd.evaluation.v1.Service/EventStream",
             response_deserializer=pb.EventStreamResponse.FromString)(
@@ -451,6 +452,7 @@ class FlagdRightsTest(unittest.TestCase):
         self.write(("env/ours", dict(parent="theirs")), *both)
         self.grant("confman/flag/theirs/p", "confman/flag/theirs/q")
         stream, ofrep = self.call("EventStream", "ours", self.app), self.events("/ofrep/v1/events?")
+        ofrep.next()  # the initial event
         next(stream)
         self.assertEqual(names(), {"f", "public"})
         self.ask("/v3/auth/role/add", name="unrelated")

@@ -549,6 +549,7 @@ class DoorsTest(Base):
             self.addCleanup(link.close)
             link.request("GET", path + "environment=" + self.env)
             streams.append(link.getresponse())
+        self.assertTrue(any(b"refetchEvaluation" in line for line in streams[0]))  # initial event
         flag = dict(kind="flag", key="f")
         self.start(changes=[dict(flag, value=dict(OFF, variants=dict(off=True)))],
                    code="rollout_invalid")

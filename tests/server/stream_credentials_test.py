@@ -30,6 +30,8 @@ class StreamTest(DiscoveryTest):
         connection.request("GET", path, headers=headers)
         response = connection.getresponse()
         self.assertEqual(response.status, 200)
+        if path.startswith("/ofrep/"):  # Skip the initial event.
+            self.assertTrue(any(b"refetchEvaluation" in line for line in response))
         return response
 
     def assert_denied(self, streams: list[http.client.HTTPResponse]) -> None:

@@ -41,6 +41,7 @@ class StreamExpiry(DiscoveryTest):
             "/v1/watch?prefix=a", "/v1/subscribe?prefix=a", "/v1/subscribe?prefix=a&resolve=true")]
         flags = self.must("POST", "/ofrep/v1/evaluate/flags", {"context": {}}, token)
         ticket = self.open(flags["eventStreams"][0]["endpoint"]["requestUri"])
+        self.assertTrue(any(b"refetchEvaluation" in line for line in ticket))  # the initial event
         lock = {"name": b64("lock")}
         holder = self.must("POST", "/v3/lock/lock", lock)
         waiter = self.send("POST", "/v3/lock/lock", lock, token)

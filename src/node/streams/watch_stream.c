@@ -574,13 +574,15 @@ static const char *refusal_reason(struct watch_stream *s, const struct request *
     return etcd_watch_denied(e);
 }
 
-/* True if a rollout or an environment has changed at or after `revision`. Both can change the
- * results of flags without appearing in their history. */
-static bool flags_may_have_changed_indirectly(struct node *n, int64_t revision)
+/* True if an OFREP client may have missed a change that the history of its flags will not show. A
+ * client without a start revision evaluated its flags at an unknown time. Rollouts and environments
+ * change the results of flags without writing them. */
+static bool must_refetch_at_start(struct node *n, int64_t start_revision)
 {
     struct push_range all = push_get_environments_range();
-    return revision <= rollout_active_set_mod_revision(config_get_rollout_index(n)) ||
-           revision <= kv_revision_at(n->machine.kv, all.key, all.end, INT64_MAX);
+    return !start_revision ||
+           start_revision <= rollout_active_set_mod_revision(config_get_rollout_index(n)) ||
+           start_revision <= kv_revision_at(n->machine.kv, all.key, all.end, INT64_MAX);
 }
 
 static void add_watcher(struct watch_stream *s, const struct request *request, enum err e)
@@ -606,8 +608,7 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
     /* A client that resumes may have missed any past schedule. */
     if (is_flag_stream(s) && !r->start_revision)
         s->schedules.from_ms = loop_wall_ms(n->loop) - SCHEDULE_DELAY_MS;
-    if (is_ofrep(s) && !s->first && r->start_revision > 0 &&
-        flags_may_have_changed_indirectly(n, r->start_revision))
+    if (is_ofrep(s) && !s->first && must_refetch_at_start(n, r->start_revision))
         call_send_text(s->call, rest_watch_encode_compacted_event(kv_revision(n->machine.kv),
                                                                   REST_REFETCH, &n->turn));
     if (!s->etcd && r->start_revision > kv_revision(n->machine.kv) + 1) {
