@@ -1,6 +1,5 @@
 """Service discovery across regions, when the copy of a catalog is missing, late or frozen."""
 import contextlib
-import pathlib
 import tempfile
 import unittest
 import urllib.parse
@@ -15,6 +14,7 @@ import pytest
 from lib.discovery import Request
 from lib.mesh_kit import ENDPOINTS, Stream, values
 from lib.regions import PATIENCE, Federation, eventually, request
+from lib.threads import thread_names
 
 pytestmark = pytest.mark.check
 FOUND, NODATA = ("NOERROR", ["127.0.0.1"]), ("NOERROR", list[str]())
@@ -260,8 +260,7 @@ class Incomplete(unittest.TestCase):
         for route in "service/web", "services":
             self.assertEqual(len(lookup(route, "^a+$")[0]), 1)
             eventually(lambda: lookup(route, "^a*a*.[bc]") == lookup(route, "^a+$"))
-        threads = pathlib.Path(f"/proc/{us.door.process.pid}/task").glob("*/comm")
-        self.assertIn("confman-encode\n", [name.read_text() for name in threads])
+        self.assertIn("confman-encode", thread_names(us.door))
 
     def test_a_waiting_query_is_checked_again_after_the_copies_are_reloaded(self):
         eu, us, _ = self.enterContext(Federation(eu=1, us=1, ap=1)).join()

@@ -3,7 +3,6 @@ import concurrent.futures
 import gzip
 import http.client
 import json
-import pathlib
 import socket
 import unittest
 import urllib.parse
@@ -13,6 +12,7 @@ import pytest
 
 from lib.node import Node, confman_only
 from lib.protocols import add_listeners, b64
+from lib.threads import thread_names
 from lib.web import curl
 
 FILLERS = 4100  # more than CONSUL_LARGE_LIST_ITEMS
@@ -102,8 +102,7 @@ class ConsulLargeListTest(unittest.TestCase):
         return keys
 
     def has_worker(self) -> bool:
-        threads = pathlib.Path(f"/proc/{self.node.process.pid}/task").glob("*/comm")
-        return "confman-encode\n" in [name.read_text() for name in threads]
+        return "confman-encode" in thread_names(self.node)
 
     def test_a_worker_thread_writes_the_same_lists_as_the_core_thread(self) -> None:
         self.start()

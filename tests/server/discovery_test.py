@@ -3,7 +3,6 @@ back again."""
 import http.client
 import json
 import os
-import pathlib
 import re
 import socket
 import subprocess
@@ -13,6 +12,7 @@ import consul
 
 from lib.dns_client import addresses, ask, free_both
 from lib.node import Node, confman_bin, confman_only, free_port, wait_until
+from lib.threads import thread_names
 from lib.web import curl
 
 SECONDS = 60
@@ -208,8 +208,7 @@ class DiscoveryTest(unittest.TestCase):
                 self.ask("POST", "/v1/register", node=node,
                          body=dict(service="s", host="10.0.0.5", port=port, metadata=metadata))
             targets = self.ask("GET", "/sd/prometheus", node=node)
-            threads = pathlib.Path(f"/proc/{node.process.pid}/task").glob("*/comm")
-            self.assertIn("confman-encode\n", [name.read_text() for name in threads])
+            self.assertIn("confman-encode", thread_names(node))
         self.assertEqual([one["targets"] for one in targets],
                          [[f"10.0.0.5:{port}"] for port in range(10, 30)])
         self.assertEqual(targets[-1]["labels"]["__meta_confman_metadata_k39"], "v" * 500)

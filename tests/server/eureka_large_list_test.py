@@ -3,7 +3,6 @@ import concurrent.futures
 import gzip
 import http.client
 import json
-import pathlib
 import socket
 import struct
 import unittest
@@ -12,6 +11,7 @@ import pytest
 
 from lib.eureka import info
 from lib.node import Node, confman_only, wait_until
+from lib.threads import thread_names
 
 INSTANCES = 200
 METADATA = {f"k{i}": "v" * 1000 for i in range(40)}
@@ -74,8 +74,7 @@ class EurekaLargeListTest(unittest.TestCase):
                 self.assertEqual(count_instances(plain), INSTANCES)
                 self.assertEqual(gzip.decompress(request(node, "GET", path, encoding="gzip")[1]),
                                  plain)
-            threads = pathlib.Path(f"/proc/{node.process.pid}/task").glob("*/comm")
-            self.assertIn("confman-encode\n", [name.read_text() for name in threads])
+            self.assertIn("confman-encode", thread_names(node))
 
     def test_concurrent_requests_get_consistent_lists_while_instances_register(self) -> None:
         with Node() as node, concurrent.futures.ThreadPoolExecutor(12) as pool:

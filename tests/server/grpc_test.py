@@ -1,12 +1,12 @@
 """confman's own gRPC services, by Debian's grpc and protoc: what REST says, as messages."""
 import json
-import pathlib
 import unittest
 
 import grpc
 
 from lib.grpc_client import Service
 from lib.node import confman_only
+from lib.threads import thread_names
 from lib.vault import vault_node
 from lib.web import curl
 
@@ -67,8 +67,7 @@ class GrpcTest(unittest.TestCase):
         second = self.configs.List(prefix="large/", page_token=first.next_page_token)
         self.assertEqual([*first.items, *second.items],
                          [self.configs.Get(key=f"large/{i}") for i in range(3)])
-        threads = pathlib.Path(f"/proc/{self.node.process.pid}/task").glob("*/comm")
-        self.assertIn("confman-encode\n", [name.read_text() for name in threads])
+        self.assertIn("confman-encode", thread_names(self.node))
 
     def test_every_stored_value_is_returned_unchanged(self):
         deep = 1

@@ -1,9 +1,9 @@
 """A worker thread writes the unpaged lookup of a service with many instances."""
-import pathlib
 
 import pytest
 
 from lib.discovery import DiscoveryTest
+from lib.threads import thread_names
 
 
 @pytest.mark.races
@@ -19,5 +19,4 @@ class LargeLookupTest(DiscoveryTest):
         last = self.must("POST", "/v1/register", dict(registration, port=2))["instance_id"]
         self.assertEqual([[i for i in self.must("GET", path) if i["id"] != last] for path in paths],
                          inline)
-        threads = pathlib.Path(f"/proc/{self.node.process.pid}/task").glob("*/comm")
-        self.assertIn("confman-encode\n", [name.read_text() for name in threads])
+        self.assertIn("confman-encode", thread_names(self.node))
