@@ -199,8 +199,8 @@ class Doors(ThreeRegions):
         self.assertEqual([e["event"] for e in events(self.us, "watch?prefix=w", token)],
                          ["compacted"])
         other = events(self.us, "subscribe?prefix=w&revision=" + token)
-        self.assertEqual([next(other)["event"] for _ in range(3)],
-                         ["welcome", "subscribed", "compacted"])
+        self.assertEqual([(e["event"], "id" in e) for _, e in zip(range(3), other)],
+                         [("welcome", False), ("subscribed", False), ("compacted", True)])
 
     def test_sessions_and_conflicts_in_a_partition(self):
         self.us.do("PUT", "secrets/db", dict(data=dict(password="p")))

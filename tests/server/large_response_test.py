@@ -93,7 +93,7 @@ class LargeResponseTest(DiscoveryTest):
     def test_a_large_change_reaches_many_streams_over_several_iterations(self):
         streams = []
         for path in (8 * ["watch?prefix=a", "watch?key=a"] +
-                     50 * ["subscribe?prefix=a", "subscribe?key=a"]):
+                     100 * ["subscribe?prefix=a", "subscribe?key=a"]):  # over twice the limit
             link = self.send("GET", "/v1/" + path).connection
             self.addCleanup(link.close)
             streams.append(link.getresponse())

@@ -82,9 +82,11 @@ class SimpleTokens(StreamTest):
             streams += [self.open(path, "Bearer " + token) for path in STREAMS]
         for name in "abc":
             self.must("PUT", "/v1/service-accounts/" + name, {"roles": ["root"], "disabled": True})
-        self.must("PUT", "/v1/config/a", {"value": "too late"})
+        withheld = self.must("PUT", "/v1/config/a", {"value": "too late"})["revision"]
         for stream in streams:
-            self.assertNotIn(b"too late", stream.read())
+            events = stream.read()
+            self.assertNotIn(b"too late", events)
+            self.assertNotIn(b"id: %d\n" % withheld, events, "a resumed stream would skip it")
 
     def test_a_flag_stream_that_misses_a_wave_ends(self) -> None:
         """A wave is not in the history, so the stream cannot catch up when its account is back."""

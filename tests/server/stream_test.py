@@ -108,7 +108,8 @@ class EventsTest(Watching):
                     name, _, value = process.stdout.readline().rstrip("\n").partition(": ")
                     event[name] = value
                 if item is None:
-                    self.assertEqual(event["event"], "ready")
+                    self.assertEqual((event["event"], int(event["id"])),
+                                     ("ready", first["revision"] - 1))
                     continue
                 self.assertEqual((event["id"], json.loads(event["data"])),
                                  (str(item["revision"]), item))

@@ -385,8 +385,12 @@ static void start_changes(struct subscription *u, const struct push_message *m)
         delivery_reads(p->table, u->known, m->reads);
     if (call_watch_resume_token_is_from_other_region(
             s->call, m->region)) { /* another region's revisions are meaningless here */
-        push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
-        push_send_notice(s, PUSH_COMPACTED, &u->id, kv_revision(n->machine.kv));
+        int64_t now = kv_revision(n->machine.kv);
+        struct buf *b = push_get_message_buffer(s);
+        /* Send no event ID yet: a client that resumed from it would miss `compacted`. */
+        push_encode_message(PUSH_SUBSCRIBED, &u->id, &now, b);
+        push_send_message(s, PUSH_SUBSCRIBED, 0, buf_all(b), SPAN_NONE);
+        push_send_notice(s, PUSH_COMPACTED, &u->id, now);
         secret_rotation_send_missed_notifications(u, 0, 0);
         return;
     }

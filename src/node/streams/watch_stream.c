@@ -413,6 +413,12 @@ void watch_stream_send_schedule_changes(struct node *n)
         node_request_loop_iteration(n);
 }
 
+/* Returns the revision up to which all of a watcher's events have been sent. */
+static int64_t delivered_revision(const struct node *n, const struct watcher *w)
+{
+    return w->synced ? kv_revision(n->machine.kv) : w->next_revision - 1;
+}
+
 static bool watches_secrets(const struct watch_stream *s)
 {
     return !s->etcd && s->call->rest && s->call->rest->watches_secrets;
@@ -424,8 +430,7 @@ void watch_stream_list_secret_watches(struct node *n, struct secret_rotation *r)
         if (!watches_secrets(s) || !s->first || s->call->ended)
             continue;
         struct secret_watch w = { s->call, stream_get_user(s->call, &s->user),
-                                  s->first->synced ? kv_revision(n->machine.kv)
-                                                   : s->first->next_revision - 1 };
+                                  delivered_revision(n, s->first) };
         secret_rotation_queue_watch_notification(r, &w);
     }
 }
@@ -512,7 +517,7 @@ bool watch_stream_catch_up(struct node *n)
 
 /* ---- requests ---- */
 
-static void send_created(struct watch_stream *s, int64_t id)
+static void send_created(struct watch_stream *s, int64_t id, int64_t start_revision)
 {
     struct node *n = s->node;
     int64_t revision = kv_revision(n->machine.kv);
@@ -522,7 +527,9 @@ static void send_created(struct watch_stream *s, int64_t id)
     } else if (call_flagd(s->call)) {
         stream_send_or_queue_progress_notification(&s->progress);
     } else if (!s->first) { /* only for the stream's first watcher */
-        call_send_text(s->call, rest_watch_encode_ready_event(revision, form_of(s), &n->turn));
+        /* A client resumes from this event, so it must not be ahead of the backlog. */
+        int64_t seen = start_revision ? start_revision - 1 : revision;
+        call_send_text(s->call, rest_watch_encode_ready_event(seen, form_of(s), &n->turn));
     }
 }
 
@@ -604,7 +611,7 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
     }
     struct watch_spec spec = { r->key,    r->range_end, r->start_revision, id,          r->prev_kv,
                                r->no_put, r->no_delete, r->progress,       r->fragment, s };
-    send_created(s, id);
+    send_created(s, id, r->start_revision);
     /* A client that resumes may have missed any past schedule. */
     if (is_flag_stream(s) && !r->start_revision)
         s->schedules.from_ms = loop_wall_ms(n->loop) - SCHEDULE_DELAY_MS;
@@ -686,7 +693,7 @@ void stream_end_if_auth_is_required(struct call *call)
 static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
 {
     struct node *n = s->node;
-    int64_t id = w->id;
+    int64_t id = w->id, delivered = delivered_revision(n, w);
     n->metrics.watch_denied++;
     remove_watcher(s, w);
     if (e == ERR_USER_EMPTY && s->user.len) /* The stream's credential is no longer valid. */
@@ -696,8 +703,7 @@ static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
         return;
     }
     if (!s->etcd) {
-        call_send_text(s->call, rest_watch_encode_denied_event(kv_revision(n->machine.kv),
-                                                               form_of(s), &n->apply));
+        call_send_text(s->call, rest_watch_encode_denied_event(delivered, form_of(s), &n->apply));
         call_end(s->call, ERR_OK);
         return;
     }
