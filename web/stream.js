@@ -12,6 +12,7 @@ const all = new Map(); // by id: what is subscribed to, what was seen of it, and
 
 function send(id) {
   const { what, revision } = all.get(id);
+  all.get(id).confirmed = false;
   socket.send(JSON.stringify({ type: "subscribe", id, ...what, revision }));
 }
 
@@ -59,7 +60,8 @@ function heard(text) {
     of = all.get(m.id);
   if (m.id !== undefined && !of) return; // it has ended meanwhile
   if (m.type === "progress" && m.id === undefined)
-    for (const x of all.values()) advance(x, m.revision);
+    for (const x of all.values()) if (x.confirmed) advance(x, m.revision);
+  if (of && m.type === "subscribed") of.confirmed = true;
   if (of && m.revision !== undefined) advance(of, m.revision);
   if (TOLD[m.type]) TOLD[m.type](m, of && of.on);
 }

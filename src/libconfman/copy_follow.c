@@ -34,6 +34,8 @@ static void said(struct confman *c, struct rpc *call)
                  code == CONFMAN_UNAVAILABLE;
     if (code != CONFMAN_OK && !ended && copy)
         copy_failed(copy, &call->error);
+    else if (code != CONFMAN_OK && copy && !copy->subscribed[call->about % OF_KINDS])
+        follow_cancel(copy); /* Subscribe again, because the stream may have survived. */
     if (code != CONFMAN_OK && !copy)
         service_on_subscribe_error(c, call->about, &call->error);
     if (code != CONFMAN_OK)
@@ -441,10 +443,12 @@ static bool take_line(struct confman *c, struct span line, struct arena *arena)
         welcomed(c, &t);
     if (t.kind == TOLD_GOODBYE && c->home && c->home->endpoint >= 0) /* it will be another one */
         c->endpoints[c->home->endpoint].not_before_ms = client_now(c) + c->reconnect_ms;
+    /* The stream's progress does not cover a subscription that the server has yet to confirm. */
     if (t.kind == TOLD_PROGRESS && !t.has_id)
         for (struct confman_copy *copy = c->copies; copy; copy = copy->next)
             for (int kind = 0; kind < OF_KINDS && copy->watching; kind++)
-                see(copy, kind, t.revision);
+                if (copy->subscribed[kind] || !copy->wants[kind])
+                    see(copy, kind, t.revision);
     struct confman_copy *copy = t.has_id ? copy_of(c, t.id) : NULL;
     return copy ? take_of_copy(copy, (int)(t.id % OF_KINDS), &t, arena)
                 : !t.has_id || service_on_stream_message(c, &t, arena);
