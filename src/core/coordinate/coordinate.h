@@ -84,6 +84,8 @@ void consul_kv_entry_from_kv_version(const struct kv *kv, const struct kv_versio
  * Transactions ignore leftover flags and locks, but honor the delay. Use
  * consul_kv_plan_lock_release to clean up. */
 bool consul_kv_key_has_orphaned_metadata(const struct kv *kv, struct span key, struct arena *arena);
+/* True if the key's metadata names a lock holder whose session has ended. */
+bool consul_kv_key_has_stale_lock(const struct kv *kv, struct span key, struct arena *arena);
 
 /* ---- transactions ---- */
 

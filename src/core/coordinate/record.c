@@ -154,6 +154,13 @@ bool consul_kv_get_entry(const struct kv *kv, struct span key, struct arena *are
     return v != NULL;
 }
 
+bool consul_kv_key_has_stale_lock(const struct kv *kv, struct span key, struct arena *arena)
+{
+    struct consul_kv_meta about;
+    consul_kv_meta_get(kv, key, arena, &about);
+    return about.session.len && !kv_get(kv, consul_session_store_key(about.session, arena), 0);
+}
+
 bool consul_kv_key_has_orphaned_metadata(const struct kv *kv, struct span key, struct arena *arena)
 {
     struct consul_kv_meta about;

@@ -959,6 +959,7 @@ static void on_catalog_changed(struct node *n, const struct catalog *c)
 
 static void tick(struct node *n)
 {
+    consul_sessions_tick(n);
     consul_session_checks_tick(n);
     raise_index_after_member_change(n);
     consul_wake_queries_on_acl_change(n);

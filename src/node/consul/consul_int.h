@@ -202,6 +202,8 @@ void consul_add_readable_instances_header(struct consul_query *q, struct http_an
 bool consul_refuse_if_datacenter_was_removed(struct consul_query *q) MUST_CHECK;
 struct consul_sessions {
     VEC(struct span) released; /* keys whose lock or metadata the leader has yet to clean up */
+    uint64_t swept_term;       /* the Raft term of the last sweep; 0 requests another */
+    struct span sweep_from;    /* the next key of a running sweep, allocated; otherwise empty */
 };
 
 /* The index from a health check to the sessions that end when it fails. */
@@ -320,6 +322,8 @@ void consul_execute_prepared_query(struct consul_query *q, const struct catalog 
 /* ---- sessions.c: the leader's cleanup after a session ends ---- */
 
 void consul_queue_cleanup_of_ended_sessions(struct node *n, const struct machine_done *d);
+/* Starts a sweep for cleanups that were lost with an earlier leader or could not be proposed. */
+void consul_sessions_tick(struct node *n);
 bool consul_release_ended_session_locks_step(struct node *n);
 void consul_sessions_close(struct node *n, struct consul_sessions *s);
 

@@ -11,6 +11,11 @@ static struct consul_sessions *sessions_of(struct node *n)
     return &n->state.consul->sessions;
 }
 
+static struct span copy_key(struct node *n, struct span key)
+{
+    return span_of(memcpy(mem_alloc(&n->alloc, key.len), key.data, key.len), key.len);
+}
+
 static void free_key(struct node *n, struct span key)
 {
     mem_free(&n->alloc, (void *)(uintptr_t)key.data, key.len);
@@ -36,9 +41,7 @@ void consul_queue_cleanup_of_ended_sessions(struct node *n, const struct machine
         const struct kv_version *now = d->own[i].now;
         if (!now->tombstone || !replica_is_leader(n) || !needs_cleanup(n, kv_key(now), &key))
             continue;
-        uint8_t *copy = mem_alloc(&n->alloc, key.len);
-        memcpy(copy, key.data, key.len);
-        VEC_PUSH(&s->released, &n->alloc, span_of(copy, key.len));
+        VEC_PUSH(&s->released, &n->alloc, copy_key(n, key));
     }
 }
 
@@ -63,12 +66,40 @@ static void release(struct node *n, struct span key)
         return;
     grant.reserve = r.reserve = (struct request_reserve){ RESERVE_UPKEEP, true };
     grant.lease.ttl_s = (free_ms - now_ms) / 1000 + 2;
-    if (free_ms > now_ms && replica_propose(n, &grant, NULL, 0) != ERR_OK)
-        return;
     r.txn = (struct kv_txn){
         .compares = p.compares, .n_compares = p.n_compares, .success = p.ops, .n_success = p.n_ops
     };
-    (void)!replica_propose(n, &r, NULL, 0);
+    if ((free_ms > now_ms && replica_propose(n, &grant, NULL, 0) != ERR_OK) ||
+        replica_propose(n, &r, NULL, 0) != ERR_OK)
+        sessions_of(n)->swept_term = 0;
+}
+
+void consul_sessions_tick(struct node *n)
+{
+    struct consul_sessions *s = sessions_of(n);
+    if (s->sweep_from.len || !replica_is_caught_up_leader(n) || s->swept_term == n->header.term)
+        return;
+    s->swept_term = n->header.term;
+    s->sweep_from = copy_key(n, SPAN(COORDINATE_ABOUT));
+}
+
+/* Examines the metadata of the next keys, and releases the locks whose session has ended. */
+static void sweep_step(struct node *n)
+{
+    struct consul_sessions *s = sessions_of(n);
+    struct span prefix = SPAN(COORDINATE_ABOUT);
+    struct kv_range range = { .key = s->sweep_from,
+                              .range_end = kv_prefix_end(prefix, &n->turn),
+                              .limit = RELEASES_PER_ITERATION + 1 };
+    struct kv_range_result found;
+    CHECK(kv_range(n->machine.kv, &range, &n->turn, &found) == ERR_OK);
+    free_key(n, s->sweep_from);
+    s->sweep_from = found.more ? copy_key(n, kv_key(found.items[--found.n])) : SPAN_NONE;
+    for (size_t i = 0; i < found.n && replica_is_leader(n); i++) {
+        struct span key = span_from(kv_key(found.items[i]), prefix.len);
+        if (key.len && consul_kv_key_has_stale_lock(n->machine.kv, key, &n->turn))
+            release(n, key);
+    }
 }
 
 bool consul_release_ended_session_locks_step(struct node *n)
@@ -79,12 +110,16 @@ bool consul_release_ended_session_locks_step(struct node *n)
         release(n, key);
         free_key(n, key);
     }
-    return s->released.n > 0;
+    if (s->sweep_from.len)
+        sweep_step(n);
+    return s->released.n || s->sweep_from.len;
 }
 
 void consul_sessions_close(struct node *n, struct consul_sessions *s)
 {
     while (s->released.n)
         free_key(n, s->released.items[--s->released.n]);
+    if (s->sweep_from.len)
+        free_key(n, s->sweep_from);
     VEC_CLOSE(&s->released, &n->alloc);
 }
