@@ -437,7 +437,10 @@ static uint64_t id_hash(struct span agent, struct span id)
 
 static bool changed_recently(const struct response_writer *t, const struct catalog_instance *i)
 {
-    if (last_revision(i) > t->view->since)
+    int64_t since = t->view->since;
+    if (last_revision(i) > since ||
+        (i->service->revision > since &&
+         catalog_host_tombstone_revision(t->view->catalog, i->agent) > since))
         return true;
     return t->provisional.n &&
            (map_get(&t->provisional, id_hash(i->agent->text, catalog_instance_id(i))) ||
@@ -712,8 +715,8 @@ static void write_apps(struct response_writer *t)
         catalog_visit_provisional_value_history(t->view->catalog, visit_provisional, t);
     }
     catalog_iterate_services(t->view->catalog, SPAN(CATALOG_NS), &walk);
-    while ((s = catalog_next_service(&walk)) != NULL)
-        if (may_read(t, s)) {
+    while ((s = catalog_next_service_of_all(&walk)) != NULL)
+        if ((s->instances.n || (s->hidden.n && t->call->op == EUREKA_DELTA)) && may_read(t, s)) {
             write_service(t, s);
             end_app(t);
         }

@@ -279,3 +279,36 @@ TEST(eureka_delta_restores_an_old_instance_whose_deregistration_is_dropped)
     kv_close(kv);
     EXPECT(teardown(&w));
 }
+
+TEST(eureka_delta_reports_host_changes_moves_and_hidden_services)
+{
+    struct fixture w;
+    struct txn plan;
+    setup(&w);
+    struct kv *kv = kv_open(&w.heap);
+    struct catalog *c = catalog_open(&w.heap);
+    struct catalog_write_context x = { c, kv, SPAN(CATALOG_NS), SPAN("10.0.0.5"), 1, &w.arena };
+    struct eureka_view view = { .catalog = c, .kv = kv };
+    struct catalog_record r = { .name = SPAN("web"), .passing = 1, .warning = 1 };
+    EXPECT(catalog_build_overwrite_instance_txn(&x, SPAN("1"), &r, &plan) == ERR_OK);
+    commit(&w, kv, c, &plan);
+    for (int on = 1; on >= 0; on--) {
+        view.since = kv_revision(kv);
+        EXPECT(catalog_build_set_maintenance_txn(&x, SPAN(""), on, SPAN("x"), &plan) == ERR_OK);
+        commit(&w, kv, c, &plan);
+        EXPECT(delta_contains(&w, &view, on ? "<status>OUT_OF_SERVICE" : "<status>UP"));
+    }
+    const struct catalog_instance *i = catalog_find_service(c, x.ns, r.name)->instances.items[0];
+    EXPECT(catalog_build_move_instance_txn(&x, i, SPAN("10.0.0.6"), &plan) == ERR_OK);
+    commit(&w, kv, c, &plan);
+    EXPECT(delta_contains(&w, &view, "DELETED"));
+    view.since = kv_revision(kv);
+    x.agent = SPAN("10.0.0.6");
+    i = catalog_find_service(c, x.ns, r.name)->instances.items[0];
+    EXPECT(catalog_build_hide_critical_instance_txn(&x, i, &plan) == ERR_OK);
+    commit(&w, kv, c, &plan);
+    EXPECT(delta_contains(&w, &view, "DELETED"));
+    catalog_close(c);
+    kv_close(kv);
+    EXPECT(teardown(&w));
+}

@@ -351,6 +351,8 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
         touch_missing(c, ns, h.hidden ? l->revision : 0);
     if (fresh && a->itself)
         inherit_node_revisions(c, s, a->itself);
+    if (fresh)
+        touch_service(c, s, catalog_host_tombstone_revision(c, a));
 }
 
 /* ---- tombstones ---- */
@@ -361,15 +363,29 @@ static uint64_t id_hash(const struct catalog_key_parts *p)
         p->id, catalog_stable_hash(p->agent, catalog_stable_hash(p->ns, p->ns.len)) + p->id.len);
 }
 
-struct span catalog_find_newest_tombstone_key(const struct catalog *c,
-                                              const struct catalog_key_parts *p)
+static const struct kv_version *find_newest_tombstone(const struct catalog *c,
+                                                      const struct catalog_key_parts *p)
 {
     const struct catalog_tombstone *t = map_get(&c->last_tombstones, id_hash(p));
     struct catalog_key_parts at;
     bool same = t && catalog_parse_key(kv_key(t->record), CATALOG_SERVICES, &at) &&
                 span_equal(at.ns, p->ns) && span_equal(at.agent, p->agent) &&
                 span_equal(at.id, p->id);
-    return same ? kv_key(t->record) : SPAN_NONE;
+    return same ? t->record : NULL;
+}
+
+struct span catalog_find_newest_tombstone_key(const struct catalog *c,
+                                              const struct catalog_key_parts *p)
+{
+    const struct kv_version *record = find_newest_tombstone(c, p);
+    return record ? kv_key(record) : SPAN_NONE;
+}
+
+int64_t catalog_host_tombstone_revision(const struct catalog *c, const struct catalog_agent *a)
+{
+    struct catalog_key_parts host = { .ns = a->ns->name, .agent = a->text };
+    const struct kv_version *record = find_newest_tombstone(c, &host);
+    return record ? record->mod_revision : 0;
 }
 
 static void add_tombstone(struct catalog *c, const struct catalog_key_parts *p,

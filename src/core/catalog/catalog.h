@@ -277,6 +277,9 @@ void catalog_apply_kv_changes(struct catalog *c, const struct kv *kv,
 void catalog_begin_rebuild(struct catalog *c);
 bool catalog_rebuild_step(struct catalog *c, const struct kv *kv, size_t budget);
 bool catalog_is_ready(const struct catalog *c);
+/* Returns the revision at which the host's own record was removed, or 0. The end of a host's
+ * maintenance or last check removes that record, and can change the status of its instances. */
+int64_t catalog_host_tombstone_revision(const struct catalog *c, const struct catalog_agent *a);
 
 /* Sets the list of cluster members, in any order. If several share an address, the first is used.
  * Returns true if the members have changed. The list of blocking queries to wake then holds only
@@ -342,6 +345,8 @@ struct catalog_iterator {
 void catalog_iterate_services(const struct catalog *c, struct span ns,
                               struct catalog_iterator *out);
 const struct catalog_service *catalog_next_service(struct catalog_iterator *iterator);
+/* Like catalog_next_service, but also returns services that have no visible instance. */
+const struct catalog_service *catalog_next_service_of_all(struct catalog_iterator *iterator);
 /* Iterates over the agents that have an instance, or checks or maintenance of their own. */
 void catalog_iterate_agents(const struct catalog *c, struct span ns, struct catalog_iterator *out);
 const struct catalog_agent *catalog_next_agent(struct catalog_iterator *iterator);

@@ -204,6 +204,28 @@ TEST(catalog_rebuild_keeps_the_revisions_of_a_node)
     EXPECT(teardown(&w));
 }
 
+TEST(catalog_rebuild_keeps_the_revision_at_which_a_node_was_removed)
+{
+    struct fixture w;
+    struct txn purge;
+    setup(&w);
+    put(&w, ROOT "/10.0.0.5/", "{}");
+    put(&w, ROOT "web/10.0.0.5/1", "{}");
+    put(&w, ROOT "/10.0.0.5/", CATALOG_GONE);
+    int64_t removed = kv_revision(w.kv);
+    put(&w, ROOT "other/10.0.0.6/1", CATALOG_GONE);
+    catalog_begin_rebuild(w.c);
+    EXPECT(!catalog_rebuild_step(w.c, w.kv, 10));
+    EXPECT(catalog_service_revision(w.c, SPAN("default"), SPAN("web")) == removed);
+    struct catalog_write_context later = { .catalog = w.c, .now_ms = INT64_MAX, .arena = &w.arena };
+    catalog_build_purge_tombstones_txn(&later, &purge);
+    EXPECT(!purge.n_ops);
+    put(&w, ROOT "web/10.0.0.5/1", "{}");
+    catalog_build_purge_tombstones_txn(&later, &purge);
+    EXPECT(purge.n_ops == 1);
+    EXPECT(teardown(&w));
+}
+
 TEST(catalog_index_with_a_shadow_is_above_that_of_older_results)
 {
     struct fixture w;

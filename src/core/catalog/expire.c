@@ -122,11 +122,27 @@ enum err catalog_build_expire_instance_txn(const struct catalog_write_context *c
 
 /* ---- tombstones ---- */
 
+/* True if a host's tombstone is the newest change of one of the host's services. */
+static bool sets_revision_of_a_service(const struct catalog_tombstone *t)
+{
+    struct catalog_key_parts p;
+    CHECK(catalog_parse_key(kv_key(t->record), CATALOG_SERVICES, &p));
+    const struct catalog_agent *a =
+        (const struct catalog_agent *)tree_find(&t->ns->agents, &p.agent);
+    for (uint32_t i = 0; a && i < a->instances.n; i++)
+        if (a->instances.items[i]->service->revision == t->record->mod_revision)
+            return true;
+    return false;
+}
+
+/* True if a rebuild of the index would report a lower revision without this tombstone. */
 static bool is_needed(const struct catalog_tombstone *t)
 {
     int64_t revision = t->record->mod_revision;
-    return revision == t->ns->buried ||
-           (t->service && t->service->instances.n && revision == t->service->buried);
+    if (revision == t->ns->buried)
+        return true;
+    return t->service ? t->service->instances.n && revision == t->service->buried
+                      : sets_revision_of_a_service(t);
 }
 
 void catalog_build_purge_tombstones_txn(const struct catalog_write_context *context,

@@ -430,8 +430,8 @@ enum err catalog_build_move_instance_txn(const struct catalog_write_context *con
          * the one being moved. */
         if (from.was[k] && !to.there)
             put(out, to.key[k], kv_value(from.was[k]));
-        delete_if_present(out, from.key[k], from.was[k]);
     }
+    write_tombstone(out, &from);
     return ERR_OK;
 }
 

@@ -280,11 +280,16 @@ void catalog_iterate_services(const struct catalog *c, struct span ns, struct ca
     open_walk(in ? &in->services : NULL, out);
 }
 
+const struct catalog_service *catalog_next_service_of_all(struct catalog_iterator *iterator)
+{
+    return (const struct catalog_service *)tree_path_next(&iterator->path);
+}
+
 const struct catalog_service *catalog_next_service(struct catalog_iterator *iterator)
 {
     const struct catalog_service *s;
     do
-        s = (const struct catalog_service *)tree_path_next(&iterator->path);
+        s = catalog_next_service_of_all(iterator);
     while (s && !s->instances.n);
     return s;
 }
