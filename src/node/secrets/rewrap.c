@@ -241,7 +241,10 @@ static void rewrap_namespace(struct rewrap_pass *p, const struct key_ring *r,
         is_stale(p, keys))
         return;
     struct span root = secret_store_key(r->name, SPAN_NONE, &n->turn);
-    if (!span_equal(buf_all(&w->name), r->name)) {
+    int64_t ring_revision = kv_get(n->machine.kv, r->at, 0)->mod_revision;
+    /* After another rotation, the secrets that the pass has already seen use an older key. */
+    if (!span_equal(buf_all(&w->name), r->name) || w->ring_revision != ring_revision) {
+        w->ring_revision = ring_revision;
         buf_reset(&w->name);
         buf_span(&w->name, r->name);
         buf_reset(&w->next);

@@ -38,6 +38,7 @@ struct seal {
 
 /* Progress of the rewrap after a key rotation. It is meaningful only on the leader. */
 struct rewrap {
+    int64_t ring_revision; /* of the namespace's key ring when the current pass began */
     struct buf name, next; /* the namespace in progress, and the store key to resume at */
     size_t found;          /* secrets of that namespace that needed rewrapping in this pass */
     size_t waiting;        /* namespaces and transit keys still to be rewrapped */
