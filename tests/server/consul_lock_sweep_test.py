@@ -16,9 +16,12 @@ class SweepTest(DiscoveryTest):
         self.put_raw({"confman/kv/" + name: b"1" for name in names})
         index = self.must("GET", "kv/" + names[-1])[0]["ModifyIndex"]
         self.put_raw({"confman/kv-about/" + name: stale for name in names})
+        self.put_raw({"confman/kv-about/deleted": base64.b64decode(stored["kvs"][0]["value"])})
         self.node.kill()
         self.node.start()
         wait_until(lambda: all(e["ModifyIndex"] > index
                                for e in self.must("GET", "kv/lost?recurse")), SECONDS,
                    "every key is rewritten")
         self.assertEqual(self.must("GET", "kv/held"), held)
+        self.put_raw({"confman/kv/deleted": b"1"})
+        self.assertNotIn("Session", self.must("GET", "kv/deleted")[0])

@@ -83,7 +83,7 @@ void consul_sessions_tick(struct node *n)
     s->sweep_from = copy_key(n, SPAN(COORDINATE_ABOUT));
 }
 
-/* Examines the metadata of the next keys, and releases the locks whose session has ended. */
+/* Examines the metadata of the next keys, and cleans up after ended sessions and deleted keys. */
 static void sweep_step(struct node *n)
 {
     struct consul_sessions *s = sessions_of(n);
@@ -97,7 +97,8 @@ static void sweep_step(struct node *n)
     s->sweep_from = found.more ? copy_key(n, kv_key(found.items[--found.n])) : SPAN_NONE;
     for (size_t i = 0; i < found.n && replica_is_leader(n); i++) {
         struct span key = span_from(kv_key(found.items[i]), prefix.len);
-        if (key.len && consul_kv_key_has_stale_lock(n->machine.kv, key, &n->turn))
+        if (key.len && (consul_kv_key_has_stale_lock(n->machine.kv, key, &n->turn) ||
+                        consul_kv_key_has_orphaned_metadata(n->machine.kv, key, &n->turn)))
             release(n, key);
     }
 }
