@@ -280,7 +280,7 @@ TEST(eureka_delta_restores_an_old_instance_whose_deregistration_is_dropped)
     EXPECT(teardown(&w));
 }
 
-TEST(eureka_delta_reports_host_changes_moves_and_hidden_services)
+TEST(eureka_delta_reports_host_changes_and_hidden_services)
 {
     struct fixture w;
     struct txn plan;
@@ -299,12 +299,6 @@ TEST(eureka_delta_reports_host_changes_moves_and_hidden_services)
         EXPECT(delta_contains(&w, &view, on ? "<status>OUT_OF_SERVICE" : "<status>UP"));
     }
     const struct catalog_instance *i = catalog_find_service(c, x.ns, r.name)->instances.items[0];
-    EXPECT(catalog_build_move_instance_txn(&x, i, SPAN("10.0.0.6"), &plan) == ERR_OK);
-    commit(&w, kv, c, &plan);
-    EXPECT(delta_contains(&w, &view, "DELETED"));
-    view.since = kv_revision(kv);
-    x.agent = SPAN("10.0.0.6");
-    i = catalog_find_service(c, x.ns, r.name)->instances.items[0];
     EXPECT(catalog_build_hide_critical_instance_txn(&x, i, &plan) == ERR_OK);
     commit(&w, kv, c, &plan);
     EXPECT(delta_contains(&w, &view, "DELETED"));

@@ -430,8 +430,9 @@ enum err catalog_build_move_instance_txn(const struct catalog_write_context *con
          * the one being moved. */
         if (from.was[k] && !to.there)
             put(out, to.key[k], kv_value(from.was[k]));
+        /* Leave no tombstone, which would win against an unmerged provisional registration. */
+        delete_if_present(out, from.key[k], from.was[k]);
     }
-    write_tombstone(out, &from);
     return ERR_OK;
 }
 
