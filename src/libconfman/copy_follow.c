@@ -426,6 +426,15 @@ static void welcomed(struct confman *c, const struct told *t)
         follow_reload(copy);
 }
 
+/* The stream's progress does not cover a subscription that the server has yet to confirm. */
+static void record_stream_progress(struct confman *c, int64_t revision)
+{
+    for (struct confman_copy *copy = c->copies; copy; copy = copy->next)
+        for (int kind = 0; kind < OF_KINDS && copy->watching; kind++)
+            if (copy->subscribed[kind] || !copy->wants[kind])
+                see(copy, kind, revision);
+}
+
 static bool take_line(struct confman *c, struct span line, struct arena *arena)
 {
     struct told t;
@@ -443,12 +452,8 @@ static bool take_line(struct confman *c, struct span line, struct arena *arena)
         welcomed(c, &t);
     if (t.kind == TOLD_GOODBYE && c->home && c->home->endpoint >= 0) /* it will be another one */
         c->endpoints[c->home->endpoint].not_before_ms = client_now(c) + c->reconnect_ms;
-    /* The stream's progress does not cover a subscription that the server has yet to confirm. */
     if (t.kind == TOLD_PROGRESS && !t.has_id)
-        for (struct confman_copy *copy = c->copies; copy; copy = copy->next)
-            for (int kind = 0; kind < OF_KINDS && copy->watching; kind++)
-                if (copy->subscribed[kind] || !copy->wants[kind])
-                    see(copy, kind, t.revision);
+        record_stream_progress(c, t.revision);
     struct confman_copy *copy = t.has_id ? copy_of(c, t.id) : NULL;
     return copy ? take_of_copy(copy, (int)(t.id % OF_KINDS), &t, arena)
                 : !t.has_id || service_on_stream_message(c, &t, arena);

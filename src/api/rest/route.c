@@ -193,9 +193,25 @@ static enum err check_repeated_params(struct span query, struct arena *arena, co
     return ERR_BAD_REQUEST;
 }
 
+/* Looks only for known codings, because some clients send a character set in this header. */
+static bool has_compressed_body(const struct http_request *http)
+{
+    static const char *const codings[] = { "gzip", "x-gzip", "deflate", "br", "zstd", "compress" };
+    struct span value;
+    if (!http->body.len || !http_header_find(http, "content-encoding", &value))
+        return false;
+    for (size_t i = 0; i < sizeof(codings) / sizeof(*codings); i++)
+        if (http_lists(value, codings[i]))
+            return true;
+    return false;
+}
+
 static enum err check_write(const struct http_request *http, const struct rest_call *c,
                             struct arena *arena, const char **detail)
 {
+    if (has_compressed_body(http))
+        return http_refuse(detail, ERR_MEDIA_TYPE,
+                           "Content-Encoding is not supported; send the body uncompressed");
     enum err e = check_body_dry_run(http, c, arena, detail);
     if (e == ERR_OK)
         e = check_repeated_params(http->query, arena, detail);
@@ -325,19 +341,6 @@ static enum err check_environment_header(const struct http_request *http, const 
                        "this write with ?environment=");
 }
 
-/* Looks only for known codings, because some clients send a character set in this header. */
-static bool has_compressed_body(const struct http_request *http)
-{
-    static const char *const codings[] = { "gzip", "x-gzip", "deflate", "br", "zstd", "compress" };
-    struct span value;
-    if (!http->body.len || !http_header_find(http, "content-encoding", &value))
-        return false;
-    for (size_t i = 0; i < sizeof(codings) / sizeof(*codings); i++)
-        if (http_lists(value, codings[i]))
-            return true;
-    return false;
-}
-
 static enum err check_headers(const struct http_request *http, const struct rest_call *c,
                               bool reads, struct arena *arena, const char **detail)
 {
@@ -363,9 +366,6 @@ enum err rest_parse_request(const struct http_request *http, struct arena *arena
     *detail = r->methods;
     if (!http_method_in_list(r->methods, http->method))
         return ERR_METHOD_NOT_ALLOWED;
-    if (has_compressed_body(http))
-        return http_refuse(detail, ERR_MEDIA_TYPE,
-                           "Content-Encoding is not supported; send the body uncompressed");
     out->head = span_is(http->method, "HEAD");
     out->writes = span_is(http->method, "PUT");
     out->deletes = span_is(http->method, "DELETE");
