@@ -181,6 +181,19 @@ void follow_leave(struct confman *c)
     }
 }
 
+/* Repeats an acknowledgement after a temporary failure, because a rollout may wait for it. */
+static void on_ack_answered(struct confman *c, struct rpc *call)
+{
+    struct confman_copy *copy = copy_of(c, call->about);
+    enum confman_code code = call->error.code;
+    monitor_enter(c->monitor);
+    if (copy && (code == CONFMAN_UNKNOWN || code == CONFMAN_UNAVAILABLE || call->http == 429))
+        copy->report_due = true;
+    monitor_leave(c->monitor);
+    call->about = 0; /* The subscription itself has not failed. */
+    said(c, call);
+}
+
 static bool say_ran(struct confman_copy *copy, int kind, int64_t revision, const char *problem)
 {
     struct buf b;
@@ -192,7 +205,7 @@ static bool say_ran(struct confman_copy *copy, int kind, int64_t revision, const
         jdoc_write_text(span_text(problem), &b);
     }
     buf_text(&b, "}");
-    bool sent = follow_say(copy->client, 0, buf_all(&b));
+    bool sent = send_message(copy->client, id_of(copy, kind), buf_all(&b), on_ack_answered);
     buf_close(&b);
     return sent;
 }
