@@ -13,6 +13,7 @@ struct watch_state {
     const struct options *o;
     struct buf text; /* received bytes of an incomplete line */
     bool services;   /* the current server-sent event has the type "services" */
+    int failure; /* the exit status if the current event ends the subscription, else EXIT_DONE */
     bool received_any;
 };
 
@@ -49,13 +50,31 @@ static int print_message(struct watch_state *w, struct span text)
     return fflush(stdout) == 0 ? EXIT_DONE : EXIT_REFUSED;
 }
 
+static int report_failure(int status, struct span text)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *message;
+    if (jsonr_read_file(text, false, &message, why) != ERR_OK)
+        return cli_report_malformed_response();
+    status = cli_error(status, "cannot watch the service: %s", jsonr_get_string(message, "detail"));
+    json_decref(message);
+    return status;
+}
+
 static int handle_line(struct watch_state *w, struct span line)
 {
     struct span event = SPAN("event: "), data = SPAN("data: ");
-    if (span_starts(line, event))
-        w->services = span_is(span_from(line, event.len), "services");
-    else if (w->services && span_starts(line, data))
+    if (span_starts(line, event)) {
+        struct span type = span_from(line, event.len);
+        w->services = span_is(type, "services");
+        w->failure = span_is(type, "denied")  ? EXIT_REFUSED
+                     : span_is(type, "error") ? EXIT_UNREACHABLE
+                                              : EXIT_DONE;
+    } else if (w->failure != EXIT_DONE && span_starts(line, data)) {
+        return report_failure(w->failure, span_from(line, data.len));
+    } else if (w->services && span_starts(line, data)) {
         return print_message(w, span_from(line, data.len));
+    }
     return EXIT_DONE;
 }
 
