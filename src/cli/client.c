@@ -672,6 +672,8 @@ static struct h2_stream *begin_grpc(struct client *c, const char *path)
     n = add_header(more, n, "x-confman-session", span_text(cli_get_session_token(o)));
     n = add_header(more, n, "consistency", span_text(level));
     n = add_header(more, n, "confirm_deletions", span_text(deletions));
+    /* Otherwise a watch would stay silent at a member that is cut off from the others. */
+    n = add_header(more, n, "hasleader", strstr(path, ".Watch/") ? SPAN("true") : SPAN_NONE);
     return grpc_request_with(c->h2, span_text(c->authority), span_text(path), c->tls != NULL, more,
                              n);
 }

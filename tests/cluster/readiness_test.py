@@ -12,8 +12,8 @@ from lib import mesh_kit
 from lib.cluster import Cluster, Member
 from lib.discovery import Request
 from lib.dns_client import connects
-from lib.etcd_api import pb
-from lib.node import confman_bin, free_port, wait_until
+from lib.etcd_api import Api, pb
+from lib.node import Node, confman_bin, free_port, wait_until
 from lib.seal import make_key
 
 pytestmark = pytest.mark.check
@@ -94,15 +94,35 @@ def test_a_member_is_healthy_again_after_a_partition(cluster: Cluster) -> None:
     wait_until(lambda: all(health(m) == HEALTHY for m in cluster.running()), SECONDS, "recovery")
 
 
-def follow(request: pytest.FixtureRequest, member: Member, *args: str) -> Callable[[], str]:
+def follow(request: pytest.FixtureRequest, member: Member, *args: str,
+           endpoints: str = "") -> Callable[[], str]:
     """Runs a command until the test ends. The result returns what it has printed so far."""
     path = Path(member.folder, args[0] + ".out")
     with path.open("w") as out:
-        process = subprocess.Popen([confman_bin(), *args, "--endpoint", member.endpoint],
-                                   stdout=out, stderr=out)
+        process = subprocess.Popen(
+            [confman_bin(), *args, "--endpoint", endpoints or member.endpoint],
+            stdout=out, stderr=out)
     request.addfinalizer(process.wait)
     request.addfinalizer(process.kill)
     return path.read_text
+
+
+def test_commands_that_watch_leave_a_member_that_is_cut_off(
+        cluster: Cluster, request: pytest.FixtureRequest) -> None:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    both = follower.endpoint + "," + leader.endpoint
+    with closing(leader.api()) as api, Node() as target, closing(Api(target.endpoint)) as copy:
+        def write_and_await(value: bytes) -> None:
+            api.Put(pb.PutRequest(key=b"a", value=value), timeout=SECONDS)
+            wait_until(lambda: value.decode() in printed(), SECONDS, "the watch prints it")
+            wait_until(lambda: [kv.value for kv in copy.Range(pb.RangeRequest(key=b"a")).kvs]
+                       == [value], SECONDS, "the mirror copies it")
+
+        printed = follow(request, follower, "watch", "a", "--revision", "1", endpoints=both)
+        follow(request, follower, "mirror", both, "--source-prefix", "a", endpoints=target.endpoint)
+        write_and_await(b"value-1")
+        cluster.separate([follower.number], cluster.members)
+        write_and_await(b"value-2")
 
 
 def test_a_stalled_member_is_unhealthy_and_ends_its_streams(
