@@ -113,7 +113,9 @@ export const find = (path) => get(path).catch((e) => (e.status === 404 ? null : 
 const PEEK_MS = 10000;
 // For reads in the background: null on any failure, and nobody is asked to sign in. A path that
 // was forbidden is not tried again, so the audit log does not fill with refusals.
-export const peek = (path) => probe(path).catch(() => null);
+export const peek = (path) => probe(path).catch(() => (failedPeeks++, null));
+/** Counts the calls of peek that failed temporarily, so that a view can read again. */
+export let failedPeeks = 0;
 
 /**
  * Like peek, but throws if the server fails or is overloaded. Health checks use it, so that a

@@ -1,12 +1,12 @@
 // The object that the application shell passes to each view: its root element, URL parameters and
 // drawer, plus timers and subscriptions that stop when the view closes.
 import { h, refill } from "./dom.js";
-import { queryOf } from "./http.js";
+import { failedPeeks, queryOf } from "./http.js";
 import { iconButton, redraw } from "./parts.js";
 import { subscribe } from "./stream.js";
 
 const SETTLE_MS = 150; // changes within this time cause only one read
-const POLL_MS = 5000; // while a subscription is refused or disconnected
+const POLL_MS = 5000; // while a subscription is refused or disconnected, or after a failed read
 
 /** @type {(name: string, parameters?: Record<string, any>) => string} */
 export const address = (name, parameters = {}) =>
@@ -100,7 +100,12 @@ export class View {
     const soon = () => (timer = timer || setTimeout(() => ((timer = 0), read()), SETTLE_MS));
     let live = false;
     const state = (/** @type {string} */ s) => (live = s === "live") && soon();
-    const poll = setInterval(() => live || document.hidden || soon(), POLL_MS);
+    let failures = failedPeeks;
+    const poll = setInterval(() => {
+      if (document.hidden) return;
+      if (!live || failures !== failedPeeks) soon();
+      failures = failedPeeks;
+    }, POLL_MS);
     const off = subscribe(what, undefined, { changes: soon, again: soon, state });
     const stop = () => (clearTimeout(timer), clearInterval(poll), off());
     this.onClose(stop);
