@@ -416,6 +416,16 @@ static const char *map_claims(struct vault_work *w, json_t *claims, struct vault
 
 /* ---- login ---- */
 
+json_t *vault_jwt_read_login_config(struct vault_work *w)
+{
+    json_t *config = vault_read_record(w, vault_build_record_key(w, "config", ""));
+    struct span text = vault_encode_json(w, config);
+    if (!span_equal(text, w->login_config))
+        w->state = NULL;
+    w->login_config = text;
+    return config;
+}
+
 bool vault_jwt_find_login_role(struct vault_work *w, const char *name, struct vault_login *l)
 {
     const char *folded = vault_lowercase(VAULT_TEXT(w, "%.200s", name));
@@ -449,9 +459,9 @@ bool vault_jwt_is_revoked(struct vault_work *w)
 
 bool vault_handle_jwt_login_request(struct vault_work *w)
 {
+    json_t *config = vault_jwt_read_login_config(w), *claims;
     struct jwt_progress *p = w->state =
         w->state ? w->state : ARENA_NEW(w->arena, struct jwt_progress);
-    json_t *config = vault_read_record(w, vault_build_record_key(w, "config", "")), *claims;
     json_t *algs = json_object_get(config, "jwt_supported_algs");
     const char *role = jsonr_get_string(w->in, "role"), *why;
     const struct jwt_parts *parts = &p->signature.parts;

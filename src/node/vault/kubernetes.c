@@ -183,8 +183,8 @@ static bool on_review_result(struct vault_work *w, const struct vault_fetch *f, 
 
 bool vault_handle_kubernetes_login_request(struct vault_work *w)
 {
+    json_t *config = vault_jwt_read_login_config(w), *claims;
     struct review *r = w->state = w->state ? w->state : ARENA_NEW(w->arena, struct review);
-    json_t *config = vault_read_record(w, vault_build_record_key(w, "config", "")), *claims;
     json_t *pems = json_object_get(config, "pem_keys");
     struct vault_login l;
     if (!config)

@@ -130,6 +130,7 @@ struct vault_work {
         bool written;
     } reservation;
     void *state;            /* handler state that persists across passes */
+    struct span login_config; /* the auth method's config that a login's `state` belongs to */
     struct span scan_from;  /* key at which a scan of all tokens resumes */
     struct span job_result; /* data is NULL until a job is done */
 
