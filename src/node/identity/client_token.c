@@ -224,6 +224,21 @@ static bool flush(struct node *n, struct txn *txn)
     return accepted;
 }
 
+/* True if an ancestor of the token is past its expiry but still stored. A renewal of that ancestor
+ * may be about to commit, which only the compare of its own deletion would detect. */
+static bool awaits_deletion_of_ancestor(struct node *n, struct bearer_token t)
+{
+    for (int i = 0; i < CLIENT_TOKEN_GENERATIONS_MAX; i++) {
+        struct span parent = bearer_parent(&t, &n->turn);
+        const struct kv_version *v = parent.len ? kv_get(n->machine.kv, parent, 0) : NULL;
+        if (!v || bearer_token_read(kv_value(v), &t) != ERR_OK)
+            return false;
+        if (t.expires_ms && t.expires_ms <= loop_wall_ms(n->loop))
+            return true;
+    }
+    return false;
+}
+
 static void clean_up_token(struct node *n, const struct kv_version *v, struct txn *txn)
 {
     struct span key = kv_key(v);
@@ -231,6 +246,8 @@ static void clean_up_token(struct node *n, const struct kv_version *v, struct tx
     if (bearer_token_read(kv_value(v), &t) != ERR_OK)
         return;
     if (has_expired(n, v, &t)) {
+        if (!has_expired_itself(n, v, &t) && awaits_deletion_of_ancestor(n, t))
+            return;
         struct span own = bearer_cubbyhole(key, &n->turn);
         txn_require_mod_revision(txn, key, v->mod_revision);
         txn_delete(txn, key, SPAN_NONE);
