@@ -24,6 +24,7 @@ struct login {
     struct call *call; /* NULL if the call has ended */
     enum login_kind kind;
     enum request_type type; /* LOGIN_HASH: the request to propose */
+    uint64_t old_password;  /* LOGIN_HASH: fingerprint of the password when hashing began */
     bool queued, running;
     unsigned tries;
     uint8_t password[PASSWORD_BYTES_MAX];
@@ -538,11 +539,12 @@ static void propose_hash(struct login *l)
     struct request r = { .type = l->type };
     const struct access_request *access = call->rest ? call->rest->access : NULL;
     enum err e = ERR_OK;
-    /* The user was authenticated by the old password. */
-    if (access && access->verb == ACCESS_USER_OWN_PASSWORD)
-        r.author = arena_copy(&call->arena, user_of(l)), r.auth_revision = REQUEST_BY_NODE;
-    else
+    if (!access || access->verb != ACCESS_USER_OWN_PASSWORD)
         e = login_set_request_author(call, &r);
+    else if (l->old_password != auth_password_fingerprint(l->node->machine.auth, user_of(l)))
+        e = ERR_AUTH_FAILED; /* The password that authenticated the user has been reset. */
+    else
+        r.author = arena_copy(&call->arena, user_of(l)), r.auth_revision = REQUEST_BY_NODE;
     if (e != ERR_OK) {
         fail(l, e);
         return;
@@ -695,6 +697,7 @@ void login_start_password_request(struct call *call, const struct request *r)
         return;
     }
     l->type = r->type;
+    l->old_password = auth_password_fingerprint(n->machine.auth, user_of(l));
     if (hashes)
         enqueue(l);
     else if (!replica_can_skip_read_index(n))
