@@ -429,6 +429,23 @@ class RenewTest(PageTest):
 
 
 @confman_only
+@pytest.mark.check
+class RenewAfterRotationTest(PageTest):
+    test_cli = test_login = None
+
+    def test_renewals_continue_with_a_new_key(self):
+        wait_until(lambda: ask(self.node, "GET", "login/oidc").status == 302, 20,
+                   "the issuer is known")
+        self.issuer.claims = {"sub": "tab", "groups": ["g-dev"], "ttl": 0}  # renews every second
+        there, cookie = self.begin()
+        self.back(curl(there).headers["location"], cookie, 302)
+        self.issuer.rotate("two")
+        before = self.issuer.count("token")
+        # Without the new key, the session would end after at most 7 attempts.
+        wait_until(lambda: self.issuer.count("token") > before + 7, 60, "it is renewed")
+
+
+@confman_only
 class StartTest(unittest.TestCase):
     def test_what_cannot_be(self):
         for args, word in ((("--oidc-issuer", "http://login.example"), "https"),

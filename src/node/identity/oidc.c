@@ -242,15 +242,14 @@ static enum err verify_claims(struct call *call, struct span claims, struct span
 }
 
 bool oidc_verify_refreshed_token(struct node *n, struct span token, struct span info,
-                                 struct span user, int64_t *ends_ms)
+                                 struct span user, int64_t *ends_ms, bool *needs_keys)
 {
     struct oidc *o = n->state.identity->oidc;
     struct jwt_parts parts;
     struct oidc_claims c;
     struct oidc_expected_claims wanted = oidc_expected_claims(o, true);
     const char *why;
-    bool again;
-    if (oidc_verify_signature(o, token, &parts, &wanted.signer, &again, &why) != OIDC_FINE ||
+    if (oidc_verify_signature(o, token, &parts, &wanted.signer, needs_keys, &why) != OIDC_FINE ||
         !oidc_is_login_token_type(parts.type) ||
         oidc_parse_claims(parts.claims, info, span_text(o->is.user_claim), o->rules, o->n_rules,
                           &n->turn, &c) != ERR_OK ||

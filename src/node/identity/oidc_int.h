@@ -113,9 +113,10 @@ void oidc_refused(struct node *n, struct call *call, enum oidc_fault f, const ch
  * login flow must name the client ID as its audience. */
 struct oidc_expected_claims oidc_expected_claims(const struct oidc *o, bool from_login_flow);
 /* True if a refreshed token is valid for the user and would revoke none of the user's roles.
- * *ends_ms is then the new expiry of the session. */
+ * *ends_ms is then the new expiry of the session. Sets *needs_keys if a newer key of the issuer may
+ * verify the token. */
 bool oidc_verify_refreshed_token(struct node *n, struct span token, struct span info,
-                                 struct span user, int64_t *ends_ms);
+                                 struct span user, int64_t *ends_ms, bool *needs_keys);
 
 /* Marks the nonce of a login to the web UI. The ID token of such a login is not accepted as a
  * bearer token, because a logout puts it into a URL, and so into the browser's history. */

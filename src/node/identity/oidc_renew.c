@@ -11,7 +11,7 @@
 
 enum {
     MIN_DELAY_MS = 1000,
-    RETRY_MS = 10000, /* retry delay if the issuer did not respond */
+    RETRY_MS = 10000, /* retry delay if the issuer did not respond, or has a new key */
 };
 
 struct oidc_session {
@@ -89,16 +89,22 @@ static bool apply_refresh(struct oidc_session *s)
     struct node *n = s->node;
     struct span refresh = s->x.answer.refresh;
     int64_t ends_ms;
-    if (!oidc_verify_refreshed_token(n, s->x.answer.token, s->x.info, buf_all(&s->user),
-                                     &ends_ms) ||
-        ends_ms < s->ends_ms)
-        return false;
+    bool needs_keys = false;
     /* Store the new refresh token, because the previous one may now be invalid. */
     if (refresh.len) {
         buf_close_wiped(&s->refresh);
         buf_open(&s->refresh, &n->alloc);
         buf_span(&s->refresh, refresh);
     }
+    bool valid = oidc_verify_refreshed_token(n, s->x.answer.token, s->x.info, buf_all(&s->user),
+                                             &ends_ms, &needs_keys);
+    if (!valid && needs_keys) {
+        n->state.identity->oidc->due = true;
+        s->due_ms = loop_wall_ms(n->loop) + RETRY_MS;
+        return true;
+    }
+    if (!valid || ends_ms < s->ends_ms)
+        return false;
     s->ends_ms = ends_ms;
     set_due(s);
     token_postpone_revocation(n, buf_all(&s->token), ends_ms,
