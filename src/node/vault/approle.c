@@ -617,6 +617,7 @@ static bool check_source_address(struct vault_work *w, json_t *blocks, const cha
 
 struct consumed_use {
     struct span id; /* the secret ID's record before this use */
+    const char *role;
     bool written;
 };
 
@@ -627,6 +628,7 @@ static bool consume_use(struct vault_work *w, const struct role *r, const char *
     struct consumed_use *s = w->state = ARENA_NEW(w->arena, struct consumed_use);
     int64_t left = jsonr_get_integer(id, "secret_id_num_uses") - 1;
     s->id = vault_encode_json(w, id);
+    s->role = VAULT_TEXT(w, "%s", r->name);
     id = vault_copy_json(w, id);
     vault_set_number(id, "secret_id_num_uses", left);
     if (vault_cluster_version_supports_api(w))
@@ -689,7 +691,7 @@ bool vault_handle_approle_login_request(struct vault_work *w)
     struct role r = find_by_id(w, role_id);
     if (!r.record)
         return refuse_login(w, role_id[0] ? "invalid role or secret ID" : "missing role_id");
-    if (spent && spent->written)
+    if (spent && spent->written && strcmp(spent->role, r.name) == 0)
         return log_in(w, &r, vault_parse_json(w, spent->id));
     json_t *id = needs_secret_id(r.record) ? id_get(w, &r, hash) : NULL;
     if (needs_secret_id(r.record) && !id)
