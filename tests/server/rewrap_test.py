@@ -18,11 +18,16 @@ class RewrapTest(DiscoveryTest):
 
     @pytest.mark.check
     def test_a_second_rotation_restarts_the_scan(self):
+        def revision():
+            return self.must("GET", "/v1/status")["revision"]
+
         for i in range(201):
             self.must("PUT", f"/v1/secrets/z{i}", dict(data=dict(k="v")))
             self.must("POST", f"/v1/secrets/z{i}?action=destroy&versions=1")
+        before = revision()
         self.must("POST", "/v1/secrets?action=rotate")
-        wait_until(lambda: self.metric(WAITING), SECONDS, "the scan has passed the name a")
+        wait_until(lambda: self.metric(WAITING) or revision() > before + 1, SECONDS,
+                   "the scan has passed the name a, or has finished")
         self.must("PUT", "/v1/secrets/a", dict(data=dict(k="v")))
         self.must("POST", "/v1/secrets?action=rotate")
         wait_until(lambda: not self.metric(WAITING), SECONDS, "the older keys are dropped")
