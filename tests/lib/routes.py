@@ -753,7 +753,7 @@ STATELESS = Selection(health=".*", etcd="/maintenance/status", rest="STATUS")
 # Discovery works without a quorum (partitions.md). So do streams, a member's status, and reads of
 # everything but secrets, users and Consul's keys, which are served from the member's own state.
 WITHOUT_QUORUM = Selection(
-    rest="REGISTER HEARTBEAT DEREGISTER MAINTENANCE SD_PROMETHEUS SAY OFREP_.* FLAG_.* LOGOUT.* "
+    rest="REGISTER HEARTBEAT DEREGISTER MAINTENANCE SD_PROMETHEUS SAY OFREP_.* FLAG_.* LOGOUT "
          "MESH_CERTIFICATE SCHEMA:POST (?!CAN_I|SECRET|USER|ROLE|ACCOUNT|SINK).*:GET "
          "REGION.* CONFLICT",   # refused at once, since the cluster is not a region
     etcd="/watch /maintenance/(status|snapshot|defragment|hash|hashkv|downgrade) "

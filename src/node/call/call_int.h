@@ -317,9 +317,6 @@ void call_retry_conflicting_write(struct call_request *request);
  * use a struct call_request. */
 void call_await_read_index(struct call *call, enum call_consistency consistency,
                            void (*resume)(struct call *call));
-/* Waits for a read index and then calls `resume`. This needs no credential and checks no
- * permission, so that public routes can use it. `resume` must authorize the caller. */
-void call_await_read_index_unauthenticated(struct call *call, void (*resume)(struct call *call));
 /* Fills in and submits a request that only waits for a read index. ops->run must authorize the
  * caller. */
 void call_submit_read_barrier_request(struct call *call, struct call_request *request,

@@ -303,3 +303,7 @@ enum err authorize_user_against_state_machine(const struct machine *m, struct sp
 /* Converts `resource` to a store request that needs the same permission, so that the state
  * machine's permission check can be applied to it. */
 struct request call_acl_resource_to_kv_request(struct call_resource resource);
+
+/* Waits for a read index and then calls `resume`. This needs no credential and checks no
+ * permission, so that public routes can use it. `resume` must authorize the caller. */
+void call_await_read_index_unauthenticated(struct call *call, void (*resume)(struct call *call));

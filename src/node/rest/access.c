@@ -51,6 +51,12 @@ static void log_out(struct call *call)
         respond(call, &f);
 }
 
+/* A lagging member would not find a recent session, and report success without revoking it. */
+static void start_backchannel_logout(struct call *call)
+{
+    call_await_read_index_unauthenticated(call, oidc_handle_backchannel_logout);
+}
+
 static void handle_public(struct call *call)
 {
     static void (*const ways[])(struct call *) = {
@@ -61,7 +67,7 @@ static void handle_public(struct call *call)
         [ACCESS_OIDC_DEVICE] = oidc_start_device_login,
         [ACCESS_OIDC_POLL] = oidc_poll_device_login,
         [ACCESS_OIDC_LOGOUT] = oidc_redirect_to_logout,
-        [ACCESS_OIDC_BACKCHANNEL] = oidc_handle_backchannel_logout,
+        [ACCESS_OIDC_BACKCHANNEL] = start_backchannel_logout,
     };
     struct access_facts f = { .token = SPAN_NONE };
     enum access_verb verb = call->rest->access->verb;
