@@ -149,7 +149,9 @@ void subscription_resume_from_client_revision(struct subscription *subscription,
         note_due(subscription, m->runs);
     if (revision == now)
         return;
-    if (revision + 1 < kv_compact_revision(kv)) {
+    /* Finding the deleted secrets takes the state at `revision`, not only the later changes. */
+    int64_t oldest_needed = subscription->wants_secrets ? revision : revision + 1;
+    if (oldest_needed < kv_compact_revision(kv)) {
         n->metrics.push_compacted++;
         push_send_notice(subscription->stream, PUSH_COMPACTED, &subscription->id, now);
         return;

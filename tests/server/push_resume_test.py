@@ -1,4 +1,4 @@
-"""Subscriptions to an environment that inherits from others."""
+"""What a live or resumed subscription gets after changes of ancestors, and after a compaction."""
 import contextlib
 import json
 
@@ -39,3 +39,11 @@ class OverrideTest(DiscoveryTest):
                 events = self.subscribe(f"&revision={before}")
                 self.assertEqual(next(e["event"] for e in iter(events.next, None)
                                       if e["event"] in ("changes", "environment")), expected)
+
+    def test_following_secrets_needs_the_state_at_the_resume_revision(self):
+        revision = self.must("PUT", "/v1/config/a?environment=prod", dict(value=1))["revision"]
+        self.must("POST", "/v3/kv/compaction", dict(revision=revision))
+        for query, expected in ("", "changes"), ("&secrets=true", "compacted"):
+            events = self.subscribe(f"&revision={revision - 1}{query}")
+            self.assertEqual([events.next()["event"] for _ in range(3)],
+                             ["welcome", "subscribed", expected])
