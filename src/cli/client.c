@@ -24,6 +24,7 @@ enum { KEEPALIVE_MS = 60000 };
 enum { READ_BYTES = 64 << 10, MESSAGE_MAX = 1 << 30, DOWNLOAD_QUIET_S = 60, PATIENT_TURNS = 200 };
 
 struct client {
+    bool was_accepted; /* a gRPC response has arrived, so the credential was valid */
     char endpoint[TCP_ADDRESS_MAX];
     char authority[TCP_ADDRESS_MAX]; /* of it */
     int fd;
@@ -560,6 +561,16 @@ static int take_token(struct client *c)
                     c->endpoint);
 }
 
+enum { GRPC_UNAUTHENTICATED = 16 };
+
+bool client_refusal_is_temporary(const struct client *c)
+{
+    struct span text = buf_all(&c->text);
+    return (c->code == GRPC_UNAUTHENTICATED && c->was_accepted) ||
+           span_starts(text, span_text(err_text(ERR_TOO_MANY_REQUESTS))) ||
+           span_starts(text, span_text(err_text(ERR_OVERLOADED)));
+}
+
 bool client_answered(const struct client *c)
 {
     return c->over;
@@ -673,7 +684,8 @@ static struct h2_stream *begin_grpc(struct client *c, const char *path)
     n = add_header(more, n, "consistency", span_text(level));
     n = add_header(more, n, "confirm_deletions", span_text(deletions));
     /* Otherwise a watch would stay silent at a member that is cut off from the others. */
-    n = add_header(more, n, "hasleader", strstr(path, ".Watch/") ? SPAN("true") : SPAN_NONE);
+    bool can_move = strstr(path, ".Watch/") && strchr(connection_endpoints(o), ',');
+    n = add_header(more, n, "hasleader", can_move ? SPAN("true") : SPAN_NONE);
     return grpc_request_with(c->h2, span_text(c->authority), span_text(path), c->tls != NULL, more,
                              n);
 }
@@ -717,7 +729,6 @@ static void resend_grpc(struct client *c)
 /* Repeats a gRPC call that has ended, if the member did not know the login or could not serve. */
 static bool repeat_at_next_member(struct client *c)
 {
-    enum { GRPC_UNAUTHENTICATED = 16 };
     if (!c->sent.kept)
         return false;
     bool moved =
@@ -760,6 +771,7 @@ int client_next(struct client *c, bool for_ever, struct span *message)
                 "%s: the response cannot be decoded; is this a confman or etcd v3 server?",
                 c->endpoint);
         if (got) {
+            c->was_accepted = true;
             forget_sent(c);
             buf_reset(&c->given); /* the reader may point into in */
             buf_span(&c->given, *message);
@@ -829,6 +841,7 @@ int client_call(struct client *c, const char *path, const struct buf *request,
     c->rest = buf_all(&c->in);
     bool got;
     enum err e = grpc_reader_next(&c->reader, &c->rest, MESSAGE_MAX, response, &got);
+    c->was_accepted = true;
     if (e == ERR_OK && got && dry_run)
         return dry_run_print_server_response(*response);
     return e == ERR_OK && got

@@ -216,6 +216,8 @@ static int renew(struct lease_call *c, int64_t id, int64_t *expires_ms)
         *expires_ms = sent_ms + r.ttl * 1000;
         nanosleep(&(struct timespec){ r.ttl / 3 > 0 ? r.ttl / 3 : 1, 0 }, NULL);
     }
+    if (*expires_ms && client_refusal_is_temporary(client))
+        status = EXIT_UNREACHABLE;
     client_close(client);
     return status;
 }

@@ -93,6 +93,8 @@ static int renew(const struct turn *t)
         arena_reset(&arena);
         nanosleep(&(struct timespec){ r.ttl / 3 > 0 ? r.ttl / 3 : 1, 0 }, NULL);
     }
+    if (client_refusal_is_temporary(c))
+        status = EXIT_UNREACHABLE;
     buf_close(&request);
     arena_close(&arena);
     client_close(c);

@@ -779,6 +779,12 @@ static int end_well(struct mirror *m)
                            m->differs.n, terminal_escape_single_line(m->differs.example));
 }
 
+static bool can_retry(const struct mirror *m)
+{
+    return (m->source && client_refusal_is_temporary(m->source)) ||
+           (m->target && client_refusal_is_temporary(m->target));
+}
+
 static int go_on(struct mirror *m)
 {
     int status = connect_all(m);
@@ -803,6 +809,8 @@ static int go_on(struct mirror *m)
         status = flush(m, 0);
         status = status == EXIT_DONE ? NOT_THERE : status;
     }
+    if (status == EXIT_REFUSED && m->done && can_retry(m))
+        status = EXIT_UNREACHABLE;
     disconnect(m);
     m->n = m->bytes = 0;
     return status;

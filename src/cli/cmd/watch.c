@@ -55,6 +55,15 @@ static void print_progress(int64_t revision, bool json)
     fflush(stdout);
 }
 
+/* Advances *next, which a compaction would otherwise pass while the keys do not change. */
+static void on_progress(const struct options *o, int64_t revision, int64_t *next)
+{
+    if (option_flag(o, "progress"))
+        print_progress(revision, o->json);
+    if (*next <= revision)
+        *next = revision + 1;
+}
+
 enum { AT_NEXT_MEMBER = -1 }; /* not an exit status: the connection has moved, so watch again */
 
 static bool has_reason(const struct pb_watch_response *r, enum err e)
@@ -105,8 +114,8 @@ static int follow(const struct options *o, struct client *c, int64_t *next)
                 print_event(&r.events[i], o->json);
                 *next = r.events[i].kv->mod_revision + 1;
             }
-        if (option_flag(o, "progress") && !r.created && !r.n_events && r.header)
-            print_progress(r.header->revision, o->json);
+        if (!r.created && !r.n_events && r.header)
+            on_progress(o, r.header->revision, next);
         if (r.created && *next == 0 && r.header)
             *next = r.header->revision + 1;
     }
@@ -144,7 +153,7 @@ static int run_watch(const struct options *o, struct arena *arena)
                                                   .range_end = end,
                                                   .start_revision = next,
                                                   .prev_kv = option_flag(o, "prev-kv"),
-                                                  .progress_notify = option_flag(o, "progress") };
+                                                  .progress_notify = true };
         struct pb_watch_request m = { .which_request_union = 1, .create_request = &create };
         struct buf request;
         buf_open(&request, &cli_heap);

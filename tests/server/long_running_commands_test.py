@@ -1,0 +1,74 @@
+"""Commands that run for a long time survive temporary failures and report final ones."""
+import subprocess
+
+import pytest
+
+from lib.discovery import SECONDS, DiscoveryTest, b64
+from lib.node import Node, confman_bin, wait_until
+from lib.web import curl
+
+RENEWALS = "etcd_debugging_lease_renewed_total"
+
+
+class LongRunningTest(DiscoveryTest):
+    args = ("--watch-progress-interval-ms", "100")
+
+    def setUp(self):
+        super().setUp()
+        self.enable_auth()
+        self.add_reader("ann")
+        self.must("PUT", "/v1/users/ann", {"roles": ["root"]})
+
+    def start(self, *args):
+        process = self.enterContext(subprocess.Popen(
+            [confman_bin(), *args, "--endpoint", self.node.endpoint, "--user", "ann:pw"],
+            stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True))
+        self.addCleanup(process.kill)
+        return process
+
+    def end_tokens(self):
+        self.must("POST", "/v1/users/ann?action=password", {"password": "pw"})
+
+    def test_service_watch_reports_a_lost_or_missing_permission(self):
+        running = self.start("service", "watch", "web")
+        self.assertEqual(running.stdout.readline(), "none\n")
+        self.must("PUT", "/v1/users/ann", {"roles": []})
+        for process in running, self.start("service", "watch", "web"):
+            self.assertIn("permission denied", process.communicate(timeout=SECONDS)[1])
+            self.assertEqual(process.returncode, 1)
+
+    @pytest.mark.check
+    def test_lock_and_keep_alive_log_in_again(self):
+        def await_renewals(count):
+            wait_until(lambda: self.metric(RENEWALS) >= count, SECONDS, "the lease is renewed")
+
+        lease = "%x" % int(self.must("POST", "/v3/lease/grant", {"TTL": 9})["ID"])
+        for args in ("lease", "keep-alive", lease), ("lock", "a", "--ttl", "9"):
+            before = self.metric(RENEWALS)
+            process = self.start(*args)
+            process.stdout.readline()
+            await_renewals(before + 1)
+            self.end_tokens()
+            await_renewals(self.metric(RENEWALS) + 1)
+            self.assertIsNone(process.poll())
+            process.terminate()
+            process.wait()
+
+    @pytest.mark.check
+    def test_mirror_logs_in_again(self):
+        source = self.enterContext(Node())
+        mirror = self.start("mirror", source.endpoint, "--source-prefix", "a")
+        self.assertTrue(any("following" in line for line in mirror.stdout))
+        self.end_tokens()
+        curl(source.url + "/v1/keys/a", "-X", "PUT", body=b"1")
+        wait_until(lambda: self.call("GET", "/v1/keys/a")[0] == 200, SECONDS, "the key is copied")
+
+    def test_a_quiet_watch_resumes_after_a_compaction(self):
+        watch = self.start("watch", "a", "--progress", "--revision", "1")
+        revision = self.must("POST", "/v3/kv/put", {"key": b64("b")})["header"]["revision"]
+        self.assertTrue(any(int(line.split()[1]) >= int(revision) for line in watch.stdout))
+        self.must("POST", "/v3/kv/compaction", {"revision": revision})
+        self.node.stop()
+        self.node.start()
+        self.must("POST", "/v3/kv/put", {"key": b64("a")}, self.login("root"))
+        self.assertIn("PUT\n", watch.stdout)
