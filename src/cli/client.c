@@ -4,7 +4,7 @@
 #include <string.h>
 #include <time.h>
 #include "base/check.h"
-#include "cli/client.h"
+#include "cli/client_int.h"
 #include "cli/connection.h"
 #include "cli/contexts.h"
 #include "cli/door.h"
@@ -19,45 +19,8 @@
 #include "io/tls/tls.h"
 #include "wire/grpc/grpc.h"
 
-enum { PATH_BYTES = 128 };
 enum { KEEPALIVE_MS = 60000 };
-enum { READ_BYTES = 64 << 10, MESSAGE_MAX = 1 << 30, DOWNLOAD_QUIET_S = 60, PATIENT_TURNS = 200 };
-
-struct client {
-    bool was_accepted; /* a gRPC response has arrived, so the credential was valid */
-    char endpoint[TCP_ADDRESS_MAX];
-    char authority[TCP_ADDRESS_MAX]; /* of it */
-    int fd;
-    struct tls_context *tls_context;
-    struct tls *tls;
-    struct h2 *h2;
-    bool heard, wants_tls; /* something has come; it was TLS, and we speak none */
-    struct h2_stream *stream;
-    struct grpc_reader reader;
-    struct buf in, wire, plain, text, given;
-    const struct options *options;
-    struct buf token;
-    bool proven;       /* who we are, as far as the options say */
-    struct span rest;  /* of in, not yet cut into messages */
-    int code;          /* grpc-status; -1: none yet */
-    bool over;         /* the call has ended */
-    bool whole;        /* and the server said so */
-    enum err expected; /* see client_expect */
-    bool came;
-    bool logging_in;
-    bool dry_run;        /* The response is marked as that of a dry run. */
-    bool sent_write;     /* The last REST request was sent, and is neither a GET nor a dry run. */
-    int http;            /* status; 0: none yet */
-    char request_id[64]; /* of the HTTP response; empty if it has none */
-    const char *untried; /* the endpoints that follow this one */
-    bool uses_login;     /* the token is that of a stored login */
-    /* The gRPC call, kept until its first response so that another member can be asked. */
-    struct {
-        char path[PATH_BYTES];
-        struct buf messages;
-        bool kept, complete;
-    } sent;
-};
+enum { READ_BYTES = 64 << 10, MESSAGE_MAX = 1 << 30 };
 
 /* ---- events ---- */
 
@@ -185,7 +148,7 @@ static int broke(const struct client *c)
 }
 
 /* One round of sending what waits and reading what comes. */
-static int turn(struct client *c, bool for_ever)
+int client_poll(struct client *c, bool for_ever)
 {
     struct buf plain;
     if (!send_all(c))
@@ -366,7 +329,6 @@ void client_close(struct client *c)
     mem_free(&cli_heap, c, sizeof(*c));
 }
 
-static int prove(struct client *c);
 static bool repeat_at_next_member(struct client *c);
 
 /* Connects to one server. The result is only a source of its connection, and makes no calls. */
@@ -418,7 +380,7 @@ static bool trusts(const struct client *c, const char *endpoint)
 
 /* For a pending request that is safe to repeat. Waits briefly for input. If none arrives and the
  * member does not answer a probe either, moves to one that does, and returns true. */
-static bool leave_silent_member(struct client *c)
+bool client_leave_silent_member(struct client *c)
 {
     const struct options *o = c->options;
     struct pollfd input = { .fd = c->fd, .events = POLLIN };
@@ -484,7 +446,7 @@ static bool renew_login(struct client *c)
     struct client *login = client_open(&user);
     if (!login)
         return false;
-    bool renewed = prove(login) == EXIT_DONE && login->token.len;
+    bool renewed = client_log_in(login) == EXIT_DONE && login->token.len;
     if (renewed) {
         buf_reset(&c->token);
         buf_span(&c->token, buf_all(&login->token));
@@ -512,7 +474,7 @@ bool client_try_next_member(struct client *c)
 
 /* ---- calls ---- */
 
-static void clear(struct client *c)
+void client_clear_response(struct client *c)
 {
     c->code = -1;
     c->http = 0;
@@ -611,7 +573,7 @@ static int log_in(struct client *c, const struct pb_authenticate_request *r)
     bool hushed = cli_mute_errors(cli_errors_are_muted() || c->options->basic_fallback);
     c->logging_in = true;
     while (status == EXIT_DONE && (!c->over || repeat_at_next_member(c)))
-        status = turn(c, false);
+        status = client_poll(c, false);
     c->logging_in = false;
     cli_mute_errors(hushed);
     login_failed =
@@ -622,7 +584,7 @@ static int log_in(struct client *c, const struct pb_authenticate_request *r)
 }
 
 /* Before the first call: who we are. */
-static int prove(struct client *c)
+int client_log_in(struct client *c)
 {
     struct pb_authenticate_request r = { .name = SPAN_NONE };
     const struct options *o = c->options;
@@ -642,11 +604,6 @@ static int prove(struct client *c)
     return status == EXIT_DONE && r.name.len ? log_in(c, &r) : status;
 }
 
-int client_log_in(struct client *c)
-{
-    return prove(c);
-}
-
 const char *client_endpoint(const struct client *c)
 {
     return c->endpoint;
@@ -661,7 +618,7 @@ bool client_expect(struct client *c, enum err e)
 }
 
 /* Appends a header unless its value is empty; returns how many there are. */
-static size_t add_header(struct http_header *headers, size_t n, const char *name, struct span value)
+size_t client_add_header(struct http_header *headers, size_t n, const char *name, struct span value)
 {
     if (value.len)
         headers[n++] = (struct http_header){ span_text(name), value };
@@ -679,23 +636,23 @@ static struct h2_stream *begin_grpc(struct client *c, const char *path)
     char deletions[24] = "";
     if (o->confirm_deletions)
         snprintf(deletions, sizeof(deletions), "%lld", (long long)o->confirm_deletions);
-    size_t n = add_header(more, 0, "token", buf_all(&c->token));
-    n = add_header(more, n, "x-confman-session", span_text(cli_get_session_token(o)));
-    n = add_header(more, n, "consistency", span_text(level));
-    n = add_header(more, n, "confirm_deletions", span_text(deletions));
+    size_t n = client_add_header(more, 0, "token", buf_all(&c->token));
+    n = client_add_header(more, n, "x-confman-session", span_text(cli_get_session_token(o)));
+    n = client_add_header(more, n, "consistency", span_text(level));
+    n = client_add_header(more, n, "confirm_deletions", span_text(deletions));
     /* Otherwise a watch would stay silent at a member that is cut off from the others. */
     bool can_move = strstr(path, ".Watch/") && strchr(connection_endpoints(o), ',');
-    n = add_header(more, n, "hasleader", can_move ? SPAN("true") : SPAN_NONE);
+    n = client_add_header(more, n, "hasleader", can_move ? SPAN("true") : SPAN_NONE);
     return grpc_request_with(c->h2, span_text(c->authority), span_text(path), c->tls != NULL, more,
                              n);
 }
 
 static int begin_unchecked(struct client *c, const char *path)
 {
-    int status = prove(c);
+    int status = client_log_in(c);
     if (status != EXIT_DONE)
         return status;
-    clear(c);
+    client_clear_response(c);
     forget_sent(c);
     c->sent.kept = *c->untried || (c->uses_login && can_renew_login(c));
     snprintf(c->sent.path, sizeof(c->sent.path), "%s", path);
@@ -720,7 +677,7 @@ static void write_message(struct client *c, const struct buf *message, bool last
 
 static void resend_grpc(struct client *c)
 {
-    clear(c);
+    client_clear_response(c);
     c->stream = begin_grpc(c, c->sent.path);
     CHECK(c->stream); /* the connection is new */
     h2_write(c->stream, buf_all(&c->sent.messages), c->sent.complete);
@@ -782,7 +739,7 @@ int client_next(struct client *c, bool for_ever, struct span *message)
         buf_consume(&c->in, before - c->rest.len);
         if (c->over && !repeat_at_next_member(c))
             return ended(c, message);
-        int status = turn(c, for_ever);
+        int status = client_poll(c, for_ever);
         if (status != EXIT_DONE)
             return status;
     }
@@ -803,7 +760,7 @@ int client_ask(struct client *c, const char *path, const struct buf *request)
                                                                  : refuse_in_dry_run(path);
 }
 
-static int report_old_server(void)
+int client_report_missing_dry_run(void)
 {
     return dry_run_print("permissions, and whether the server would accept it; this server has "
                          "no dry run for the request");
@@ -813,10 +770,10 @@ static int await_grpc(struct client *c, bool repeatable)
 {
     int status = EXIT_DONE;
     while (status == EXIT_DONE && (!c->over || repeat_at_next_member(c))) {
-        if (repeatable && leave_silent_member(c))
+        if (repeatable && client_leave_silent_member(c))
             resend_grpc(c);
         else
-            status = turn(c, false);
+            status = client_poll(c, false);
     }
     return status;
 }
@@ -833,7 +790,7 @@ int client_call(struct client *c, const char *path, const struct buf *request,
     if (status == EXIT_DONE)
         status = await_grpc(c, strcmp(path, "/etcdserverpb.KV/Range") == 0);
     if (status == EXIT_DONE && dry_run && c->code == GRPC_UNIMPLEMENTED)
-        return report_old_server();
+        return client_report_missing_dry_run();
     if (status == EXIT_DONE && c->code != 0)
         status = ended(c, response);
     if (status != EXIT_DONE)
@@ -850,166 +807,4 @@ int client_call(struct client *c, const char *path, const struct buf *request,
                      EXIT_UNREACHABLE,
                      "%s: the response cannot be decoded; is this a confman or etcd v3 server?",
                      c->endpoint);
-}
-
-/* quiet_s: how long nothing may come. */
-static int download(struct client *c, time_t quiet_s, int (*take)(void *, struct span),
-                    void *context)
-{
-    int status = EXIT_DONE;
-    time_t heard = time(NULL);
-    while (status == EXIT_DONE && !c->over) {
-        status = turn(c, true);
-        if (c->in.len)
-            heard = time(NULL);
-        if (status == EXIT_DONE && time(NULL) - heard > quiet_s)
-            return cli_error(EXIT_UNREACHABLE, "%s: the download stalled; try again", c->endpoint);
-        if (c->http != 200) /* why not */
-            continue;
-        if (status == EXIT_DONE && c->in.len)
-            status = take(context, buf_all(&c->in));
-        buf_reset(&c->in);
-    }
-    return status;
-}
-
-static int begin_http(struct client *c, const char *method, const char *path, bool over)
-{
-    struct buf bearer, target;
-    int status = prove(c);
-    if (status != EXIT_DONE)
-        return status;
-    buf_open(&bearer, &cli_heap);
-    buf_text(&bearer, credentials_are_basic(buf_all(&c->token)) ? "" : "Bearer ");
-    buf_span(&bearer, buf_all(&c->token));
-    buf_open(&target, &cli_heap);
-    buf_text(&target, path);
-    path_query(&target, "consistency", c->options->consistency);
-    path_number(&target, "confirm_deletions", c->options->confirm_deletions);
-    struct http_header headers[6] = {
-        { SPAN(":method"), span_text(method) },
-        { SPAN(":scheme"), span_text(c->tls ? "https" : "http") },
-        { SPAN(":authority"), span_text(c->authority) },
-        { SPAN(":path"), buf_all(&target) },
-    };
-    size_t n = add_header(headers, 4, "authorization", c->token.len ? buf_all(&bearer) : SPAN_NONE);
-    n = add_header(headers, n, "x-confman-session", span_text(cli_get_session_token(c->options)));
-    clear(c);
-    c->stream = h2_request(c->h2, headers, n, over);
-    buf_close(&target);
-    buf_close_wiped(&bearer);
-    return c->stream
-               ? EXIT_DONE
-               : cli_error(EXIT_UNREACHABLE, "%s: the server is closing the connection; try again",
-                           c->endpoint);
-}
-
-static int exchange(struct client *c, const char *method, const char *path, struct span body,
-                    struct span *answer)
-{
-    int status = begin_http(c, method, path, !body.len);
-    c->sent_write = status == EXIT_DONE && strcmp(method, "GET") != 0 &&
-                    !strstr(path, "dry_run=") && !dry_run_is_active();
-    if (status != EXIT_DONE)
-        return status;
-    if (body.len)
-        h2_write(c->stream, body, true);
-    for (int i = 0; status == EXIT_DONE && !c->over; i++) {
-        if (!c->sent_write && leave_silent_member(c))
-            return exchange(c, method, path, body, answer);
-        status = turn(c, c->options->patient && i < PATIENT_TURNS);
-    }
-    if (status != EXIT_DONE)
-        return status;
-    if (!c->whole)
-        return cli_error(EXIT_UNREACHABLE,
-                         "%s: the answer was cut off; a write may still have been applied",
-                         c->endpoint);
-    *answer = buf_all(&c->in);
-    return EXIT_DONE;
-}
-
-/* Vault's API has status 403 for an unknown token too. */
-static bool refuses_token(const struct client *c)
-{
-    static const char invalid[] = "* invalid token";
-    return c->http == 401 ||
-           (c->http == 403 && c->in.len && memmem(c->in.data, c->in.len, invalid, strlen(invalid)));
-}
-
-/* Moves to another member if the REST request that has ended may be repeated there. */
-static bool move_after_refusal(struct client *c, const char *method)
-{
-    return client_try_healthy_member(c, http_get_retry_reason(method, c->http, buf_all(&c->in))) ||
-           (refuses_token(c) && client_try_next_member(c));
-}
-
-int client_http(struct client *c, const char *method, const char *path, struct span body,
-                struct span *answer)
-{
-    enum dry_run_action action = dry_run_classify_http(method, path, body);
-    struct buf target;
-    buf_open(&target, &cli_heap);
-    buf_format(&target, "%s%s", action == DRY_RUN_PREFIX ? DRY_RUN_PATH_PREFIX : "", path);
-    path_query(&target, "dry_run", action == DRY_RUN_QUERY ? "true" : NULL);
-    buf_u8(&target, 0);
-    int status;
-    do
-        status = exchange(c, method, (const char *)target.data, body, answer);
-    while (status == EXIT_DONE && move_after_refusal(c, method));
-    buf_close(&target);
-    if (status != EXIT_DONE)
-        return status;
-    if (action == DRY_RUN_PREFIX && !c->dry_run && c->http == 404)
-        return report_old_server();
-    if (c->http >= 300)
-        return c->options->quiet ? EXIT_REFUSED
-                                 : cli_print_http_error(c->options, c->http, c->request_id, answer);
-    return action == DRY_RUN_SEND ? EXIT_DONE : dry_run_print_server_response(*answer);
-}
-
-bool client_write_is_uncertain(const struct client *c, int status)
-{
-    if (!c->sent_write || status == EXIT_DONE)
-        return false;
-    return status == EXIT_UNREACHABLE || cli_write_may_have_committed(c->http, buf_all(&c->in));
-}
-
-int client_report_refusal(const struct client *c)
-{
-    struct span answer = buf_all(&c->in);
-    return cli_print_http_error(c->options, c->http, c->request_id, &answer);
-}
-
-static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(void *, struct span),
-               void *context)
-{
-    int status;
-    do {
-        status = begin_http(c, "GET", path, true);
-        if (status == EXIT_DONE)
-            status = download(c, quiet_s, take, context);
-    } while (status == EXIT_DONE && move_after_refusal(c, "GET"));
-    if (status != EXIT_DONE)
-        return status;
-    struct span answer = buf_all(&c->in);
-    if (c->http != 200 && c->http != 0)
-        return cli_print_download_error(c->options, c->http, c->request_id, &answer);
-    return c->whole ? EXIT_DONE
-                    : cli_error(EXIT_UNREACHABLE,
-                                "%s: the answer was cut off; a write may still have been applied",
-                                c->endpoint);
-}
-
-int client_download(struct client *c, const char *path, int (*take)(void *, struct span),
-                    void *context)
-{
-    return get(c, path, DOWNLOAD_QUIET_S, take, context);
-}
-
-int client_follow(struct client *c, const char *path, int (*take)(void *, struct span),
-                  void *context)
-{
-    enum { FOLLOW_QUIET_S = 1 << 30 };
-    return get(c, path, FOLLOW_QUIET_S, take, context);
 }

@@ -1,0 +1,176 @@
+/* REST requests, downloads and event streams over the command line's connection. */
+#include <string.h>
+#include <time.h>
+#include "cli/client_int.h"
+#include "cli/door.h"
+#include "cli/dry_run.h"
+#include "cli/leader.h"
+#include "cli/message.h"
+#include "cli/output.h"
+#include "cli/refusal.h"
+
+enum { DOWNLOAD_QUIET_S = 60, PATIENT_TURNS = 200 };
+
+/* Passes the body to `take`, and fails if no data arrives for quiet_s seconds. */
+static int download(struct client *c, time_t quiet_s, int (*take)(void *, struct span),
+                    void *context)
+{
+    int status = EXIT_DONE;
+    time_t heard = time(NULL);
+    while (status == EXIT_DONE && !c->over) {
+        status = client_poll(c, true);
+        if (c->in.len)
+            heard = time(NULL);
+        if (status == EXIT_DONE && time(NULL) - heard > quiet_s)
+            return cli_error(EXIT_UNREACHABLE, "%s: the download stalled; try again", c->endpoint);
+        if (c->http != 200) /* Keep the body of an error for its message. */
+            continue;
+        if (status == EXIT_DONE && c->in.len)
+            status = take(context, buf_all(&c->in));
+        buf_reset(&c->in);
+    }
+    return status;
+}
+
+static int begin_http(struct client *c, const char *method, const char *path, bool over)
+{
+    struct buf bearer, target;
+    int status = client_log_in(c);
+    if (status != EXIT_DONE)
+        return status;
+    buf_open(&bearer, &cli_heap);
+    buf_text(&bearer, credentials_are_basic(buf_all(&c->token)) ? "" : "Bearer ");
+    buf_span(&bearer, buf_all(&c->token));
+    buf_open(&target, &cli_heap);
+    buf_text(&target, path);
+    path_query(&target, "consistency", c->options->consistency);
+    path_number(&target, "confirm_deletions", c->options->confirm_deletions);
+    struct http_header headers[6] = {
+        { SPAN(":method"), span_text(method) },
+        { SPAN(":scheme"), span_text(c->tls ? "https" : "http") },
+        { SPAN(":authority"), span_text(c->authority) },
+        { SPAN(":path"), buf_all(&target) },
+    };
+    size_t n =
+        client_add_header(headers, 4, "authorization", c->token.len ? buf_all(&bearer) : SPAN_NONE);
+    n = client_add_header(headers, n, "x-confman-session",
+                          span_text(cli_get_session_token(c->options)));
+    client_clear_response(c);
+    c->stream = h2_request(c->h2, headers, n, over);
+    buf_close(&target);
+    buf_close_wiped(&bearer);
+    return c->stream
+               ? EXIT_DONE
+               : cli_error(EXIT_UNREACHABLE, "%s: the server is closing the connection; try again",
+                           c->endpoint);
+}
+
+static int exchange(struct client *c, const char *method, const char *path, struct span body,
+                    struct span *answer)
+{
+    int status = begin_http(c, method, path, !body.len);
+    c->sent_write = status == EXIT_DONE && strcmp(method, "GET") != 0 &&
+                    !strstr(path, "dry_run=") && !dry_run_is_active();
+    if (status != EXIT_DONE)
+        return status;
+    if (body.len)
+        h2_write(c->stream, body, true);
+    for (int i = 0; status == EXIT_DONE && !c->over; i++) {
+        if (!c->sent_write && client_leave_silent_member(c))
+            return exchange(c, method, path, body, answer);
+        status = client_poll(c, c->options->patient && i < PATIENT_TURNS);
+    }
+    if (status != EXIT_DONE)
+        return status;
+    if (!c->whole)
+        return cli_error(EXIT_UNREACHABLE,
+                         "%s: the answer was cut off; a write may still have been applied",
+                         c->endpoint);
+    *answer = buf_all(&c->in);
+    return EXIT_DONE;
+}
+
+/* Vault's API has status 403 for an unknown token too. */
+static bool refuses_token(const struct client *c)
+{
+    static const char invalid[] = "* invalid token";
+    return c->http == 401 ||
+           (c->http == 403 && c->in.len && memmem(c->in.data, c->in.len, invalid, strlen(invalid)));
+}
+
+/* Moves to another member if the REST request that has ended may be repeated there. */
+static bool move_after_refusal(struct client *c, const char *method)
+{
+    return client_try_healthy_member(c, http_get_retry_reason(method, c->http, buf_all(&c->in))) ||
+           (refuses_token(c) && client_try_next_member(c));
+}
+
+int client_http(struct client *c, const char *method, const char *path, struct span body,
+                struct span *answer)
+{
+    enum dry_run_action action = dry_run_classify_http(method, path, body);
+    struct buf target;
+    buf_open(&target, &cli_heap);
+    buf_format(&target, "%s%s", action == DRY_RUN_PREFIX ? DRY_RUN_PATH_PREFIX : "", path);
+    path_query(&target, "dry_run", action == DRY_RUN_QUERY ? "true" : NULL);
+    buf_u8(&target, 0);
+    int status;
+    do
+        status = exchange(c, method, (const char *)target.data, body, answer);
+    while (status == EXIT_DONE && move_after_refusal(c, method));
+    buf_close(&target);
+    if (status != EXIT_DONE)
+        return status;
+    if (action == DRY_RUN_PREFIX && !c->dry_run && c->http == 404)
+        return client_report_missing_dry_run();
+    if (c->http >= 300)
+        return c->options->quiet ? EXIT_REFUSED
+                                 : cli_print_http_error(c->options, c->http, c->request_id, answer);
+    return action == DRY_RUN_SEND ? EXIT_DONE : dry_run_print_server_response(*answer);
+}
+
+bool client_write_is_uncertain(const struct client *c, int status)
+{
+    if (!c->sent_write || status == EXIT_DONE)
+        return false;
+    return status == EXIT_UNREACHABLE || cli_write_may_have_committed(c->http, buf_all(&c->in));
+}
+
+int client_report_refusal(const struct client *c)
+{
+    struct span answer = buf_all(&c->in);
+    return cli_print_http_error(c->options, c->http, c->request_id, &answer);
+}
+
+static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(void *, struct span),
+               void *context)
+{
+    int status;
+    do {
+        status = begin_http(c, "GET", path, true);
+        if (status == EXIT_DONE)
+            status = download(c, quiet_s, take, context);
+    } while (status == EXIT_DONE && move_after_refusal(c, "GET"));
+    if (status != EXIT_DONE)
+        return status;
+    struct span answer = buf_all(&c->in);
+    if (c->http != 200 && c->http != 0)
+        return cli_print_download_error(c->options, c->http, c->request_id, &answer);
+    return c->whole ? EXIT_DONE
+                    : cli_error(EXIT_UNREACHABLE,
+                                "%s: the answer was cut off; a write may still have been applied",
+                                c->endpoint);
+}
+
+int client_download(struct client *c, const char *path, int (*take)(void *, struct span),
+                    void *context)
+{
+    return get(c, path, DOWNLOAD_QUIET_S, take, context);
+}
+
+int client_follow(struct client *c, const char *path, int (*take)(void *, struct span),
+                  void *context)
+{
+    enum { FOLLOW_QUIET_S = 1 << 30 };
+    return get(c, path, FOLLOW_QUIET_S, take, context);
+}

@@ -1,0 +1,50 @@
+/* client_int: the connection state that client.c and client_http.c share. */
+#pragma once
+#include "cli/client.h"
+#include "io/tcp/tcp.h"
+#include "wire/grpc/grpc.h"
+
+enum { PATH_BYTES = 128 };
+
+struct client {
+    char endpoint[TCP_ADDRESS_MAX];
+    char authority[TCP_ADDRESS_MAX]; /* the endpoint's host and port */
+    int fd;
+    struct tls_context *tls_context;
+    struct tls *tls;
+    struct h2 *h2;
+    bool heard, wants_tls; /* data has arrived; it was TLS on a plain connection */
+    struct h2_stream *stream;
+    struct grpc_reader reader;
+    struct buf in, wire, plain, text, given;
+    const struct options *options;
+    struct buf token;
+    bool proven;       /* client_log_in has run */
+    struct span rest;  /* the part of `in` that is not yet parsed */
+    int code;          /* grpc-status; -1: none yet */
+    bool over;         /* the call has ended */
+    bool whole;        /* the server ended the response normally */
+    enum err expected; /* see client_expect */
+    bool came;
+    bool logging_in;
+    bool was_accepted;   /* a gRPC response has arrived, so the credential was valid */
+    bool dry_run;        /* The response is marked as that of a dry run. */
+    bool sent_write;     /* The last REST request was sent, and is neither a GET nor a dry run. */
+    int http;            /* status; 0: none yet */
+    char request_id[64]; /* of the HTTP response; empty if it has none */
+    const char *untried; /* the endpoints that follow this one */
+    bool uses_login;     /* the token is that of a stored login */
+    /* The gRPC call, kept until its first response so that another member can be asked. */
+    struct {
+        char path[PATH_BYTES];
+        struct buf messages;
+        bool kept, complete;
+    } sent;
+};
+
+int client_poll(struct client *c, bool for_ever);
+void client_clear_response(struct client *c);
+size_t client_add_header(struct http_header *headers, size_t n, const char *name,
+                         struct span value);
+bool client_leave_silent_member(struct client *c);
+int client_report_missing_dry_run(void);
