@@ -525,12 +525,18 @@ static int take_token(struct client *c)
 
 enum { GRPC_UNAUTHENTICATED = 16 };
 
+bool client_server_was_busy(const struct client *c)
+{
+    static const enum err busy[] = { ERR_TOO_MANY_REQUESTS, ERR_OVERLOADED, ERR_LOGINS_FULL };
+    for (size_t i = 0; i < sizeof(busy) / sizeof(*busy); i++)
+        if (span_starts(buf_all(&c->text), span_text(err_text(busy[i]))))
+            return true;
+    return false;
+}
+
 bool client_refusal_is_temporary(const struct client *c)
 {
-    struct span text = buf_all(&c->text);
-    return (c->code == GRPC_UNAUTHENTICATED && c->was_accepted) ||
-           span_starts(text, span_text(err_text(ERR_TOO_MANY_REQUESTS))) ||
-           span_starts(text, span_text(err_text(ERR_OVERLOADED)));
+    return (c->code == GRPC_UNAUTHENTICATED && c->was_accepted) || client_server_was_busy(c);
 }
 
 bool client_answered(const struct client *c)

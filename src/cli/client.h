@@ -15,6 +15,8 @@ void client_close(struct client *c);
 #define CLIENT_PARENT "parent:"
 /* True if the server has finished the last call and its stream is closed. */
 bool client_answered(const struct client *c);
+/* True if the last gRPC call was refused because of a rate limit or overload. */
+bool client_server_was_busy(const struct client *c);
 /* True if a long-running command should reconnect after its last gRPC call was refused: the server
  * was busy, or the token has expired and a new connection will log in again. */
 bool client_refusal_is_temporary(const struct client *c);

@@ -72,3 +72,14 @@ class LongRunningTest(DiscoveryTest):
         self.node.start()
         self.must("POST", "/v3/kv/put", {"key": b64("a")}, self.login("root"))
         self.assertIn("PUT\n", watch.stdout)
+
+    @pytest.mark.check
+    def test_mirror_waits_for_a_rate_limit(self):
+        source = self.enterContext(Node())
+        curl(source.url + "/v1/keys/a", "-X", "PUT", body=b"1")
+        self.must("PUT", "/v1/roles/ann", {"permissions": [{"right": "readwrite", "prefix": ""}]})
+        self.must("PUT", "/v1/users/ann", {"roles": ["ann"]})
+        self.must("PUT", "/v1/quotas/user/ann", {"rate": 2, "burst": 2})
+        mirror = self.start("mirror", source.endpoint, "--source-prefix", "a", "--until-caught-up")
+        output = mirror.communicate(timeout=SECONDS)
+        self.assertEqual((mirror.returncode, self.call("GET", "/v1/keys/a")[0]), (0, 200), output)

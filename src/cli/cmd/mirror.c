@@ -142,6 +142,20 @@ static bool is_spared(struct mirror *m, struct span key, bool at_source)
 
 /* ---- calls ---- */
 
+/* Repeats the call while the server is busy. A reconnect would repeat all earlier calls too, and
+ * might never get past a rate limit. */
+static int call_until_admitted(struct client *c, const char *path, const struct buf *request,
+                               struct span *response)
+{
+    int status = client_log_in(c);
+    if (status != EXIT_DONE)
+        return status;
+    while ((status = client_call(c, path, request, response)) == EXIT_REFUSED &&
+           client_server_was_busy(c))
+        nanosleep(&(struct timespec){ RETRY_S, 0 }, NULL);
+    return status;
+}
+
 static int range(struct client *c, const struct pb_range_request *q, struct arena *arena,
                  struct pb_range_response *out)
 {
@@ -149,7 +163,7 @@ static int range(struct client *c, const struct pb_range_request *q, struct aren
     struct span answer;
     buf_open(&request, &cli_heap);
     pb_range_request_encode(q, &request);
-    int status = client_call(c, "/etcdserverpb.KV/Range", &request, &answer);
+    int status = call_until_admitted(c, "/etcdserverpb.KV/Range", &request, &answer);
     buf_close(&request);
     if (status != EXIT_DONE)
         return status;
@@ -189,7 +203,7 @@ static int flush(struct mirror *m, int64_t mark)
     m->n = m->bytes = 0;
     buf_open(&request, &cli_heap);
     pb_txn_request_encode(&q, &request);
-    int status = client_call(m->target, "/etcdserverpb.KV/Txn", &request, &answer);
+    int status = call_until_admitted(m->target, "/etcdserverpb.KV/Txn", &request, &answer);
     buf_close(&request);
     return status;
 }
@@ -782,7 +796,8 @@ static int end_well(struct mirror *m)
 static bool can_retry(const struct mirror *m)
 {
     return (m->source && client_refusal_is_temporary(m->source)) ||
-           (m->target && client_refusal_is_temporary(m->target));
+           (m->target && client_refusal_is_temporary(m->target)) ||
+           (m->watch && client_refusal_is_temporary(m->watch));
 }
 
 static int go_on(struct mirror *m)

@@ -165,6 +165,8 @@ static int run_watch(const struct options *o, struct arena *arena)
             if (status == EXIT_DONE)
                 status = follow(o, c, &next);
         } while (status == AT_NEXT_MEMBER);
+        if (!first && client_server_was_busy(c))
+            status = EXIT_UNREACHABLE;
         buf_close(&request);
         client_close(c);
     }
