@@ -1,4 +1,5 @@
 """Commands that run for a long time survive temporary failures and report final ones."""
+import signal
 import subprocess
 
 import pytest
@@ -36,6 +37,19 @@ class LongRunningTest(DiscoveryTest):
         for process in running, self.start("service", "watch", "web"):
             self.assertIn("permission denied", process.communicate(timeout=SECONDS)[1])
             self.assertEqual(process.returncode, 1)
+
+    def test_service_watch_reports_a_removal_during_a_reconnect(self):
+        ids = [self.must("POST", "/v1/register", dict(service="web", port=port, ttl_s=0))
+               ["instance_id"] for port in (80, 81)]
+        watch = self.start("service", "watch", "web")
+        self.assertEqual([watch.stdout.readline().split()[0] for _ in ids], ["up", "up"])
+        watch.send_signal(signal.SIGSTOP)
+        self.node.kill()
+        self.node.start()
+        self.must("POST", "/v1/deregister", dict(instance_id=ids[0]), self.login("root"))
+        watch.send_signal(signal.SIGCONT)
+        self.assertEqual(watch.stdout.readline().split(), ["down", ids[0]])
+        self.assertEqual(watch.stdout.readline().split()[0], "up")
 
     @pytest.mark.check
     def test_lock_and_keep_alive_log_in_again(self):

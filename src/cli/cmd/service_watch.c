@@ -14,6 +14,7 @@ struct watch_state {
     struct buf text; /* received bytes of an incomplete line */
     bool services;   /* the current server-sent event has the type "services" */
     int failure; /* the exit status if the current event ends the subscription, else EXIT_DONE */
+    json_t *known; /* has the ID of each instance that was printed as up as a key */
     bool received_any;
 };
 
@@ -32,6 +33,33 @@ static void print_list(const char *word, const json_t *list)
     }
 }
 
+/* Updates w->known. A full list, as after a reconnect, names no removals, so this prints the
+ * instances that it lacks. */
+static void track_instances(struct watch_state *w, const json_t *message)
+{
+    json_t *before = jsonr_get_bool(message, "full") ? w->known : NULL, *item;
+    const char *id;
+    size_t i;
+    if (before)
+        w->known = json_object();
+    json_array_foreach(json_object_get(message, "up"), i, item)
+    {
+        json_object_set_new(w->known, jsonr_get_string(item, "id"), json_true());
+    }
+    json_array_foreach(json_object_get(message, "down"), i, item)
+    {
+        json_object_del(w->known, json_string_value(item));
+    }
+    json_object_foreach(before, id, item)
+    {
+        if (json_object_get(w->known, id))
+            continue;
+        printf("down\t");
+        print_name(span_text(id));
+    }
+    json_decref(before);
+}
+
 static int print_message(struct watch_state *w, struct span text)
 {
     char why[JSONR_WHY_MAX];
@@ -40,6 +68,7 @@ static int print_message(struct watch_state *w, struct span text)
     if (w->o->json) {
         printf("%.*s\n", SPAN_ARG(text));
     } else if (jsonr_read_file(text, false, &message, why) == ERR_OK) {
+        track_instances(w, message);
         if (jsonr_get_bool(message, "full") && !json_array_size(json_object_get(message, "up")))
             puts("none");
         print_list("up", json_object_get(message, "up"));
@@ -95,7 +124,7 @@ static int on_data(void *context, struct span bytes)
 
 int cli_run_service_watch_command(const struct options *o, struct arena *arena)
 {
-    struct watch_state w = { .o = o };
+    struct watch_state w = { .o = o, .known = json_object() };
     struct buf path;
     int status;
     buf_open(&path, arena->alloc);
@@ -119,5 +148,6 @@ int cli_run_service_watch_command(const struct options *o, struct arena *arena)
             nanosleep(&(struct timespec){ 1, 0 }, NULL);
     } while (w.received_any && status != EXIT_REFUSED);
     buf_close(&path);
+    json_decref(w.known);
     return status;
 }
