@@ -142,6 +142,12 @@ static bool is_spared(struct mirror *m, struct span key, bool at_source)
 
 /* ---- calls ---- */
 
+/* Requests for only the source's revision read this key too, because the user may read it. */
+static struct span first_source_key(const struct mirror *m)
+{
+    return m->prefix.len ? m->prefix : SPAN("\0");
+}
+
 /* Repeats the call while the server is busy. A reconnect would repeat all earlier calls too, and
  * might never get past a rate limit. */
 static int call_until_admitted(struct client *c, const char *path, const struct buf *request,
@@ -384,7 +390,7 @@ static int walk(struct mirror *m, int64_t *revision)
     m->contradicts_mark = false;
     m->own = 0;
     buf_open(&next, &cli_heap);
-    buf_span(&next, m->prefix.len ? m->prefix : SPAN("\0"));
+    buf_span(&next, first_source_key(m));
     while (status == EXIT_DONE && from.more) {
         arena_reset(&m->arena);
         struct span key = arena_copy(&m->arena, buf_all(&next));
@@ -500,9 +506,9 @@ static int send_watch(struct mirror *m, const struct pb_watch_request *w)
  * does not say so. A read just before it does. */
 static int begin_watch(struct mirror *m)
 {
-    struct pb_range_request before = { .key = SPAN("\0"), .revision = m->done };
+    struct pb_range_request before = { .key = first_source_key(m), .revision = m->done };
     struct pb_range_response r;
-    struct pb_watch_create_request create = { .key = m->prefix.len ? m->prefix : SPAN("\0"),
+    struct pb_watch_create_request create = { .key = first_source_key(m),
                                               .range_end = m->end,
                                               .start_revision = m->done + 1,
                                               .fragment = true };
@@ -521,7 +527,7 @@ static int begin_watch(struct mirror *m)
 /* How far the source is. */
 static int set_goal(struct mirror *m)
 {
-    struct pb_range_request any = { .key = SPAN("\0"), .count_only = true };
+    struct pb_range_request any = { .key = first_source_key(m), .count_only = true };
     struct pb_range_response r;
     arena_reset(&m->arena);
     int status = range(m->source, &any, &m->arena, &r);
@@ -702,7 +708,7 @@ static bool overlap(struct span a, struct span b)
 static int connect_all(struct mirror *m)
 {
     struct pb_range_response r, mark, own = { .count = 0 };
-    struct pb_range_request at_source = { .key = SPAN("\0"), .count_only = true };
+    struct pb_range_request at_source = { .key = first_source_key(m), .count_only = true };
     struct pb_range_request of_mark = { .key = m->mark };
     struct pb_range_request at_target = { .key =
                                               m->target_prefix.len ? m->target_prefix : SPAN("\0"),
