@@ -13,7 +13,8 @@ struct watch_state {
     const struct options *o;
     struct buf text; /* received bytes of an incomplete line */
     bool services;   /* the current server-sent event has the type "services" */
-    int failure; /* the exit status if the current event ends the subscription, else EXIT_DONE */
+    bool failed, final; /* the current event ends the subscription; a reconnect would not help */
+    bool running;       /* the current connection has delivered instances */
     json_t *known; /* has the ID of each instance that was printed as up as a key */
     bool received_any;
 };
@@ -96,11 +97,13 @@ static int handle_line(struct watch_state *w, struct span line)
     if (span_starts(line, event)) {
         struct span type = span_from(line, event.len);
         w->services = span_is(type, "services");
-        w->failure = span_is(type, "denied")  ? EXIT_REFUSED
-                     : span_is(type, "error") ? EXIT_UNREACHABLE
-                                              : EXIT_DONE;
-    } else if (w->failure != EXIT_DONE && span_starts(line, data)) {
-        return report_failure(w->failure, span_from(line, data.len));
+        w->failed = span_is(type, "denied") || span_is(type, "error");
+        /* A running subscription is also denied when its token expires, which a new login fixes. */
+        w->final = span_is(type, "denied") && !w->running;
+        w->running |= w->services;
+    } else if (w->failed && span_starts(line, data)) {
+        return report_failure(w->final ? EXIT_REFUSED : EXIT_UNREACHABLE,
+                              span_from(line, data.len));
     } else if (w->services && span_starts(line, data)) {
         return print_message(w, span_from(line, data.len));
     }
@@ -134,7 +137,7 @@ int cli_run_service_watch_command(const struct options *o, struct arena *arena)
     buf_u8(&path, 0);
     do { /* reconnects when a server stops or fails, since another may respond */
         struct client *c = client_open(o);
-        w.services = false;
+        w.services = w.running = false;
         buf_open(&w.text, arena->alloc);
         status = c ? client_follow(c, (const char *)path.data, on_data, &w) : EXIT_UNREACHABLE;
         /* Reconnect after ERR_UNHEALTHY too. A member returns that error only temporarily, while it
