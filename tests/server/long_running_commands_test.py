@@ -20,9 +20,9 @@ class LongRunningTest(DiscoveryTest):
         self.add_reader("ann")
         self.must("PUT", "/v1/users/ann", {"roles": ["root"]})
 
-    def start(self, *args):
+    def start(self, *args, command=()):
         process = self.enterContext(subprocess.Popen(
-            [confman_bin(), *args, "--endpoint", self.node.endpoint, "--user", "ann:pw"],
+            [confman_bin(), *args, "--endpoint", self.node.endpoint, "--user", "ann:pw", *command],
             stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True))
         self.addCleanup(process.kill)
         return process
@@ -33,6 +33,8 @@ class LongRunningTest(DiscoveryTest):
     def test_service_watch_reports_a_lost_or_missing_permission(self):
         running = self.start("service", "watch", "web")
         self.assertEqual(running.stdout.readline(), "none\n")
+        self.end_tokens()
+        self.assertEqual(running.stdout.readline(), "none\n")  # after a new login
         self.must("PUT", "/v1/users/ann", {"roles": []})
         for process in running, self.start("service", "watch", "web"):
             self.assertIn("permission denied", process.communicate(timeout=SECONDS)[1])
@@ -97,3 +99,19 @@ class LongRunningTest(DiscoveryTest):
         mirror = self.start("mirror", source.endpoint, "--source-prefix", "a", "--until-caught-up")
         output = mirror.communicate(timeout=SECONDS)
         self.assertEqual((mirror.returncode, self.call("GET", "/v1/keys/a")[0]), (0, 200), output)
+
+    def test_mirror_needs_to_read_only_its_prefix(self):
+        self.add_reader("bob", "a")
+        self.put_raw({"a": b"1"})
+        with Node() as target:
+            subprocess.run([confman_bin(), "mirror", self.node.endpoint, "--source-prefix", "a",
+                            "--source-user", "bob:pw", "--until-caught-up",
+                            "--endpoint", target.endpoint], check=True, timeout=SECONDS)
+            self.assertEqual(curl(target.url + "/v1/keys/a").body, b"1")
+
+    def test_lock_stops_the_children_of_its_command(self):
+        lock = self.start("lock", "a", command=("--", "sh", "-c", "sleep 100 & echo running; wait"))
+        self.assertEqual(lock.stdout.readline(), "running\n")
+        lock.terminate()
+        lock.communicate(timeout=SECONDS)  # A surviving child would keep the pipes open.
+        self.assertEqual(lock.returncode, 128 + signal.SIGTERM)

@@ -214,6 +214,7 @@ static int renew(struct lease_call *c, int64_t id, int64_t *expires_ms)
         if (status != EXIT_DONE || option_flag(c->o, "once"))
             break;
         *expires_ms = sent_ms + r.ttl * 1000;
+        client_expect(client, ERR_AUTH_TOKEN); /* The next connection logs in again. */
         nanosleep(&(struct timespec){ r.ttl / 3 > 0 ? r.ttl / 3 : 1, 0 }, NULL);
     }
     if (*expires_ms && client_refusal_is_temporary(client))

@@ -1,6 +1,7 @@
 /* Taking turns: a lock while a command runs, and elections. The server does the waiting; the lease
  * that all hangs on is kept alive by a process of its own, so that nothing here has to wait for two
  * things at once. */
+#include <signal.h>
 #include <time.h>
 #include "base/check.h"
 #include "cli/client.h"
@@ -90,6 +91,7 @@ static int renew(const struct turn *t)
         if (status != EXIT_DONE)
             break;
         hold_until(asked_ms, r.ttl);
+        client_expect(c, ERR_AUTH_TOKEN); /* The next connection logs in again. */
         arena_reset(&arena);
         nanosleep(&(struct timespec){ r.ttl / 3 > 0 ? r.ttl / 3 : 1, 0 }, NULL);
     }
@@ -155,7 +157,8 @@ static int hold(struct turn *t)
         }
         if (!command)
             return status;
-        process_end(command); /* and wait for it */
+        /* A shell does not pass the signal on, so its children would continue without the lock. */
+        process_send_signal_to_tree(command, SIGTERM);
     }
     return status;
 }
