@@ -147,6 +147,18 @@ static int broke(const struct client *c)
     return status;
 }
 
+/* Ends an idle stream if its member hangs and another answers. TCP keep-alive cannot detect this,
+ * because the member's kernel still answers. */
+static int check_idle_stream(const struct client *c)
+{
+    const char *all = connection_endpoints(c->options);
+    char endpoint[TCP_ADDRESS_MAX];
+    memcpy(endpoint, c->endpoint, sizeof(endpoint));
+    bool leaves = c->resumes && strchr(all, ',') &&
+                  endpoints_fail_over_if_unresponsive(c->options, &all, endpoint);
+    return leaves ? EXIT_UNREACHABLE : EXIT_DONE;
+}
+
 /* One round of sending what waits and reading what comes. */
 int client_poll(struct client *c, bool for_ever)
 {
@@ -162,7 +174,8 @@ int client_poll(struct client *c, bool for_ever)
     if (n == TCP_AGAIN && !for_ever && (c->came = (c->expected == ERR_TIMEOUT)))
         return EXIT_UNREACHABLE;
     if (n == TCP_AGAIN)
-        return for_ever ? EXIT_DONE : cli_report_timeout(c->options, c->endpoint, c->logging_in);
+        return for_ever ? check_idle_stream(c)
+                        : cli_report_timeout(c->options, c->endpoint, c->logging_in);
     return n <= 0 || e != ERR_OK ? broke(c) : EXIT_DONE;
 }
 
@@ -647,7 +660,8 @@ static struct h2_stream *begin_grpc(struct client *c, const char *path)
     n = client_add_header(more, n, "consistency", span_text(level));
     n = client_add_header(more, n, "confirm_deletions", span_text(deletions));
     /* Otherwise a watch would stay silent at a member that is cut off from the others. */
-    bool can_move = strstr(path, ".Watch/") && strchr(connection_endpoints(o), ',');
+    c->resumes = strstr(path, ".Watch/") != NULL;
+    bool can_move = c->resumes && strchr(connection_endpoints(o), ',');
     n = client_add_header(more, n, "hasleader", can_move ? SPAN("true") : SPAN_NONE);
     return grpc_request_with(c->h2, span_text(c->authority), span_text(path), c->tls != NULL, more,
                              n);

@@ -172,5 +172,6 @@ int client_follow(struct client *c, const char *path, int (*take)(void *, struct
                   void *context)
 {
     enum { FOLLOW_QUIET_S = 1 << 30 };
+    c->resumes = true;
     return get(c, path, FOLLOW_QUIET_S, take, context);
 }

@@ -27,6 +27,7 @@ struct client {
     enum err expected; /* see client_expect */
     bool came;
     bool logging_in;
+    bool resumes;        /* the caller can resume this stream at another member */
     bool was_accepted;   /* a gRPC response has arrived, so the credential was valid */
     bool dry_run;        /* The response is marked as that of a dry run. */
     bool sent_write;     /* The last REST request was sent, and is neither a GET nor a dry run. */

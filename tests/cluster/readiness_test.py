@@ -107,8 +107,9 @@ def follow(request: pytest.FixtureRequest, member: Member, *args: str,
     return path.read_text
 
 
-def test_commands_that_watch_leave_a_member_that_is_cut_off(
-        cluster: Cluster, request: pytest.FixtureRequest) -> None:
+@pytest.mark.parametrize("fault", ["cut off", "paused"])
+def test_commands_that_watch_leave_a_failed_member(
+        cluster: Cluster, request: pytest.FixtureRequest, fault: str) -> None:
     leader, follower = cluster.leader(), cluster.followers()[0]
     both = follower.endpoint + "," + leader.endpoint
     with closing(leader.api()) as api, Node() as target, closing(Api(target.endpoint)) as copy:
@@ -120,8 +121,15 @@ def test_commands_that_watch_leave_a_member_that_is_cut_off(
 
         printed = follow(request, follower, "watch", "a", "--revision", "1", endpoints=both)
         follow(request, follower, "mirror", both, "--source-prefix", "a", endpoints=target.endpoint)
+        services = follow(request, follower, "service", "watch", "web", endpoints=both)
+        wait_until(lambda: "none" in services(), SECONDS, "the service is watched")
         write_and_await(b"value-1")
-        cluster.separate([follower.number], cluster.members)
+        if fault == "paused":
+            follower.pause()
+            request.addfinalizer(follower.resume)
+            wait_until(lambda: services().count("none") > 1, SECONDS, "service watch reconnects")
+        else:
+            cluster.separate([follower.number], cluster.members)
         write_and_await(b"value-2")
 
 
