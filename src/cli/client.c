@@ -147,15 +147,13 @@ static int broke(const struct client *c)
     return status;
 }
 
-/* Ends an idle stream if its member hangs and another answers. TCP keep-alive cannot detect this,
- * because the member's kernel still answers. */
+/* Ends an idle stream if its member has failed. TCP keep-alive cannot detect a member that hangs or
+ * is cut off from the others, because its kernel still answers. */
 static int check_idle_stream(const struct client *c)
 {
     const char *all = connection_endpoints(c->options);
-    char endpoint[TCP_ADDRESS_MAX];
-    memcpy(endpoint, c->endpoint, sizeof(endpoint));
-    bool leaves = c->resumes && strchr(all, ',') &&
-                  endpoints_fail_over_if_unresponsive(c->options, &all, endpoint);
+    bool leaves =
+        c->resumes && strchr(all, ',') && endpoint_should_be_left(c->options, c->endpoint, all);
     return leaves ? EXIT_UNREACHABLE : EXIT_DONE;
 }
 
@@ -659,10 +657,7 @@ static struct h2_stream *begin_grpc(struct client *c, const char *path)
     n = client_add_header(more, n, "x-confman-session", span_text(cli_get_session_token(o)));
     n = client_add_header(more, n, "consistency", span_text(level));
     n = client_add_header(more, n, "confirm_deletions", span_text(deletions));
-    /* Otherwise a watch would stay silent at a member that is cut off from the others. */
     c->resumes = strstr(path, ".Watch/") != NULL;
-    bool can_move = c->resumes && strchr(connection_endpoints(o), ',');
-    n = client_add_header(more, n, "hasleader", can_move ? SPAN("true") : SPAN_NONE);
     return grpc_request_with(c->h2, span_text(c->authority), span_text(path), c->tls != NULL, more,
                              n);
 }

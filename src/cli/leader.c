@@ -206,6 +206,15 @@ bool endpoints_find_one_with_leader(const struct options *o, enum err reason, co
     return false;
 }
 
+bool endpoint_should_be_left(const struct options *o, const char *endpoint, const char *list)
+{
+    char other[TCP_ADDRESS_MAX];
+    enum probe_result r = probe_member(o, endpoint);
+    return (r == PROBE_SILENT || r == PROBE_NO_LEADER) &&
+           endpoints_find_one_with_leader(o, ERR_UNHEALTHY, &list, other) &&
+           strcmp(other, endpoint) != 0;
+}
+
 /* Returns ERR_NO_LEADER or ERR_UNHEALTHY if the call failed with that error and can be retried, and
  * otherwise ERR_OK. Only KV, Lease and Auth calls are safe to retry, because they make at most one
  * Raft proposal. A membership change or a lock can make several, and an earlier one may have taken

@@ -46,3 +46,6 @@ enum err grpc_get_retry_reason(const char *path, struct span status_text);
 enum err http_get_retry_reason(const char *method, int status, struct span body);
 /* True if a REST write may have been committed, or may still be, despite this error response. */
 bool cli_write_may_have_committed(int status, struct span body);
+
+/* True if the member hangs or has no leader, and another member in `list` is ready and has one. */
+bool endpoint_should_be_left(const struct options *o, const char *endpoint, const char *list);

@@ -830,6 +830,7 @@ static int go_on(struct mirror *m)
         status = flush(m, 0);
         status = status == EXIT_DONE ? NOT_THERE : status;
     }
+    /* A full copy is not repeated, because it could outlast every token. */
     if (status == EXIT_REFUSED && m->done && can_retry(m))
         status = EXIT_UNREACHABLE;
     disconnect(m);
