@@ -12,7 +12,7 @@ from lib import mesh_kit
 from lib.cluster import Cluster, Member
 from lib.discovery import Request
 from lib.dns_client import connects
-from lib.etcd_api import Api, pb
+from lib.etcd_api import pb
 from lib.node import Node, confman_bin, free_port, wait_until
 from lib.seal import make_key
 
@@ -112,12 +112,12 @@ def test_commands_that_watch_leave_a_failed_member(
         cluster: Cluster, request: pytest.FixtureRequest, fault: str) -> None:
     leader, follower = cluster.leader(), cluster.followers()[0]
     both = follower.endpoint + "," + leader.endpoint
-    with closing(leader.api()) as api, Node() as target, closing(Api(target.endpoint)) as copy:
+    with closing(leader.api()) as api, Node() as target:
         def write_and_await(value: bytes) -> None:
             api.Put(pb.PutRequest(key=b"a", value=value), timeout=SECONDS)
             wait_until(lambda: value.decode() in printed(), SECONDS, "the watch prints it")
-            wait_until(lambda: [kv.value for kv in copy.Range(pb.RangeRequest(key=b"a")).kvs]
-                       == [value], SECONDS, "the mirror copies it")
+            wait_until(lambda: Request(target.port, "GET", "/v1/keys/a").result()
+                       == (200, value.decode()), SECONDS, "the mirror copies it")
 
         printed = follow(request, follower, "watch", "a", "--revision", "1", endpoints=both)
         follow(request, follower, "mirror", both, "--source-prefix", "a", endpoints=target.endpoint)
