@@ -142,7 +142,7 @@ static bool is_spared(struct mirror *m, struct span key, bool at_source)
 
 /* ---- calls ---- */
 
-/* Requests for only the source's revision read this key too, because the user may read it. */
+/* Also used to ask for the source's revision, because the user may be limited to the prefix. */
 static struct span first_source_key(const struct mirror *m)
 {
     return m->prefix.len ? m->prefix : SPAN("\0");

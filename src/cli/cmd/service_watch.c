@@ -15,7 +15,7 @@ struct watch_state {
     bool services;   /* the current server-sent event has the type "services" */
     bool failed, final; /* the current event ends the subscription; a reconnect would not help */
     bool running;       /* the current connection has delivered instances */
-    json_t *known; /* has the ID of each instance that was printed as up as a key */
+    json_t *known;      /* its keys are the IDs of the instances that are up */
     bool received_any;
 };
 

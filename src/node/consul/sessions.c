@@ -88,13 +88,11 @@ static void sweep_step(struct node *n)
 {
     struct consul_sessions *s = sessions_of(n);
     struct span prefix = SPAN(COORDINATE_ABOUT);
-    struct kv_range range = { .key = s->sweep_from,
-                              .range_end = kv_prefix_end(prefix, &n->turn),
-                              .limit = RELEASES_PER_ITERATION + 1 };
-    struct kv_range_result found;
-    CHECK(kv_range(n->machine.kv, &range, &n->turn, &found) == ERR_OK);
+    struct kv_page found;
+    CHECK(kv_page(n->machine.kv, s->sweep_from, kv_prefix_end(prefix, &n->turn),
+                  kv_revision(n->machine.kv), RELEASES_PER_ITERATION, &n->turn, &found) == ERR_OK);
     free_key(n, s->sweep_from);
-    s->sweep_from = found.more ? copy_key(n, kv_key(found.items[--found.n])) : SPAN_NONE;
+    s->sweep_from = found.over ? SPAN_NONE : copy_key(n, found.next);
     for (size_t i = 0; i < found.n && replica_is_leader(n); i++) {
         struct span key = span_from(kv_key(found.items[i]), prefix.len);
         if (key.len && (consul_kv_key_has_stale_lock(n->machine.kv, key, &n->turn) ||
