@@ -491,6 +491,12 @@ class Revocations(Readable):
             eventually(lambda: any(a["kind"] == "removed" for a in us.get("regions")["alarms"]))
             us.cli("region", "rejoin", *root)
         self.assertEqual(call("GET", "token/lookup-self", orphan["client_token"]).status, 403)
+        # A restarted member relies on these entries until the tokens have been removed.
+        for words in "user add bob:pw", "user delete bob":
+            eu.cli(*words.split(), *root)
+        self.all.settle()
+        self.assertEqual([c["name"] for e in us.get("timeline?kind=user")["items"]
+                          for c in e["changes"] if c["action"] == "deleted"], ["bob", "ann"])
 
     def take_image(self):
         self.all.settle()

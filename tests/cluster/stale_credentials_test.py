@@ -13,6 +13,8 @@ from lib.hung_disk import hung_disk
 from lib.node import free_port, wait_until
 from lib.users import PASSWORD, Users
 
+COMMITTED = "etcd_server_proposals_committed_total"
+
 
 class AuthenticatedCluster(unittest.TestCase):
     election_ms = "2000"
@@ -173,6 +175,30 @@ class LogoutTest(AuthenticatedCluster):
         for write in writes:
             self.assertIn(write.result()[0], (401, 503))  # 503 if it gave up its leadership
         self.assertEqual(self.must("GET", "/v1/config/a")["value"], 1)
+
+
+@pytest.mark.check
+class MissedChangeTest(AuthenticatedCluster):
+    def test_logout_fails_at_a_member_that_has_missed_auth_enable(self):
+        self.must("POST", "/v3/auth/disable", {}, port=self.follower.port)
+        self.root = None
+        self.must("POST", "/v1/logout", port=self.follower.port)
+        self.cluster.separate([self.follower.number], list(self.cluster.members))
+        self.must("POST", "/v3/auth/enable", {})
+        logout = Request(self.follower.port, "POST", "/v1/logout", None, self.login("app", "pw"))
+        self.assertEqual(logout.result()[0], 503)
+
+    def test_a_password_change_does_not_overwrite_a_reset(self):
+        # The follower learns of the login, and of the reset that follows it, half a second late.
+        self.must("PUT", "/v1/config/a", {"value": 1}, port=self.follower.port)
+        self.cluster.proxy.tell("delay", self.leader.number, self.follower.number, 500)
+        before = self.leader.metrics()[COMMITTED]
+        change = Request(self.follower.port, "POST", "/v1/users/app?action=password",
+                         {"password": "own", "old_password": "pw"})
+        wait_until(lambda: self.leader.metrics()[COMMITTED] > before, SECONDS, "the login")
+        self.must("POST", "/v3/auth/user/changepw", {"name": "app", "password": "reset"})
+        change.result()
+        self.login("app", "reset")
 
 
 class FrozenLeaderTest(AuthenticatedCluster):

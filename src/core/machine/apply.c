@@ -266,6 +266,8 @@ static enum err apply_user_password(struct apply *a)
     if (a->machine->level >= MACHINE_LEVEL_NO_PASSWORD && q->hash.len &&
         auth_user_secret(a->machine->auth, q->user, &hash, &no_password) && no_password)
         return ERR_NO_PASSWORD_USER;
+    if (q->old_password && q->old_password != auth_password_fingerprint(a->machine->auth, q->user))
+        return ERR_AUTH_FAILED;
     a->reply->login.user = q->user;
     return auth_user_password(a->machine->auth, q->user, q->hash);
 }

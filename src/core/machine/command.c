@@ -203,11 +203,14 @@ static void encode_user_password(struct buf *out, const struct request *r)
 {
     encode_bytes(out, r->auth.user);
     encode_bytes(out, r->auth.hash);
+    if (r->auth.old_password)
+        buf_varint(out, r->auth.old_password);
 }
 
 static void encode_user_add(struct buf *out, const struct request *r)
 {
-    encode_user_password(out, r);
+    encode_bytes(out, r->auth.user);
+    encode_bytes(out, r->auth.hash);
     buf_u8(out, r->auth.no_password);
 }
 
@@ -556,11 +559,16 @@ static void decode_user_password(struct reader *r, struct request *out)
 {
     out->auth.user = take_bytes(r);
     out->auth.hash = take_bytes(r);
+    if (r->rest.len) {
+        out->auth.old_password = take_varint(r, UINT64_MAX);
+        r->bad = r->bad || !out->auth.old_password;
+    }
 }
 
 static void decode_user_add(struct reader *r, struct request *out)
 {
-    decode_user_password(r, out);
+    out->auth.user = take_bytes(r);
+    out->auth.hash = take_bytes(r);
     out->auth.no_password = take_byte(r, 1);
 }
 

@@ -2,6 +2,7 @@
 #include "core/machine/journaling.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "core/region/state.h"
 
 struct journaling_prior_state journaling_capture_alarms_and_cluster_version(const struct machine *m)
 {
@@ -114,6 +115,26 @@ static void describe_event(struct machine *m, const struct request *r, struct jo
     out->more = r->tell.more;
 }
 
+/* Records the users that a region command has deleted. After a restart, these entries keep their
+ * tokens invalid if the names are reused (node/identity/deleted_users.h). */
+static void add_replicated_user_deletions(struct machine *m, struct journal_entry line)
+{
+    size_t count;
+    const struct span *logged_out = region_get_users_to_log_out(m->region, &count);
+    line.what = JOURNAL_USER_DELETE;
+    line.who = SPAN_NONE;
+    line.more = SPAN("in another region");
+    struct span from_marker = region_last_user_deleted_by_anti_entropy(m->region);
+    for (size_t i = 0; i < count; i++) {
+        line.name = logged_out[i];
+        if (!auth_who(m->auth, line.name) && !span_equal(line.name, from_marker))
+            journal_add(m->journal, &line);
+    }
+    line.name = from_marker;
+    if (from_marker.len)
+        journal_add(m->journal, &line);
+}
+
 void journal_add_entries_for_applied_command(struct machine *m, const struct command *c,
                                              struct journaling_prior_state before,
                                              struct auth_changes changes, struct arena *arena)
@@ -130,6 +151,8 @@ void journal_add_entries_for_applied_command(struct machine *m, const struct com
         describe_auth(&one, &entry, arena);
         journal_add(m->journal, &entry);
     }
+    if (r->type == REQUEST_REGION && m->level >= MACHINE_LEVEL_REMOTE_USER_DELETES)
+        add_replicated_user_deletions(m, line);
     if (r->goal)
         return;
     if (request_of_auth(r->type))

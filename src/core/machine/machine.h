@@ -32,7 +32,7 @@
  * guessing. The number is the version of the peer protocol that came with it: a release has one for
  * both. Only tests build others (make DEFINES=...). */
 #ifndef MACHINE_LEVEL
-#define MACHINE_LEVEL 30
+#define MACHINE_LEVEL 31
 #endif
 enum {
     MACHINE_LEVEL_FIRST = 3,       /* of a state that tells none: before there were levels */
@@ -113,6 +113,10 @@ enum {
     MACHINE_LEVEL_CRDT_COPIES = 29,
     MACHINE_LEVEL_HOME_UNDO = 29, /* see region_features.keeps_superseded_home_moves */
     MACHINE_LEVEL_REPORTS = 30,   /* a drained region can write its rollout reports */
+    /* A password change can require that the old password is still in effect. */
+    MACHINE_LEVEL_PASSWORD_IF = 31,
+    /* The journal records the deletions of users that arrive from other regions. */
+    MACHINE_LEVEL_REMOTE_USER_DELETES = 31,
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 
@@ -239,6 +243,8 @@ struct auth_request {
      * auth_password_fingerprint. */
     struct span token_hash;
     uint64_t checked_revision;
+    /* USER_PASSWORD: the auth_password_fingerprint that the user must still have, or 0 for any. */
+    uint64_t old_password;
     int64_t token_ttl_ms; /* AUTHENTICATE: the TTL at the proposing member, or 0 if not recorded */
 };
 

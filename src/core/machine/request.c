@@ -86,6 +86,8 @@ unsigned request_since(const struct request *r)
                                                                      : MACHINE_LEVEL_AUTH_UPDATE;
     if (r->type == REQUEST_AUTHENTICATE && r->auth.token_ttl_ms)
         return MACHINE_LEVEL_TOKEN_TTL;
+    if (r->type == REQUEST_USER_PASSWORD && r->auth.old_password)
+        return MACHINE_LEVEL_PASSWORD_IF;
     if (r->reserve.class)
         return MACHINE_LEVEL_RESERVE;
     if (r->type == REQUEST_COMPACT && r->compact.keep_versions)

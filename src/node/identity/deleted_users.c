@@ -37,8 +37,8 @@ void deleted_users_load_from_journal(struct node *n)
 }
 
 /* True if the applied command deleted a user. A deletion that is replicated from another region
- * looks like a password change (REQUEST_USER_PASSWORD) and is not in the auth journal. For that
- * reply type, we therefore check whether the user still exists. */
+ * looks like a password change (REQUEST_USER_PASSWORD). For that reply type, we therefore
+ * check whether the user still exists. */
 static bool is_deletion(const struct node *n, const struct reply *reply)
 {
     struct span hash;

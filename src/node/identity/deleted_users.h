@@ -3,8 +3,8 @@
  * until the periodic cleanup has removed those tokens.
  *
  * The entries are derived from the replicated journal of auth changes, so all members agree, even
- * after a restart. Deletions from other regions are not in the journal, and a restart loses
- * them. */
+ * after a restart. Below MACHINE_LEVEL_REMOTE_USER_DELETES, deletions from other regions are not in
+ * the journal, and a restart loses them. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

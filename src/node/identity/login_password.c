@@ -539,7 +539,10 @@ static void propose_hash(struct login *l)
     struct request r = { .type = l->type };
     const struct access_request *access = call->rest ? call->rest->access : NULL;
     enum err e = ERR_OK;
-    if (!access || access->verb != ACCESS_USER_OWN_PASSWORD)
+    bool is_own = access && access->verb == ACCESS_USER_OWN_PASSWORD;
+    if (is_own && l->node->machine.level >= MACHINE_LEVEL_PASSWORD_IF)
+        r.auth.old_password = l->old_password;
+    if (!is_own)
         e = login_set_request_author(call, &r);
     else if (l->old_password != auth_password_fingerprint(l->node->machine.auth, user_of(l)))
         e = ERR_AUTH_FAILED; /* The password that authenticated the user has been reset. */

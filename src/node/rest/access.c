@@ -51,6 +51,15 @@ static void log_out(struct call *call)
         respond(call, &f);
 }
 
+/* A lagging member may have missed `auth enable`, and would see no reason to revoke the token. */
+static void start_logout(struct call *call)
+{
+    if (auth_enabled(call->node->machine.auth))
+        log_out(call);
+    else
+        call_await_read_index_unauthenticated(call, log_out);
+}
+
 /* A lagging member would not find a recent session, and report success without revoking it. */
 static void start_backchannel_logout(struct call *call)
 {
@@ -60,7 +69,7 @@ static void start_backchannel_logout(struct call *call)
 static void handle_public(struct call *call)
 {
     static void (*const ways[])(struct call *) = {
-        [ACCESS_LOGOUT] = log_out,
+        [ACCESS_LOGOUT] = start_logout,
         [ACCESS_OIDC_START] = oidc_start_browser_login,
         [ACCESS_OIDC_CALLBACK] = oidc_handle_login_callback,
         [ACCESS_OIDC_CODE] = oidc_handle_code_login,
