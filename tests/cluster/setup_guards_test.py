@@ -8,10 +8,12 @@ import subprocess
 import unittest
 import urllib.error
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from lib.backups import SECONDS, ask, attempt, confman
+from lib.hung_disk import hung_disk
 from lib.machines import Site
 from lib.node import ROOT, Node, confman_bin, confman_only, free_port, wait_until
 
@@ -334,6 +336,20 @@ class SetupGuards(unittest.TestCase):
         b.start("--managed-tls-dir=")    # it never reports
         wait_until(lambda: "has not started" not in a.root("join-token", "list").stderr,
                    SECONDS, "the pending join is gone")
+
+    def test_concurrent_joins_cannot_share_a_name(self):
+        def pending():
+            return int(a.probe("/metrics").split("\netcd_server_proposals_pending ")[1].split()[0])
+
+        a, *others = map(self.enterContext(Site()).machine, "abcde")
+        a.init()
+        a.start()
+        tokens = [a.token() for _ in others]
+        with ThreadPoolExecutor(4) as pool, hung_disk(a):
+            joins = [pool.submit(machine.join, token, "--name", "same", status=None)
+                     for machine, token in zip(others, tokens)]
+            wait_until(lambda: pending() >= 4, SECONDS, "the joins are proposed")
+        self.assertEqual(sum("has joined as same" in j.result().stderr for j in joins), 3)
 
     def test_verify_reports_an_expired_ca(self):
         machine = self.enterContext(Site()).machine("first")

@@ -16,6 +16,17 @@ void txn_require_unchanged(struct txn *t, const struct kv *kv, struct span key)
     txn_require_mod_revision(t, key, v ? v->mod_revision : 0);
 }
 
+void txn_require_no_put_in_prefix(struct txn *t, const struct kv *kv, struct span prefix)
+{
+    CHECK(t->n_compares < TXN_MAX);
+    t->compares[t->n_compares++] =
+        (struct kv_compare){ .key = prefix,
+                             .range_end = kv_prefix_end(prefix, t->arena),
+                             .target = KV_IF_MOD,
+                             .result = KV_IF_LESS,
+                             .number = kv_revision(kv) + 1 };
+}
+
 void txn_put(struct txn *t, struct span key, struct buf *value)
 {
     CHECK(t->n_ops < TXN_MAX);

@@ -22,6 +22,8 @@ struct txn {
 void txn_require_mod_revision(struct txn *t, struct span key, int64_t mod_revision);
 /* Requires the key to remain as it is now in kv. */
 void txn_require_unchanged(struct txn *t, const struct kv *kv, struct span key);
+/* Requires that no key with the prefix is created or changed after the current revision of kv. */
+void txn_require_no_put_in_prefix(struct txn *t, const struct kv *kv, struct span prefix);
 void txn_put(struct txn *t, struct span key, struct buf *value); /* closes `value` */
 void txn_delete(struct txn *t, struct span key, struct span range_end);
 

@@ -212,12 +212,7 @@ static void commit(struct consul_query *q, const struct prepared_query *old)
     struct span old_key = old ? prepared_query_key(old->name, &n->turn) : SPAN_NONE;
     /* Fail if any prepared query has been written meanwhile, because the checks of the name, the ID
      * and the number of queries depended on all of them. */
-    t.compares[t.n_compares++] =
-        (struct kv_compare){ .key = SPAN(PREPARED_KEYS),
-                             .range_end = kv_prefix_end(SPAN(PREPARED_KEYS), &n->turn),
-                             .target = KV_IF_MOD,
-                             .result = KV_IF_LESS,
-                             .number = kv_revision(n->machine.kv) + 1 };
+    txn_require_no_put_in_prefix(&t, n->machine.kv, SPAN(PREPARED_KEYS));
     if (old)
         txn_require_mod_revision(&t, old_key, old->modified);
     if (old && (!q->call.definition.len || !span_equal(key, old_key)))

@@ -300,6 +300,7 @@ enum err enroll_handle_join(struct enroll_call *c)
     token.used += !repeated;
     txn_require_unchanged(&t, n->machine.kv, keys_prefix(KEYS_CLUSTER_CA));
     txn_require_unchanged(&t, n->machine.kv, token_key);
+    txn_require_no_put_in_prefix(&t, n->machine.kv, keys_prefix(KEYS_CLUSTER_JOIN));
     buf_open(&b, &n->alloc);
     enroll_encode_stored_join_token(&token, &b);
     txn_put(&t, token_key, &b);
@@ -377,11 +378,11 @@ const char *enroll_admit_member(struct node *n, struct span peer_url)
     const struct cluster *cluster = replica_members(n);
     struct request r = { .author = SPAN("join"), .auth_revision = REQUEST_BY_NODE };
     struct enroll_pending_join a;
-    if (n->state.stopping || transfer_is_loading_snapshot(n) ||
-        !enroll_decode_unexpired_pending_join(
-            n, kv_get(n->machine.kv, enroll_build_store_key(n, KEYS_CLUSTER_JOIN, peer_url), 0),
-            &a) ||
-        a.region.len)
+    if (n->state.stopping || transfer_is_loading_snapshot(n))
+        return NULL;
+    const struct kv_version *stored =
+        kv_get(n->machine.kv, enroll_build_store_key(n, KEYS_CLUSTER_JOIN, peer_url), 0);
+    if (!enroll_decode_unexpired_pending_join(n, stored, &a) || a.region.len)
         return NULL;
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++)
         if (m->id != a.replaces && has_address(m, peer_url))
@@ -398,6 +399,7 @@ const char *enroll_admit_member(struct node *n, struct span peer_url)
     if (!s->change && (leads || !removes)) {
         snprintf(s->change_peer, sizeof(s->change_peer), "%.*s", SPAN_ARG(peer_url));
         s->change = reconfigure_start_member_change(n, &r, on_membership_changed, n);
+        reconfigure_require_unchanged(s->change, stored); /* The join can still be revoked. */
         node_request_loop_iteration(n);
     }
     return leads ? "the cluster is adding this member; it starts in a moment" : refer_to_leader(n);

@@ -25,6 +25,8 @@ struct reconfigure {
     struct request request;
     uint64_t member;  /* id of the affected member */
     struct span name; /* name of the affected member; empty if unknown */
+    struct span required_key; /* see reconfigure_require_unchanged; empty if there is none */
+    int64_t required_revision;
     enum {
         STEP_WAITING,
         STEP_SENT,
@@ -490,6 +492,13 @@ struct reconfigure *reconfigure_start_member_change(struct node *n, const struct
     return x;
 }
 
+void reconfigure_require_unchanged(struct reconfigure *change, const struct kv_version *v)
+{
+    CHECK(!change->sent);
+    change->required_key = arena_copy(&change->arena, kv_key(v));
+    change->required_revision = v->mod_revision;
+}
+
 void reconfigure_detach_done_callback(struct reconfigure *change)
 {
     CHECK(change->done);
@@ -552,6 +561,20 @@ static void attempt(struct node *n, struct reconfigure *x)
     }
 }
 
+static void attempt_if_unchanged(struct node *n, struct reconfigure *x)
+{
+    const struct kv_version *v = kv_get(n->machine.kv, x->required_key, 0);
+    if (!v || v->mod_revision != x->required_revision) {
+        record_result(n, x, ERR_PRECONDITION);
+    } else if (x->looked || replica_can_skip_read_index(n)) {
+        attempt(n, x);
+        x->looked = false; /* Each attempt needs its own read index. */
+    } else {
+        x->step = STEP_READ_INDEX;
+        forward_await_read_index(n, &x->waiter, 0);
+    }
+}
+
 /* Waits for the new leader, as etcd's moveLeader does (server/etcdserver/server.go). */
 static void check_transfer(struct node *n, struct reconfigure *x)
 {
@@ -580,7 +603,9 @@ static bool advance_request(struct node *n, struct reconfigure *x)
         x->why = x->sent ? ERR_TIMEOUT : x->why;
         return true;
     }
-    if (now >= x->at_ms)
+    if (now >= x->at_ms && x->required_key.len)
+        attempt_if_unchanged(n, x);
+    else if (now >= x->at_ms)
         attempt(n, x);
     return x->step == STEP_DONE;
 }
