@@ -43,6 +43,16 @@ class Recorder(http.server.BaseHTTPRequestHandler):
     do_PUT = do_GET
 
 
+class Failing(Recorder):
+    """Answers 500 to the requests whose path contains `fails`."""
+
+    def do_GET(self):
+        if self.server.fails and self.server.fails in self.path:
+            self.send_error(500)
+        else:
+            super().do_GET()
+
+
 class Partitioned(Recorder):
     """While `cut` is set, accepts writes provisionally and never commits them. It lists the node's
     checks as `listed`, and has not yet noticed that it lacks a quorum."""
@@ -78,7 +88,7 @@ class DriftTest(DiscoveryTest):
     def proxy(self, handler=Recorder):
         proxy = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
         proxy.member_port, proxy.paths, proxy.drops = self.node.consul_port, [], False
-        proxy.journals, proxy.cut, proxy.listed = False, False, None
+        proxy.journals, proxy.cut, proxy.listed, proxy.fails = False, False, None, None
         threading.Thread(target=proxy.serve_forever, args=(0.05,), daemon=True).start()
         self.addCleanup(proxy.server_close)
         self.addCleanup(proxy.shutdown)
@@ -102,6 +112,25 @@ class DriftTest(DiscoveryTest):
         agent.stop()
         self.assertNotIn("429", agent.log())
         self.assertIn("is deregistered", agent.log())
+
+    def test_a_failed_read_at_shutdown_does_not_end_maintenance(self):
+        self.enable_auth()
+        token = self.add_reader("host")
+        self.must("PUT", "/v1/roles/host", {"permissions": [
+            {"right": "readwrite", "prefix": "confman/%s/default//" % kind}
+            for kind in ("service", "health", "maintenance")]})
+        proxy = self.proxy(Failing)
+        agent = Agent("127.0.0.1:%d" % proxy.server_port,
+                      files={"web.json": {"service": {"name": "web", "token": self.root}}})
+        self.addCleanup(agent.close)
+        agent.args += ["--token-file", agent.write("token", token)]
+        agent.start()
+        wait_until(lambda: self.must("GET", "health/service/web"), SECONDS, "the registration")
+        proxy.fails = "agent/checks"
+        self.overwrite(Check={"CheckID": "_service_maintenance:web", "Name": "m",
+                              "ServiceID": "web", "Status": "critical"})
+        agent.stop()
+        self.assertIn("_service_maintenance:web", self.check_ids())
 
     def test_a_member_drops_writes_that_the_agent_has_abandoned(self):
         def abandon(path, body=""):

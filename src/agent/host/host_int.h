@@ -220,6 +220,7 @@ struct agent_registration {
      * catalog. */
     bool refused;
     bool complained; /* A member's refusal of this entry has already been logged. */
+    bool transient;  /* The last refusal was a rate limit or a server error. */
     int64_t sent_ms;
     /* The service's tags as overridden in the catalog, in JSON. The agent keeps them when it
      * registers the service again to repair a difference. */

@@ -235,7 +235,7 @@ static bool end_late_mark(struct agent *a, const struct jdoc *check, struct span
         mark = agent_registration_put(a, &d, false);
         agent_registration_remove(mark);
     }
-    if (!mark || !mark->gone || (mark->complained && !mark->is.provisional) ||
+    if (!mark || !mark->gone || (mark->complained && !mark->transient && !mark->is.provisional) ||
         hash_reason(mark->is.check.notes) != hash_reason(reason))
         return false;
     mark->unsent = true;

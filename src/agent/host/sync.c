@@ -40,6 +40,7 @@ enum {
 
 static void proceed(void *context);
 static void beat(void *context);
+static void on_left(struct upstream_request *x, const struct http1_response *r);
 
 void agent_schedule_catalog_sync(struct agent *a)
 {
@@ -147,6 +148,11 @@ static const char *reason_of(struct agent *a, const struct upstream_request *x,
         return x->why;
     return arena_format(&a->sync.arena, "%d %.*s", r->status,
                         SPAN_ARG(utf8_truncate(r->body, REASON_MAX)));
+}
+
+static bool is_transient_failure(const struct http1_response *r)
+{
+    return !r || r->status >= 429;
 }
 
 /* ---- heartbeats ---- */
@@ -546,9 +552,10 @@ static bool handle_special_response(struct agent_registration *e, const struct h
     return postpones_removal(e, r) || retries_removal(e, r);
 }
 
-static void record_outcome(struct agent_registration *e, bool done, bool answered)
+static void record_outcome(struct agent_registration *e, bool done, const struct http1_response *r)
 {
-    e->refused = e->complained = !done && answered;
+    e->refused = e->complained = !done && r;
+    e->transient = is_transient_failure(r);
     e->unsent = e->unsent || !done;
     if (!e->unsent)
         e->former_token = SPAN_NONE;
@@ -582,7 +589,7 @@ static void on_entry_sent(struct upstream_request *x, const struct http1_respons
     if (!done && r && !e->complained)
         AGENT_LOG("the cluster refuses %s%s \"%.*s\": %s", a->sync.removes ? "to remove " : "",
                   kinds[e->is.kind], SPAN_ARG(e->is.id), reason_of(a, x, r));
-    record_outcome(e, done, r != NULL);
+    record_outcome(e, done, r);
 }
 
 static void on_service_listed(struct upstream_request *x, const struct http1_response *r)
@@ -601,7 +608,7 @@ static void on_service_listed(struct upstream_request *x, const struct http1_res
                       "longer defined may stay registered; grant it read and write on services",
                       SPAN_ARG(e->is.id));
         a->sync.warned = true;
-    } else if (!r || r->status >= 429) {
+    } else if (is_transient_failure(r)) {
         a->sync.paused = !r;
         agent_schedule_anti_entropy(a, r ? REFUSED_RETRY_MS : AGENT_RETRY_MS);
     } else {
@@ -623,6 +630,12 @@ static void on_checks_listed(struct upstream_request *x, const struct http1_resp
     struct agent *a = x->context;
     struct agent_registration *e = agent_registration_get(a, CONSUL_IS_SERVICE, a->sync.id);
     const struct jdoc *list = read_body(a, r, false);
+    if (a->sync.leaving && is_transient_failure(r)) {
+        /* The service may be in maintenance mode, which its deregistration would end. */
+        on_left(x, r);
+        a->sync.left = true;
+        return;
+    }
     agent_schedule_catalog_sync(a);
     if (!e || !list)
         return; /* The checks are read again at the next comparison with the catalog. */

@@ -179,7 +179,7 @@ static bool is_by_owner(const struct client_write *w)
     const struct agent_registration *e = target_of(w);
     if (!e || is_registration(w->call.op) || is_maintenance(w->call.op))
         return false;
-    if (is_update(w->call.op) && e->complained)
+    if (is_update(w->call.op) && e->complained && !e->transient)
         /* The cluster refused this check's previous update, and would also refuse this one. */
         return false;
     return span_equal(w->token, agent_registration_effective_acl_token(e)) ||

@@ -111,7 +111,8 @@ static int send_heartbeat(struct sidecar *s, const char *fault)
                                       fault ? "critical" : "passing", "output", fault);
     int status = cert_renewer_send_request(&s->keeper, "/v1/heartbeat", body, &answer);
     json_decref(answer);
-    if (status == EXIT_REFUSED) /* the instance was deregistered in the meantime */
+    if (status == EXIT_REFUSED &&
+        !s->keeper.busy) /* the instance was deregistered in the meantime */
         s->instance[0] = 0;
     return status;
 }

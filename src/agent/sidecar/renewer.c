@@ -73,6 +73,8 @@ static int request_member(struct cert_renewer *k, bool as_service, const char *p
     int status = k->client ? client_http(k->client, body.len ? "POST" : "GET", path, body, &text)
                            : EXIT_UNREACHABLE;
     cli_mute_errors(false);
+    int http_status = k->client ? client_http_status(k->client) : 0;
+    k->busy = http_status == 429;
     if (!text.len || jsonr_read(text, answer, why) != ERR_OK)
         *answer = NULL;
     if (status == EXIT_DONE)
@@ -80,7 +82,7 @@ static int request_member(struct cert_renewer *k, bool as_service, const char *p
     struct span detail = jsonr_get_text(*answer, "detail");
     if (detail.len)
         snprintf(k->why, sizeof(k->why), "%.*s", SPAN_ARG(detail));
-    if (jsonr_get_integer(*answer, "status") >= 500)
+    if (http_status >= 500)
         status = EXIT_UNREACHABLE;
     json_decref(*answer);
     *answer = NULL;

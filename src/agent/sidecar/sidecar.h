@@ -65,6 +65,7 @@ struct cert_renewer {
     /* True if the connection in `client` authenticates with the service's certificate. */
     bool as_service;
     bool away;     /* no member responded to the last request */
+    bool busy;     /* the last request was refused because of a rate limit or overload */
     char why[400]; /* the last error message */
     struct alloc wiping;
     /* The arena `memory` holds the current credentials. `scratch` is reset by each call of
