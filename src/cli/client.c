@@ -169,8 +169,10 @@ int client_poll(struct client *c, bool for_ever)
     long n = receive(c, &plain);
     enum err e = n > 0 && plain.len ? h2_feed(c->h2, buf_all(&plain)) : ERR_OK;
     buf_close(&plain);
-    if (n == TCP_AGAIN && !for_ever && (c->came = (c->expected == ERR_TIMEOUT)))
+    if (n == TCP_AGAIN && !for_ever && c->expected == ERR_TIMEOUT) {
+        c->came = check_idle_stream(c) == EXIT_DONE;
         return EXIT_UNREACHABLE;
+    }
     if (n == TCP_AGAIN)
         return for_ever ? check_idle_stream(c)
                         : cli_report_timeout(c->options, c->endpoint, c->logging_in);
@@ -543,6 +545,20 @@ bool client_server_was_busy(const struct client *c)
         if (span_starts(buf_all(&c->text), span_text(err_text(busy[i]))))
             return true;
     return false;
+}
+
+void client_record_watch_refusal(struct client *c, struct span reason, bool at_creation)
+{
+    /* Like etcd, the server may wrap the message in the text form of a gRPC status. */
+    static const char wrapper[] = " desc = ";
+    const uint8_t *at =
+        reason.len ? memmem(reason.data, reason.len, wrapper, strlen(wrapper)) : NULL;
+    if (at)
+        reason = span_from(reason, (size_t)(at - reason.data) + strlen(wrapper));
+    buf_reset(&c->text);
+    buf_span(&c->text, reason);
+    if (!at_creation && span_starts(reason, span_text(err_text(ERR_AUTH_TOKEN))))
+        c->code = GRPC_UNAUTHENTICATED;
 }
 
 bool client_refusal_is_temporary(const struct client *c)

@@ -20,6 +20,8 @@ bool client_server_was_busy(const struct client *c);
 /* True if a long-running command should reconnect after its last gRPC call was refused: the server
  * was busy, or the token has expired and a new connection will log in again. */
 bool client_refusal_is_temporary(const struct client *c);
+/* Records the reason with which the server has cancelled a watch, for the two functions above. */
+void client_record_watch_refusal(struct client *c, struct span reason, bool at_creation);
 const char *client_endpoint(const struct client *c); /* the address that c is connected to */
 /* Logs in now instead of at the first call. Returns an exit status. */
 int client_log_in(struct client *c);

@@ -79,6 +79,22 @@ class LongRunningTest(DiscoveryTest):
         curl(source.url + "/v1/keys/a", "-X", "PUT", body=b"1")
         wait_until(lambda: self.call("GET", "/v1/keys/a")[0] == 200, SECONDS, "the key is copied")
 
+    @pytest.mark.check
+    def test_mirror_logs_in_again_at_its_source(self):
+        target = self.enterContext(Node())
+        mirror = self.enterContext(subprocess.Popen(
+            [confman_bin(), "mirror", self.node.endpoint, "--source-prefix", "a",
+             "--source-user", "ann:pw", "--endpoint", target.endpoint], stdout=subprocess.PIPE))
+        self.addCleanup(mirror.kill)
+        self.assertTrue(any(b"following" in line for line in mirror.stdout))
+        for value in b"1", b"2":
+            self.put_raw({"a": value})
+            wait_until(lambda: curl(target.url + "/v1/keys/a").body == value, SECONDS, "the copy")
+            if value == b"1":
+                self.end_tokens()
+        self.must("DELETE", "/v1/users/ann")
+        self.assertEqual(mirror.wait(SECONDS), 1)
+
     def test_a_quiet_watch_resumes_after_a_compaction(self):
         watch = self.start("watch", "a", "--progress", "--revision", "1")
         revision = self.must("POST", "/v3/kv/put", {"key": b64("b")})["header"]["revision"]

@@ -472,8 +472,10 @@ static int take_message(struct mirror *m, struct span message, int64_t *open)
         return cli_report_malformed_response();
     if (r.canceled && r.compact_revision)
         return NOT_THERE;
-    if (r.canceled)
+    if (r.canceled) {
+        client_record_watch_refusal(m->watch, r.cancel_reason, r.created);
         return cli_print_grpc_error(m->o, EXIT_REFUSED, r.cancel_reason);
+    }
     for (size_t i = 0; i < r.n_events && status == EXIT_DONE; i++)
         status = take_event(m, &r.events[i], open);
     if (status != EXIT_DONE)

@@ -106,6 +106,7 @@ static int follow(const struct options *o, struct client *c, int64_t *next)
             break;
         }
         if (r.canceled) {
+            client_record_watch_refusal(c, r.cancel_reason, r.created);
             status = report_cancel(o, &r, *next);
             break;
         }
