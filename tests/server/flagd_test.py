@@ -134,6 +134,7 @@ class FlagdTest(ServerTest):
     def test_ofrep_accepts_the_selector(self):
         for selector, query, status in (("flagSetId=", "", 200), ("", "", 200),
                                         ("source=a,flagSetId=", "", 200), ("flagSetId=/", "", 400),
+                                        ("source=a, flagSetId=", "", 200),
                                         ("", "?environment=default", 404)):
             answer = curl(self.node.url + "/ofrep/v1/evaluate/flags/text" + query, "-H",
                           "Flagd-Selector: " + selector + self.environment, body=b"{}")
@@ -286,6 +287,13 @@ class FlagdTest(ServerTest):
         all_flags = self.sync("FetchAllFlags", pb.FetchAllFlagsResponse)
         self.assertIn("new", json.loads(all_flags.flag_configuration)["flags"])
         stream.cancel()
+
+    def test_a_percentage_without_a_default_is_sent(self):
+        self.put("f", {"percentage": 5, "defaultVariant": None})
+        sent = json.loads(self.sync("FetchAllFlags", pb.FetchAllFlagsResponse).flag_configuration)
+        split = {"fractional": [["on", 500], ["off", 9500]]}
+        self.assertEqual(sent["flags"]["f"]["targeting"],
+                         {"if": [{"==": [split, "on"]}, "on", None]})
 
     def test_sync_is_decodable(self):
         self.put("no-off", {"percentage": 5, "variants": {"on": 1}, "metadata": {"": 1, "a": 2}})

@@ -124,12 +124,9 @@ static bool can_be_said(const struct fval *def, struct flagset *s, enum flagset_
 {
     const struct fval *needs = fval_find(def, SPAN("prerequisites"));
     const struct fval *targeting = fval_find(def, SPAN("targeting"));
-    const struct fval *first = fval_find(def, SPAN("defaultVariant"));
     bool share = percentage_of(def) > 0;
     if ((needs && needs->n) || (targeting && is_ours(targeting, s, 0)))
         return false;
-    if (share && first && first->type == FVAL_NULL)
-        return false; /* a split has no name for nothing */
     return is_own_hash(fval_find(def, SPAN("bucketing")), hash) ||
            !(share || (targeting && flagset_may_split(targeting)));
 }
@@ -150,10 +147,19 @@ static void share_write(const struct fval *def, bool merged, struct buf *out)
         buf_text(out, "null");
         return;
     }
+    bool has_default =
+        first ? first->type != FVAL_NULL : !variants || fval_find(variants, fval_span(&off));
+    if (!has_default && !merged) { /* Providers require a name for each part of a split. */
+        buf_format(
+            out,
+            "{\"if\":[{\"==\":[{\"fractional\":[[\"on\",%d],[\"off\",%d]]},\"on\"]},\"on\",null]}",
+            weight, WHOLE - weight);
+        return;
+    }
     if (merged)
         buf_text(out, "{\"if\":[{\"var\":[\"$flagd.needsTargetingKey\"]},null,");
     buf_format(out, "{\"fractional\":[[\"on\",%d],[", weight);
-    if (first || !variants || fval_find(variants, fval_span(&off)))
+    if (has_default)
         fval_write(first ? first : &off, out);
     else
         buf_text(out, "null");

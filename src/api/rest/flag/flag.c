@@ -117,7 +117,7 @@ static bool is_name(struct span s, size_t max)
 static void read_selector(struct span selector, struct span *environment)
 {
     while (selector.len) {
-        struct span part = span_cut(&selector, ','), name = SPAN_NONE;
+        struct span part = http_trim(span_cut(&selector, ',')), name = SPAN_NONE;
         enum flagset_hash unused;
         if (flagset_parse_selector(part, &name, &unused) && name.len &&
             (span_starts(part, SPAN("flagSetId=")) || is_name(name, FLAG_ENVIRONMENT_MAX)))
