@@ -149,6 +149,14 @@ class GrpcTest(unittest.TestCase):
                              headers=headers, **fields)
             self.assertEqual(self.configs.Get(key="m/a", headers=headers).value, b"old")
 
+    def test_a_write_with_its_environment_only_in_metadata_is_refused(self):
+        headers = [("x-confman-environment", "prod")]
+        self.configs.Set(key="m/b", value=b"old", environment="default", headers=headers)
+        for call in self.configs.Set, self.configs.Delete:
+            self.refused(grpc.StatusCode.INVALID_ARGUMENT, "the field environment", call,
+                         key="m/b", headers=headers)
+        self.assertEqual(self.configs.Get(key="m/b").value, b"old")
+
     def test_watch(self):
         events = self.configs.Watch(prefix="w/")
         self.assertEqual(next(events).type, "ready")

@@ -14,23 +14,28 @@ static bool is_write_with_conditional_header(const struct call *call,
             http_header_find(head, "if-none-match", &value));
 }
 
-/* Saves two things from the request headers, for use when the gRPC message arrives:
+/* Saves these parts of the request headers, for use when the gRPC message arrives:
  * - X-Confman-Client, which determines the client's wave in a rollout.
+ * - X-Confman-Environment, so that a write which relies on it is refused, as in REST.
  * - Whether a header asks for a dry run or a conditional write. Such a call will be refused. */
 void call_native_grpc_on_headers(struct call *call, const struct http_request *head)
 {
-    struct span client;
+    static const char *const names[] = { "x-confman-client", "x-confman-environment" };
+    enum { NAMES = sizeof(names) / sizeof(*names) };
     if (http_wants_dry_run(head, &call->arena))
         call->http.query = SPAN("dry_run=true");
     else if (is_write_with_conditional_header(call, head))
         call->http.query = SPAN("conditional");
-    if (!http_header_find(head, "x-confman-client", &client))
-        return;
-    struct http_header *kept = ARENA_ARRAY(&call->arena, struct http_header, 2);
-    kept[0] = (struct http_header){ SPAN("content-type"), SPAN("application/json") };
-    kept[1] = (struct http_header){ SPAN("x-confman-client"), arena_copy(&call->arena, client) };
+    struct http_header *kept = ARENA_ARRAY(&call->arena, struct http_header, 1 + NAMES);
+    size_t n = 0;
+    struct span value;
+    kept[n++] = (struct http_header){ SPAN("content-type"), SPAN("application/json") };
+    for (size_t i = 0; i < NAMES; i++)
+        if (http_header_find(head, names[i], &value))
+            kept[n++] =
+                (struct http_header){ span_text(names[i]), arena_copy(&call->arena, value) };
     call->http.headers = kept;
-    call->http.header_count = 2;
+    call->http.header_count = n;
 }
 
 void call_native_grpc_on_message(struct call *call, struct span message)
