@@ -176,6 +176,9 @@ static void bind_old_version(struct vault_work *w, const struct vault_key *k, st
         vault_cluster_version_supports_api(w)
             ? seal_build_aad(w->node, SECRET_OF_CIPHERTEXT, k->ring.name, u->associated, u->version)
             : u->unbound;
+    /* A worker thread may read them after this loop iteration. */
+    u->unbound = arena_copy(w->arena, u->unbound);
+    u->associated = arena_copy(w->arena, u->associated);
 }
 
 static const char *prepare_use(struct vault_work *w, const struct vault_key *k, json_t *in,
