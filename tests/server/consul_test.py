@@ -401,6 +401,7 @@ class ClusterTest(unittest.TestCase):
         wait_until(lambda: curl(url).headers["x-consul-knownleader"] == "false", 10, "no leader")
         self.assertEqual(len(curl(url + "?stale").json), 1)
         self.assertEqual(len(curl(url).json), 1)
+        self.assertEqual(curl(url).headers["x-consul-effective-consistency"], "stale")
         answer = curl(url + "?consistent")
         self.assertEqual((answer.status, answer.body), (500, b"No cluster leader"))
         for m in rest:

@@ -190,14 +190,16 @@ static inline void call_expect_wait(struct call *call)
 /* Returns the name of the call's protocol, for the audit log and the server's log. */
 static inline const char *call_protocol_name(const struct call *call)
 {
-    return call->handler.ops->protocol  ? call->handler.ops->protocol
-           : call_mcp(call)             ? "mcp"
-           : call_gateway(call)         ? "gateway"
-           : call_flagd(call)           ? "flagd"
-           : call->rest && call->method ? "grpc"
-           : call->method               ? "etcd"
-           : call_vault(call)           ? "vault"
-                                        : "rest";
+    static const char *const grpc_apis[] = {
+        [GRPC_ETCD] = "etcd", [GRPC_CONFMAN] = "grpc", [GRPC_FLAGD] = "flagd", [GRPC_XDS] = "xds"
+    };
+    return call->handler.ops->protocol ? call->handler.ops->protocol
+           : call_mcp(call)            ? "mcp"
+           : call_gateway(call)        ? "gateway"
+           : call_flagd(call)          ? "flagd"
+           : call->method              ? grpc_apis[call->method->api]
+           : call_vault(call)          ? "vault"
+                                       : "rest";
 }
 
 /* Returns the caller's request ID, or generates one at the first use. It needs no escaping between

@@ -198,10 +198,12 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
     http_answer_add_header(a, "x-consul-knownleader",
                            replica_leader_id(n) ? SPAN("true") : SPAN("false"));
     http_answer_add_header(a, "x-consul-lastcontact", decimal(q->owner, (uint64_t)age_ms));
-    /* A read of another region's catalog uses a local copy, so report it as stale. */
+    /* A read of another region's catalog uses a local copy, so report it as stale. The same
+     * holds for a lookup that is served without a leader. */
+    bool is_stale = is_remote(q) || (mode == CONSUL_DEFAULT && !replica_leader_id(n));
     if (q->call.kind == CONSUL_STATE)
         http_answer_add_header(a, "x-consul-effective-consistency",
-                               span_text(words[is_remote(q) ? CONSUL_STALE : mode]));
+                               span_text(words[is_stale ? CONSUL_STALE : mode]));
 }
 
 uint64_t consul_clamp_index_for_remote_region_read(const struct consul_query *q,
