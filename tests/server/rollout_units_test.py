@@ -225,6 +225,11 @@ class UnitsTest(unittest.TestCase):
         self.assertEqual(read("app")[0]["source"]["a"], "new")
         self.until("done")
 
+    def test_a_spring_client_with_many_profiles_counts(self):
+        self.call("GET", "/spring/app/%s,a,b,c,d,e,f,g,h" % self.env, who="app; instance=i")
+        self.start(gates=QUERY)
+        self.assertEqual(self.until("held", lambda r: r["wave"] == 1)["clients"]["units"], 1)
+
     def test_headers_and_partial_answers(self):
         self.program("shop; host=h")
         self.start(gates=QUERY, bake_s=600)

@@ -131,7 +131,12 @@ static bool read_checks(struct consul_request_parser *r, const struct given_entr
     for (size_t i = 0; i < n; i++)
         if (!read_external_check(r, i < many ? &g->checks->items[i] : g->check, &out->checks[i]))
             return false;
-    return true;
+    size_t of_service = out->has_service ? r->call->record.n_checks : 0;
+    for (size_t i = 0; i < n; i++)
+        of_service += span_equal(out->checks[i].service_id, r->call->id);
+    return of_service <= CATALOG_CHECKS_MAX ||
+           consul_reject_request(r, 400, "Invalid check: a service has at most %d checks",
+                                 CATALOG_CHECKS_MAX);
 }
 
 /* ---- bodies ---- */

@@ -153,8 +153,7 @@ static enum err read_headers(const struct http_request *http, struct arena *aren
     struct span type = header(http, "content-type");
     if (!out->reason.len)
         out->reason = header(http, "x-confman-reason");
-    if (out->reason.len > SECRET_REASON_MAX)
-        out->reason.len = SECRET_REASON_MAX;
+    out->reason = utf8_truncate(out->reason, SECRET_REASON_MAX);
     if (!policy_parse_duration(ttl, &out->wrap_ttl_s)) {
         *detail = arena_format(arena,
                                "error parsing X-Vault-Wrap-TTL header: time: invalid "

@@ -210,13 +210,12 @@ static void build_path(const struct options *o, const struct verb *v, struct buf
         path_query(path, "health", "any");
     path_query(path, "ns", option_text_if_declared(o, "ns"));
     path_query(path, "region", option_text_if_declared(o, "region"));
-    for (const char *tag = option_text_if_declared(o, "tags"); tag && *tag;) {
-        char one[256];
-        size_t n = strcspn(tag, ",");
-        snprintf(one, sizeof(one), "%.*s", (int)n, tag);
-        path_query(path, "tag", one);
-        tag += n + (tag[n] == ',');
-    }
+    const char *tags = option_text_if_declared(o, "tags");
+    struct arena scratch;
+    arena_open(&scratch, &cli_heap);
+    for (struct span rest = span_text(tags ? tags : ""); rest.len;)
+        path_query(path, "tag", arena_text(&scratch, span_cut(&rest, ',')));
+    arena_close(&scratch);
 }
 
 static void note_empty(const struct options *o, const struct verb *v)

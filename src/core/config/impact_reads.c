@@ -104,7 +104,8 @@ static struct read_set keys_of(struct impact *m, const struct impact_value *v,
         read_config(&s, v, arena);
     for (size_t i = 0; i < names.n && !m->over; i++)
         read_flag(&s, names.items[i].key, &names);
-    if (side == IMPACT_AFTER && (s.read.over || names.over))
+    s.read.over = s.read.over || names.over;
+    if (side == IMPACT_AFTER && s.read.over)
         m->over = true; /* the set of keys overflowed, so the result is incomplete */
     return s.read;
 }
@@ -156,6 +157,7 @@ static const struct rollout *find_dropped_rollout(struct impact *m, const struct
                                                   struct arena *arena)
 {
     struct read_set before = keys_of(m, v, IMPACT_BEFORE, arena), after = { .arena = NULL };
+    m->over = m->over || before.over;
     for (size_t i = 0; i < before.n; i++) {
         struct span key = before.items[i].key;
         const struct rollout *r = rollout_find_active_by_changed_key(m->rollouts, key);

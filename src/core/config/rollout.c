@@ -870,7 +870,7 @@ static bool refers_to_plan(const struct rollout_plan *p, const struct kv_version
     bool does =
         resolve(&r, kv_key(v), environment, kv_value(v), v->type, &value) == ERR_REFERENCE_LIMIT;
     *work += resolve_reset_limits(&r);
-    does = does || *work > WORK_BYTES_MAX;
+    does = does || seen.over || *work > WORK_BYTES_MAX;
     for (size_t i = 0; i < seen.n && !does; i++)
         does = rollout_plan_find_change(p, seen.items[i].key) != NULL;
     return does;
@@ -886,9 +886,9 @@ static bool environment_refers_to_plan(const struct rollout_plan *p,
     struct kv_range_result found;
     struct arena scratch;
     size_t work = 0;
-    bool does = false;
     range.range_end = kv_prefix_end(range.key, arena);
     CHECK(kv_range(kv, &range, arena, &found) == ERR_OK);
+    bool does = found.more; /* the safe answer if there are too many configs to search */
     arena_open(&scratch, arena->alloc);
     for (size_t i = 0; i < found.n && !does; i++) {
         struct rollout_change own = { .key = kv_key(found.items[i]) };

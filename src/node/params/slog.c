@@ -68,7 +68,12 @@ bool slog_open(const char *format, const char *outputs, char *why)
     }
     int found[SLOG_OUTPUTS_MAX];
     size_t n = 0;
-    for (const char *at = outputs; *at && n < SLOG_OUTPUTS_MAX;) {
+    for (const char *at = outputs; *at;) {
+        if (n == SLOG_OUTPUTS_MAX) {
+            snprintf(why, SLOG_WHY_MAX, "log-outputs takes at most %d destinations",
+                     SLOG_OUTPUTS_MAX);
+            return false;
+        }
         char *path = paths[n];
         size_t len = strcspn(at, ",");
         snprintf(path, sizeof(paths[n]), "%.*s", (int)len, at);

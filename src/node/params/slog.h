@@ -13,7 +13,7 @@ void slog_set_level(enum slog_level min_level);
 /* For slog_open, format is "text" or "json" (shaped like the output of zap, etcd's logger). outputs
  * is a comma-separated list of up to SLOG_OUTPUTS_MAX of "stderr", "stdout" and paths. On failure
  * it returns false and writes the reason to why (SLOG_WHY_MAX bytes). */
-enum { SLOG_OUTPUTS_MAX = 4, SLOG_WHY_MAX = 400 };
+enum { SLOG_OUTPUTS_MAX = 16, SLOG_WHY_MAX = 400 };
 bool slog_open(const char *format, const char *outputs, char *why);
 /* Reopens the log files, for log rotation. If a file cannot be opened, the error is logged and the
  * old file stays in use. */

@@ -75,7 +75,7 @@ bool secrets_namespace_lacks_keyring(struct node *n, struct span name)
     if (secrets_store_get(n, at) || key_archive_read_keyrings(n, at).n)
         return false;
     struct span prefix = ARENA_JOIN(&n->turn, SPAN(SECRET_ROOT), name, SPAN("/"));
-    struct kv_range_result found = list(n, prefix, prefix, SECRET_LIST_MAX);
+    struct kv_range_result found = list(n, prefix, prefix, 0);
     for (size_t i = 0; i < found.n; i++) {
         if (secret_read(kv_value(found.items[i]), &s) != ERR_OK)
             continue;

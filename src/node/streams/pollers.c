@@ -33,27 +33,38 @@ static bool split_range(const struct kv_op *op, struct span *environment, struct
     return true;
 }
 
+/* The scope is named after all of its environments, as in "prod,default". */
+static void record_prefix(struct poll *p, struct span prefix, const struct span *levels, size_t n,
+                          struct arena *arena)
+{
+    struct span name = levels[0];
+    for (size_t i = 1; i < n; i++)
+        name = ARENA_JOIN(arena, name, SPAN(","), levels[i]);
+    record(p, DELIVERY_PREFIX, true, name, prefix, levels, n);
+}
+
 /* Records which configs a Spring client has polled. `txn` has one range read for each combination
- * of application prefix and environment, in order of precedence. Each prefix is recorded once, with
- * its environments joined into one name such as "prod,default". */
+ * of application prefix and environment, in order of precedence. A prefix with more environments
+ * than one scope can hold is recorded as several scopes. */
 static void record_ranges(struct poll *p, const struct kv_txn *txn, struct arena *arena)
 {
     struct span *done = ARENA_ARRAY(arena, struct span, txn->n_success + 1);
+    struct span *levels = ARENA_ARRAY(arena, struct span, txn->n_success + 1);
     size_t n_done = 0;
     for (size_t i = 0; i < txn->n_success; i++) {
-        struct span levels[DELIVERY_LEVELS_MAX], name = SPAN_NONE, environment, prefix, other;
+        struct span environment, prefix, other;
         size_t n = 0;
         if (!split_range(&txn->success[i], &environment, &prefix) ||
             span_list_contains(done, n_done, prefix))
             continue;
         done[n_done++] = prefix;
-        for (size_t k = i; k < txn->n_success && n < DELIVERY_LEVELS_MAX; k++)
+        for (size_t k = i; k < txn->n_success; k++)
             if (split_range(&txn->success[k], &environment, &other) && span_equal(other, prefix) &&
-                !span_list_contains(levels, n, environment)) {
-                name = n ? ARENA_JOIN(arena, name, SPAN(","), environment) : environment;
+                !span_list_contains(levels, n, environment))
                 levels[n++] = environment;
-            }
-        record(p, DELIVERY_PREFIX, true, name, prefix, levels, n);
+        for (size_t k = 0; k < n; k += DELIVERY_LEVELS_MAX)
+            record_prefix(p, prefix, levels + k,
+                          n - k < DELIVERY_LEVELS_MAX ? n - k : DELIVERY_LEVELS_MAX, arena);
     }
 }
 

@@ -153,9 +153,7 @@ static void list(const struct rest_call *call, const struct kv *kv, struct arena
                  struct http_answer *out)
 {
     const struct draft_request *ask = call->change->draft;
-    struct kv_range r = { .key = keys_prefix(KEYS_DRAFT),
-                          .keys_only = true,
-                          .limit = DRAFT_KEYS_MAX };
+    struct kv_range r = { .key = keys_prefix(KEYS_DRAFT), .keys_only = true };
     struct kv_range_result found;
     size_t bytes = 0;
     int64_t told = 0, last = 0;

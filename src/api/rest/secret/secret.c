@@ -437,7 +437,7 @@ static enum err begin(struct reading *r)
 static void keep(struct reading *r)
 {
     struct secret_ask *a = r->ask;
-    size_t reason = a->reason.len < SECRET_REASON_MAX ? a->reason.len : SECRET_REASON_MAX;
+    size_t reason = utf8_truncate(a->reason, SECRET_REASON_MAX).len;
     a->path = arena_copy(r->arena, a->path);
     a->after = arena_copy(r->arena, a->after);
     a->name_space = arena_copy(r->arena, a->name_space);
