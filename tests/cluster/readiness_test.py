@@ -133,6 +133,31 @@ def test_commands_that_watch_leave_a_failed_member(
         write_and_await(b"value-2")
 
 
+@pytest.mark.parametrize("fault", ["cut off", "killed"])
+def test_a_waiting_lock_leaves_a_failed_member(
+        cluster: Cluster, request: pytest.FixtureRequest, fault: str) -> None:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    with closing(leader.api()) as api:
+        def queue() -> list[bytes]:
+            found = api.Range(pb.RangeRequest(key=b"a/", range_end=b"a0"), timeout=SECONDS)
+            return [kv.key for kv in found.kvs]
+
+        api.Put(pb.PutRequest(key=b"a/holder"), timeout=SECONDS)
+        lock = subprocess.Popen([confman_bin(), "lock", "a", "--endpoint",
+                                 follower.endpoint + "," + leader.endpoint, "--", "echo", "held"],
+                                stdout=subprocess.PIPE)
+        request.addfinalizer(lock.kill)
+        wait_until(lambda: len(queue()) == 2, SECONDS, "the command waits")
+        if fault == "killed":
+            follower.kill()
+            request.addfinalizer(lambda: follower.start().wait_ready())
+        else:
+            cluster.separate([follower.number], cluster.members)
+        api.DeleteRange(pb.DeleteRangeRequest(key=b"a/holder"), timeout=SECONDS)
+        assert lock.communicate(timeout=SECONDS)[0] == b"held\n"
+        assert (lock.returncode, queue()) == (0, [])
+
+
 def test_a_stalled_member_is_unhealthy_and_ends_its_streams(
         cluster: Cluster, request: pytest.FixtureRequest) -> None:
     leader, follower = cluster.leader(), cluster.followers()[0]

@@ -1,16 +1,15 @@
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 #include "base/check.h"
 #include "base/format.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/cmd/lease_renewal.h"
 #include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/table.h"
-#include "io/loop/loop.h"
 
 struct lease_call {
     const struct options *o;
@@ -182,63 +181,21 @@ static int list(const struct options *o, struct arena *arena)
     return EXIT_DONE;
 }
 
-/* Renews every third of the TTL over one connection, until that fails. Sets *expires_ms to the
- * earliest time at which the lease can expire. */
-static int renew(struct lease_call *c, int64_t id, int64_t *expires_ms)
+static bool print_renewal(const struct lease_renewal *renewal, int64_t ttl_s)
 {
-    struct client *client = client_open(c->o);
-    if (!client)
-        return EXIT_UNREACHABLE;
-    int status = client_begin(client, "/etcdserverpb.Lease/LeaseKeepAlive");
-    while (status == EXIT_DONE) {
-        struct pb_lease_keep_alive_response r = { 0 };
-        struct span message = SPAN_NONE;
-        int64_t sent_ms = loop_lasting_ms();
-        status = client_send(client, &c->request);
-        if (status == EXIT_DONE)
-            status = client_next(client, false, &message);
-        if (status != EXIT_DONE)
-            break;
-        if (!message.data)
-            status = cli_error(EXIT_UNREACHABLE, "%s: the server ended the stream",
-                               client_endpoint(client));
-        else if (pb_lease_keep_alive_response_decode(message, c->arena, &r) != ERR_OK ||
-                 r.ttl > (INT64_MAX - sent_ms) / 1000)
-            status = cli_report_malformed_response();
-        else if (r.ttl <= 0)
-            status = cli_error(EXIT_REFUSED,
-                               "lease %llx has expired or does not exist; see confman lease list",
-                               (unsigned long long)id);
-        else
-            tell(c->o, r.id, "ttl", r.ttl, "renewed for");
-        if (status != EXIT_DONE || option_flag(c->o, "once"))
-            break;
-        *expires_ms = sent_ms + r.ttl * 1000;
-        client_expect(client, ERR_AUTH_TOKEN); /* The next connection logs in again. */
-        nanosleep(&(struct timespec){ r.ttl / 3 > 0 ? r.ttl / 3 : 1, 0 }, NULL);
-    }
-    if (*expires_ms && client_refusal_is_temporary(client))
-        status = EXIT_UNREACHABLE;
-    client_close(client);
-    return status;
+    tell(renewal->options, renewal->id, "ttl", ttl_s, "renewed for");
+    return !option_flag(renewal->options, "once");
 }
 
-/* Reconnects only until the TTL has passed, so the caller learns that the lease may be lost. */
 static int keep_alive(const struct options *o, struct arena *arena)
 {
-    enum { RETRY_MS = 500 };
-    int64_t id, expires_ms = 0;
+    int64_t id;
+    (void)arena;
     if (!read_id(o, &id))
         return EXIT_USAGE;
-    struct lease_call *c = begin(o, arena);
-    struct pb_lease_keep_alive_request m = { .id = id };
-    pb_lease_keep_alive_request_encode(&m, &c->request);
-    int status;
-    while ((status = renew(c, id, &expires_ms)) == EXIT_UNREACHABLE &&
-           loop_lasting_ms() + RETRY_MS < expires_ms)
-        nanosleep(&(struct timespec){ 0, RETRY_MS * 1000000L }, NULL);
-    buf_close(&c->request);
-    if (status == EXIT_UNREACHABLE && expires_ms)
+    struct lease_renewal renewal = { .options = o, .id = id, .on_renewed = print_renewal };
+    int status = lease_renewal_run(&renewal);
+    if (status == EXIT_UNREACHABLE && renewal.expires_ms)
         return cli_error(status, "lease %llx was not renewed within its TTL, and may have expired",
                          (unsigned long long)id);
     return status;

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/cmd/lease_renewal.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -56,67 +57,41 @@ static int revoke_lease(const struct turn *t)
 
 /* ---- the keeper ---- */
 
-/* The lease may be gone from then on: the keeper ends, whatever it waits for. It began to count
- * after it was asked for. */
-static void hold_until(int64_t asked_ms, int64_t ttl_s)
+/* Makes the renewing process exit when the lease can expire, even if it is blocked then. */
+static bool exit_at_expiry(const struct lease_renewal *renewal, int64_t ttl_s)
 {
-    process_end_at(asked_ms + ttl_s * 1000);
-}
-
-/* Renews until the connection breaks or the lease is gone. EXIT_REFUSED: it is gone. */
-static int renew(const struct turn *t)
-{
-    struct pb_lease_keep_alive_request m = { .id = t->lease };
-    struct client *c = client_open(t->o);
-    struct arena arena;
-    struct buf request;
-    if (!c)
-        return EXIT_UNREACHABLE;
-    arena_open(&arena, &cli_heap);
-    buf_open(&request, &cli_heap);
-    pb_lease_keep_alive_request_encode(&m, &request);
-    int status = client_begin(c, "/etcdserverpb.Lease/LeaseKeepAlive");
-    while (status == EXIT_DONE) {
-        struct pb_lease_keep_alive_response r = { 0 };
-        struct span message = SPAN_NONE;
-        int64_t asked_ms = loop_lasting_ms();
-        status = client_send(c, &request);
-        if (status == EXIT_DONE)
-            status = client_next(c, false, &message);
-        if (status == EXIT_DONE &&
-            (!message.data || pb_lease_keep_alive_response_decode(message, &arena, &r) != ERR_OK))
-            status = EXIT_UNREACHABLE;
-        else if (status == EXIT_DONE && r.ttl <= 0)
-            status = EXIT_REFUSED;
-        if (status != EXIT_DONE)
-            break;
-        hold_until(asked_ms, r.ttl);
-        client_expect(c, ERR_AUTH_TOKEN); /* The next connection logs in again. */
-        arena_reset(&arena);
-        nanosleep(&(struct timespec){ r.ttl / 3 > 0 ? r.ttl / 3 : 1, 0 }, NULL);
-    }
-    if (client_refusal_is_temporary(c))
-        status = EXIT_UNREACHABLE;
-    buf_close(&request);
-    arena_close(&arena);
-    client_close(c);
-    return status;
+    (void)ttl_s;
+    process_end_at(renewal->expires_ms);
+    return true;
 }
 
 static int keep(void *context)
 {
     const struct turn *t = context;
-    hold_until(t->asked_ms, t->ttl_s);
-    while (renew(t) == EXIT_UNREACHABLE)
-        nanosleep(&(struct timespec){ 1, 0 }, NULL);
-    return EXIT_REFUSED;
+    struct lease_renewal renewal = { t->o, t->lease, t->asked_ms + t->ttl_s * 1000,
+                                     exit_at_expiry };
+    process_end_at(renewal.expires_ms);
+    return lease_renewal_run(&renewal);
 }
 
 /* ---- one's turn ---- */
 
-/* A lease, its keeper, and the call that waits, as long as it takes; the answer is in the arena. */
-static int take_turn(struct turn *t, const char *path, struct buf *request, struct span *answer,
-                     void (*fill)(const struct turn *t, struct buf *request))
+static int give_up(struct turn *t, int status)
+{
+    int revoked = EXIT_DONE;
+    if (t->keeper > 0)
+        process_end(t->keeper);
+    if (t->lease)
+        revoked = revoke_lease(t);
+    t->keeper = 0;
+    t->lease = 0;
+    return status == EXIT_DONE ? revoked : status;
+}
+
+/* Grants a lease, starts renewing it, and waits for the response, which is put in the arena. */
+static int wait_at_one_member(struct turn *t, const char *path, struct buf *request,
+                              struct span *answer,
+                              void (*fill)(const struct turn *t, struct buf *request))
 {
     struct client *c = client_open(t->o);
     if (!c)
@@ -138,6 +113,22 @@ static int take_turn(struct turn *t, const char *path, struct buf *request, stru
     return status;
 }
 
+/* Queues again if the member fails during the wait. Each attempt has its own lease, because the
+ * failed member may still delete the key of the old one. */
+static int take_turn(struct turn *t, const char *path, struct buf *request, struct span *answer,
+                     void (*fill)(const struct turn *t, struct buf *request))
+{
+    int status;
+    while ((status = wait_at_one_member(t, path, request, answer, fill)) == EXIT_UNREACHABLE &&
+           t->lease) {
+        nanosleep(&(struct timespec){ 1, 0 }, NULL);
+        if (give_up(t, EXIT_DONE) == EXIT_UNREACHABLE)
+            break;
+        buf_reset(request);
+    }
+    return status;
+}
+
 /* Until the command has ended, we are interrupted, or the lease is lost. */
 static int hold(struct turn *t)
 {
@@ -154,6 +145,8 @@ static int hold(struct turn *t)
             t->lease = 0;
         } else if (id == command && id) {
             return status == EXIT_DONE ? how : status;
+        } else if (id) {
+            continue; /* the renewing process of an earlier attempt */
         }
         if (!command)
             return status;
@@ -161,16 +154,6 @@ static int hold(struct turn *t)
         process_send_signal_to_tree(command, SIGTERM);
     }
     return status;
-}
-
-static int give_up(struct turn *t, int status)
-{
-    int revoked = EXIT_DONE;
-    if (t->keeper > 0)
-        process_end(t->keeper);
-    if (t->lease)
-        revoked = revoke_lease(t);
-    return status == EXIT_DONE ? revoked : status;
 }
 
 /* value NULL: there is none. */
