@@ -1,8 +1,10 @@
 """Vault's API, Consul's API and etcd's JSON gateway outside the home region."""
 import unittest
 
+import grpc
 import pytest
 
+from lib.grpc_client import Service
 from lib.regions import Federation, eventually, request
 from lib.vault_servers import Client
 
@@ -82,3 +84,26 @@ class OutsideTheHome(unittest.TestCase):
             self.assertEqual(services("").status, 200)
             self.assertEqual(services("&max_stale=1ms").status, 500)
             self.assertIn(put().status, (503, 504))
+
+    def test_consul_forwards_the_namespace_header(self):
+        headers = {**self.us.headers, "X-Consul-Namespace": "staging"}
+        self.assertEqual(request(self.eu.consul, "PUT", "/v1/agent/service/register?ns=staging",
+                                 dict(Name="staged"), self.eu.headers).status, 200)
+        path = "/v1/catalog/service/staged?dc=eu&consistent"
+        eventually(lambda: request(self.us.consul, "GET", path, None, headers).status == 200)
+        self.assertEqual(len(request(self.us.consul, "GET", path, None, headers).json), 1)
+
+
+def test_a_forwarded_grpc_write_keeps_its_consistency_level():
+    with Federation(eu=1, us=1, ap=1, sa=1) as federation:
+        _, us, ap, sa = federation.join()
+        with grpc.insecure_channel(us.door.endpoint) as channel:
+            configs, quorum = Service(channel, "Configs"), [("consistency", "GLOBAL_QUORUM")]
+            configs.Set(key="a", value=b"1", headers=quorum)
+            for headers in quorum, [("consistency", "home")]:
+                assert configs.Get(key="a", linearizable=True, headers=headers).value == b"1"
+            for region in ap, sa:
+                region.door.kill()
+            configs.Set(key="a", value=b"2")
+            with pytest.raises(grpc.RpcError, match="majority"):
+                configs.Set(key="a", value=b"3", headers=quorum)

@@ -330,8 +330,8 @@ static void send_to_member(struct api_request *q)
 
 static struct span headers_for_member(struct api_request *q)
 {
-    static const char *const names[] = { "authorization", "content-type", "x-consul-namespace",
-                                         "x-consul-partition" };
+    static const char *const names[] = { "authorization",      "content-type", "x-consul-namespace",
+                                         "x-consul-partition", "dry_run",      "dry-run" };
     struct span value;
     struct buf b;
     buf_open(&b, &cli_heap);

@@ -220,6 +220,18 @@ static bool check_modern(const struct message *m, struct span version)
     return true;
 }
 
+/* A tool builds its own REST query, so these parameters of the URL would have no effect. */
+static enum err refuse_rest_parameter(void *context, struct span name, struct span value)
+{
+    static const char *const names[] = { "environment", "namespace", "ns", "consistency",
+                                         "max_staleness_ms" };
+    (void)context, (void)value;
+    for (size_t i = 0; i < sizeof(names) / sizeof(*names); i++)
+        if (span_is(name, names[i]))
+            return ERR_BAD_REQUEST;
+    return ERR_OK;
+}
+
 static bool call_tool(struct message *m, struct http_request *ask)
 {
     const char *why;
@@ -232,6 +244,13 @@ static bool call_tool(struct message *m, struct http_request *ask)
     if (dry_run || http_wants_dry_run(m->http, m->arena)) {
         respond_error(m, 200, INVALID_PARAMS,
                       "tools have no dry_run; propose_change only makes a draft", NULL);
+        return false;
+    }
+    if (http_query_each(m->http->query, m->arena, refuse_rest_parameter, NULL) != ERR_OK) {
+        respond_error(
+            m, 200, INVALID_PARAMS,
+            "the URL of /mcp cannot select an environment, a namespace or a consistency level",
+            NULL);
         return false;
     }
     if (m->has_tool_call) {

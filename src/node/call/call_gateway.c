@@ -345,11 +345,11 @@ void call_start_json_gateway(struct call *call, const struct http_request *r)
         call_refuse_http10_stream(call);
         return;
     }
-    if (http_wants_dry_run(r, &call->arena)) {
+    gateway_head(r, method, &call->arena, &head);
+    if (http_wants_dry_run(r, &call->arena) || http_wants_dry_run(&head, &call->arena)) {
         call_finish(call, err_grpc(ERR_BAD_REQUEST), "etcd's API has no dry_run; REST has one");
         return;
     }
-    gateway_head(r, method, &call->arena, &head);
     enum err e = call_begin_grpc_method(call, &head);
     if (e != ERR_OK) {
         call_end(call, e);

@@ -1,0 +1,33 @@
+"""A layer that translates or forwards a request keeps its meaning, or refuses it."""
+import contextlib
+import json
+
+import grpc
+
+from lib.agent import Agent
+from lib.discovery import SECONDS, DiscoveryTest, b64
+from lib.etcd_api import Api, pb
+from lib.web import curl
+
+
+class TranslatedRequestsTest(DiscoveryTest):
+    def test_a_dry_run_header_deletes_nothing(self):
+        self.must("PUT", "kv/a", 1)
+        agent = Agent("127.0.0.1:%d" % self.node.consul_port)
+        self.addCleanup(agent.close)
+        agent.start()
+        self.assertEqual(curl("http://127.0.0.1:%d/v1/kv/a" % agent.port, "-X", "DELETE",
+                              "-H", "Dry-Run: true").status, 400)
+        self.assertEqual(curl(self.node.url + "/v3/kv/deleterange",
+                              "-H", "Grpc-Metadata-dry_run: true",
+                              body=json.dumps({"key": b64("confman/kv/a")}).encode()).status, 400)
+        with contextlib.closing(Api(self.node.endpoint)) as api:
+            with self.assertRaisesRegex(grpc.RpcError, "has no dry_run"):
+                api.DeleteRange(pb.DeleteRangeRequest(key=b"confman/kv/a"), timeout=SECONDS,
+                                metadata=[("dry_run", "true")])
+        self.must("GET", "kv/a")
+
+    def test_the_url_of_mcp_cannot_select_an_environment(self):
+        answer = self.must("POST", "/mcp?environment=prod", dict(
+            jsonrpc="2.0", id=1, method="tools/call", params=dict(name="list_configs")))
+        self.assertIn("cannot select an environment", answer["error"]["message"])
