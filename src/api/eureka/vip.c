@@ -39,24 +39,16 @@ bool eureka_instance_might_have_vip(const struct catalog_instance *i, struct spa
 
 /* ---- VIP lookups for ownership checks; they ignore case, as Java clients do ---- */
 
-static struct span lower_case(struct span text, struct arena *arena)
-{
-    uint8_t *out = arena_alloc(arena, text.len + 1);
-    for (size_t k = 0; k < text.len; k++)
-        out[k] = ascii_lower(text.data[k]);
-    return span_of(out, text.len);
-}
-
 bool eureka_instance_has_vip(const struct catalog_instance *i, struct span vip, struct arena *arena)
 {
     struct eureka_info info;
-    struct span record = lower_case(kv_value(i->record), arena);
-    vip = lower_case(vip, arena);
+    struct span record = ascii_lower_copy(kv_value(i->record), arena);
+    vip = ascii_lower_copy(vip, arena);
     if (!json_may_escape(vip) && !memmem(record.data, record.len, vip.data, vip.len))
         return false;
     eureka_info_from_instance(i, arena, &info);
-    return eureka_vip_list_contains(lower_case(info.texts[EUREKA_VIP_NAME], arena), vip) ||
-           eureka_vip_list_contains(lower_case(info.texts[EUREKA_SVIP_NAME], arena), vip);
+    return eureka_vip_list_contains(ascii_lower_copy(info.texts[EUREKA_VIP_NAME], arena), vip) ||
+           eureka_vip_list_contains(ascii_lower_copy(info.texts[EUREKA_SVIP_NAME], arena), vip);
 }
 
 bool eureka_service_has_vip(const struct catalog_service *s, struct span vip, struct alloc *alloc)

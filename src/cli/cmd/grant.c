@@ -1,5 +1,6 @@
 /* `confman role grant|revoke`: rights as people say them, over the REST door. */
 #include <string.h>
+#include "base/text.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
@@ -267,6 +268,10 @@ int cli_grant(const struct options *o, struct arena *arena)
         return cli_error(EXIT_USAGE, "role %s: the name is too long", o->args[0]);
     const char *prefix = o->n_args == 3 ? o->args[2] : "";
     const char *scope = find_scope(o);
+    if (option_text(o, "services")) { /* The server stores these names in lower case. */
+        place = arena_text(arena, ascii_lower_copy(span_text(place), arena));
+        prefix = arena_text(arena, ascii_lower_copy(span_text(prefix), arena));
+    }
     if (strcmp(o->args[0], "revoke") == 0 && check_revocation(o, scope, place, prefix) != EXIT_DONE)
         return EXIT_REFUSED;
     if (dry_run_is_active())

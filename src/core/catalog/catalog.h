@@ -307,6 +307,7 @@ void catalog_clear_blocking_query_wake_list(struct catalog *c);
 
 /* ---- queries; service and namespace names are unescaped and case-insensitive ---- */
 
+int catalog_compare_ignoring_case(struct span a, struct span b);
 /* Returns NULL if the service has no visible instance. */
 const struct catalog_service *catalog_find_service(const struct catalog *c, struct span ns,
                                                    struct span name);

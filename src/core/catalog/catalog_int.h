@@ -71,7 +71,6 @@ bool catalog_decode_maintenance(struct span value, struct arena *arena, struct s
 
 /* True if keys store this byte without a %XX escape. */
 bool catalog_name_byte_needs_no_escaping(uint8_t c);
-int catalog_compare_ignoring_case(struct span a, struct span b);
 
 static inline const struct catalog_agent *catalog_agent_of_spelling(const struct tree_node *node)
 {

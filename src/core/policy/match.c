@@ -165,6 +165,15 @@ static void add_rule(struct policy_match *m, json_t *body, struct span pattern,
     m->rules = found;
 }
 
+static struct span fold_case(struct policy_match *m, struct span pattern)
+{
+    if (!m->ignores_case)
+        return pattern;
+    struct span lower = ascii_lower_copy(pattern, m->arena);
+    m->skipped |= !span_equal(lower, pattern);
+    return m->literal ? lower : pattern;
+}
+
 void policy_find_matching_rules(struct policy_match *m, json_t *policy)
 {
     for (size_t i = 0; i < json_array_size(policy); i++) {
@@ -178,6 +187,7 @@ void policy_find_matching_rules(struct policy_match *m, json_t *policy)
                                   : EXPANSION_PLAIN;
         if (kind == EXPANSION_SKIPPED)
             continue;
+        pattern = fold_case(m, pattern);
         enum path_match how =
             kind == EXPANSION_UNKNOWN ? match_any_value(m, pattern) : match_path(pattern, m->path);
         if (how == MATCH_NONE)

@@ -558,9 +558,7 @@ static struct span find_indirect_service(struct consul_query *q)
         return prepared_query_resolve(n->machine.kv, q->call.name, &n->turn, &found) ? found.service
                                                                                      : SPAN_NONE;
     const struct catalog *c = registry_get_catalog_if_ready(n);
-    const struct catalog_agent *a =
-        c ? catalog_find_agent(c, catalog_escape_name(q->call.name_space, &n->turn), q->agent)
-          : NULL;
+    const struct catalog_agent *a = c ? catalog_find_agent(c, q->call.name_space, q->agent) : NULL;
     const struct catalog_instance *i = a ? catalog_find_instance(a, q->call.name) : NULL;
     return i && i->service ? catalog_service_name(i->service, &n->turn) : SPAN_NONE;
 }

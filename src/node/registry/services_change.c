@@ -33,19 +33,14 @@ static enum err permitted(struct call *call, const struct service_request *s)
                           registry_instance_acl_resource(s->ns, s->name, s->agent, s->id, turn));
 }
 
-static const struct catalog_instance *find(const struct catalog_write_context *x, struct span id)
-{
-    const struct catalog_agent *a = catalog_find_agent(x->catalog, x->ns, x->agent);
-    return a ? catalog_find_instance(a, id) : NULL;
-}
-
 /* Builds in `out` the transaction that registers an instance. TTL checks start as passing, because
  * a registration counts as a heartbeat. Other checks keep their last result if the instance already
  * had them. */
 static enum err plan_register(struct node *n, const struct catalog_write_context *x,
                               const struct service_request *s, bool dry_run, struct txn *out)
 {
-    const struct catalog_instance *before = find(x, s->id);
+    const struct catalog_agent *agent = catalog_find_agent(x->catalog, s->ns, s->agent);
+    const struct catalog_instance *before = agent ? catalog_find_instance(agent, s->id) : NULL;
     struct catalog_record r = s->record, was = { .n_checks = 0 };
     r.checks = ARENA_ARRAY(x->arena, struct catalog_check, r.n_checks + 1);
     if (before && before->record)
@@ -97,7 +92,8 @@ static bool is_duplicate(const struct service_changes *c, size_t at)
     const struct service_request *s = c->items[at].ask;
     for (size_t i = 0; i < at; i++) {
         const struct service_request *o = c->items[i].ask;
-        if (span_equal(o->id, s->id) && span_equal(o->agent, s->agent) && span_equal(o->ns, s->ns))
+        if (span_equal(o->id, s->id) && span_equal(o->agent, s->agent) &&
+            catalog_compare_ignoring_case(o->ns, s->ns) == 0)
             return true;
     }
     return false;

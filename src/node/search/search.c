@@ -63,11 +63,9 @@ static bool contains(struct search *s, struct span text)
 {
     if (!s->text.len || text.len < s->text.len)
         return !s->text.len;
-    uint8_t *copy = arena_alloc(s->turn, text.len);
-    for (size_t i = 0; i < text.len; i++)
-        copy[i] = ascii_lower(text.data[i]);
+    text = ascii_lower_copy(text, s->turn);
     spend_bytes(s, text.len);
-    return memmem(copy, text.len, s->text.data, s->text.len) != NULL;
+    return memmem(text.data, text.len, s->text.data, s->text.len) != NULL;
 }
 
 static void set_position(struct search *s, struct span position)
@@ -421,11 +419,8 @@ void search_handle_rest(struct call *call)
     static const struct call_resource any_user = { .verb = CALL_USER };
     const struct search_query *q = call->rest->search;
     struct search *s = ARENA_NEW(&call->arena, struct search);
-    uint8_t *text = arena_alloc(&call->arena, q->text.len + 1);
-    for (size_t i = 0; i < q->text.len; i++)
-        text[i] = ascii_lower(q->text.data[i]);
     s->query = q;
-    s->text = span_of(text, q->text.len);
+    s->text = ascii_lower_copy(q->text, &call->arena);
     s->turn = &call->node->turn;
     s->kind = q->first;
     s->results = ARENA_ARRAY(&call->arena, struct span, (size_t)q->limit);

@@ -281,12 +281,32 @@ static struct vault_match *deciding_rule(struct vault_work *w, const struct path
     return m;
 }
 
+/* Returns the part of the path below its mount if the route ignores letter case, or else NULL. */
+static const char *find_case_insensitive_part(struct vault_work *w, const char *path)
+{
+    struct vault_mount mount;
+    const struct vault_route *route;
+    struct vault_names names;
+    if (strncmp(path, "auth/", 5) != 0 && strncmp(path, "sys/", 4) != 0)
+        return NULL;
+    const char *below = vault_mount_find(w, path, &mount);
+    enum err e = vault_route_find(mount.engine, VAULT_POST, below, w->arena, &route, &names);
+    return e == ERR_OK && route->access & VAULT_FOLDS ? below : NULL;
+}
+
 static struct vault_match *match_live_and_lost(struct vault_work *w, const struct bearer_token *t,
                                                const char *path, bool folder, bool literal)
 {
     struct templating context = { w, t };
-    struct policy_match m = { w->arena, span_text(path), template_variable, .context = &context,
-                              .literal = literal };
+    const char *folded = find_case_insensitive_part(w, path);
+    if (folded) {
+        char *copy = VAULT_TEXT(w, "%s", path);
+        vault_lowercase(literal ? copy : copy + (folded - path));
+        path = copy;
+    }
+    struct policy_match m = { w->arena,           span_text(path),
+                              template_variable,  .context = &context,
+                              .literal = literal, .ignores_case = folded != NULL };
     struct path_matcher live = { m, m, folder };
     json_t *names = vault_get_token_policies(w, t);
     if (folder)
@@ -316,7 +336,7 @@ static struct vault_match *match_live_and_lost(struct vault_work *w, const struc
  *
  * A templated rule is skipped if the token has no usable value for its template. A broader rule
  * could then match instead, and grant more access. To prevent that, a second pass includes the
- * skipped rules, and the rules from both passes are returned. */
+ * skipped rules, and the rules from both passes are returned. The second pass also applies rules that spell a case-insensitive name with capitals. */
 static const struct vault_match *match_policies(struct vault_work *w, const struct bearer_token *t,
                                                 const char *path, bool folder)
 {

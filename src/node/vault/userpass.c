@@ -53,8 +53,7 @@ bool vault_handle_userpass_user_request(struct vault_work *w)
     /* This mount also logs in confman's own users. A userpass user with the same name as one of
      * them would take over its logins. So only root may reuse a confman user's name, and nobody may
      * reuse "root". */
-    if (is_new && serves_confman_users(w) &&
-        auth_who(w->node->machine.auth, span_text(w->names.name)) &&
+    if (is_new && names_confman_user(w) &&
         (!vault_is_root(w, &w->caller.token) || strcmp(w->names.name, "root") == 0))
         return VAULT_BAD(w, "confman has a user of this name");
     if (password.len && !w->job_result.data) {

@@ -476,6 +476,15 @@ static const struct {
     { KEYS_SECRET, "namespace", "[\"reveal\"]", "[\"reveal\",\"write\"]" },
 };
 
+/* Returns a part of a key as users write it in a grant. Service names are escaped in keys. */
+static struct span as_typed(enum keys_prefix_id keys, struct span part, struct arena *arena)
+{
+    if (keys != KEYS_SERVICE)
+        return part;
+    uint8_t *out = arena_alloc(arena, part.len + 1);
+    return span_of(out, percent_decode(part, out));
+}
+
 void grant_write(struct jsonw *w, const struct auth_permission *p, struct arena *arena)
 {
     for (size_t i = 0; i < sizeof(shown) / sizeof(shown[0]); i++) {
@@ -492,8 +501,8 @@ void grant_write(struct jsonw *w, const struct auth_permission *p, struct arena 
             continue;
         size_t len = (size_t)(slash - rest.data);
         jsonw_object(w);
-        jsonw_put_text(w, shown[i].place, span_of(rest.data, len));
-        jsonw_put_text(w, "prefix", span_from(rest, len + 1));
+        jsonw_put_text(w, shown[i].place, as_typed(shown[i].keys, span_of(rest.data, len), arena));
+        jsonw_put_text(w, "prefix", as_typed(shown[i].keys, span_from(rest, len + 1), arena));
         jsonw_put_raw(w, "verbs", span_text(verbs));
         jsonw_object_end(w);
     }

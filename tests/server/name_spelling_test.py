@@ -1,0 +1,37 @@
+"""Permissions and lookups agree on names that have capitals or need escaping."""
+import contextlib
+
+from lib.command import run
+from lib.discovery import DiscoveryTest
+from lib.vault_servers import Confman
+
+USERS = "auth/userpass/users/"
+POLICY = """path "auth/userpass/users/*" { capabilities = ["create", "read", "update"] }
+path "auth/userpass/users/Admin*" { capabilities = ["deny"] }
+path "auth/userpass/users/Bob" { capabilities = ["read", "delete"] }"""
+
+
+def test_a_vault_rule_with_capitals_restricts_access():
+    with contextlib.closing(Confman()) as root:
+        root.write("sys/policies/acl/desk", policy=POLICY)
+        root.native("PUT", "users/Alice", roles=[])
+        desk = root.login("token/create", policies=["desk"])
+        expected = {"Admin": 403, "admin": 403, "Bob": 403, "Carl": 204, "Alice": 400}
+        assert {name: desk.ask("POST", USERS + name, dict(password="pw"))[0]
+                for name in expected} == expected
+        for name, capabilities in ("ADMIN", ["deny"]), ("Bob", ["read"]):
+            answer = desk.must("POST", "sys/capabilities-self", dict(path=USERS + name))
+            assert answer["capabilities"] == capabilities
+
+
+class ServiceNameTest(DiscoveryTest):
+    def test_a_grant_is_revoked_by_the_name_that_is_shown(self):
+        def role(verb, name):
+            done = run(self.node.endpoint, self.node.folder, "role", verb, "r", name,
+                       "--services", "Team:A", "--verbs", "read")
+            self.assertNotIn("no grant", done.stderr)
+            return self.must("GET", "/v1/roles/r")["grants"]
+
+        grant, = role("grant", "Orders:v2/")
+        self.assertEqual((grant["services"], grant["prefix"]), ("team:a", "orders:v2/"))
+        self.assertEqual(role("revoke", grant["prefix"]), [])
