@@ -86,6 +86,18 @@ def test_a_transaction_with_only_compares_needs_a_quorum(cluster: Cluster) -> No
         assert refused.value.code() == grpc.StatusCode.UNAVAILABLE
 
 
+def test_strict_consistency_levels_need_a_quorum(cluster: Cluster) -> None:
+    member = cluster.followers()[0]
+    assert Request(member.port, "PUT", "/v1/config/a", {"value": 1}).result()[0] == 201
+    cluster.separate([member.number], cluster.members)
+    reads = [Request(member.port, "POST",
+                     "/v3/kv/range?max_staleness_ms=60000&consistency=" + level, {"key": "YQ=="})
+             for level in ("bounded", "linearizable", "session")]
+    reads += [Request(member.port, "GET", "/v1/%s?consistency=session" % path)
+              for path in ("rollouts", "timeline")]
+    assert [read.result()[0] for read in reads] == [200, 503, 503, 503, 503]
+
+
 def test_a_member_is_healthy_again_after_a_partition(cluster: Cluster) -> None:
     member = cluster.leader()
     cluster.separate([member.number], cluster.members)

@@ -24,7 +24,7 @@ def test_a_vault_rule_with_capitals_restricts_access():
             assert answer["capabilities"] == capabilities
 
 
-class ServiceNameTest(DiscoveryTest):
+class GrantTest(DiscoveryTest):
     def test_a_grant_is_revoked_by_the_name_that_is_shown(self):
         def role(verb, name):
             done = run(self.node.endpoint, self.node.folder, "role", verb, "r", name,
@@ -35,3 +35,10 @@ class ServiceNameTest(DiscoveryTest):
         grant, = role("grant", "Orders:v2/")
         self.assertEqual((grant["services"], grant["prefix"]), ("team:a", "orders:v2/"))
         self.assertEqual(role("revoke", grant["prefix"]), [])
+
+    def test_writing_a_role_back_does_not_widen_it(self):
+        self.must("PUT", "/v1/roles/r",
+                  {"permissions": [{"right": "readwrite", "prefix": "confman/config/prod/app"}]})
+        before = self.must("GET", "/v1/roles/r")
+        self.must("PUT", "/v1/roles/r", before)
+        self.assertEqual(self.must("GET", "/v1/roles/r"), before)

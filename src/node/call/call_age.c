@@ -54,7 +54,7 @@ bool call_consistency_needs_read_index(const struct call *call)
 {
     int level = call->rest && call->rest->consistency > call->consistency ? call->rest->consistency
                                                                           : call->consistency;
-    return level == CONSISTENCY_LINEARIZABLE || level >= CONSISTENCY_HOME;
+    return level >= CONSISTENCY_LINEARIZABLE && level != CONSISTENCY_BOUNDED;
 }
 
 bool call_watch_resume_token_is_from_other_region(const struct call *call, struct span token_region)
@@ -87,7 +87,8 @@ enum err call_apply_read_consistency_level(struct call *call, struct request *r)
     if (call->consistency && reads)
         r->serializable = call->consistency == CONSISTENCY_SERIALIZABLE;
     if (call->bounded && reads) {
-        r->serializable = call_is_within_max_staleness(call);
+        r->serializable =
+            !call_consistency_needs_read_index(call) && call_is_within_max_staleness(call);
         call->waiter.needs_leader = true;
     }
     call->tells_age = reads && (r->serializable || call->bounded);

@@ -182,7 +182,7 @@ static bool reads_own_keys(const struct call *call)
         return subscribes_to_shared_keys(call);
     return route == ROUTE_TIMELINE || route == ROUTE_SEARCH || route == ROUTE_CAN_I ||
            route == ROUTE_ME || route == ROUTE_SINK_FEED || route == ROUTE_MESH ||
-           route == ROUTE_MESH_TRUST;
+           route == ROUTE_MESH_TRUST || route == ROUTE_MESH_EXPLAIN;
 }
 
 /* True if the request's query string subscribes to configs or drafts, which regions share. False

@@ -197,6 +197,30 @@ static bool is_role(const json_t *body)
     return true;
 }
 
+/* Returns the grants that a GET shows for these permissions. */
+static json_t *shown_grants(const struct grants *permissions, struct arena *arena)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *list;
+    struct jsonw w;
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_array(&w);
+    for (size_t i = 0; i < permissions->n; i++)
+        grant_write(&w, &permissions->items[i], arena);
+    jsonw_array_end(&w);
+    return jsonr_read(arena_take(arena, &b), &list, why) == ERR_OK ? list : NULL;
+}
+
+static bool array_contains(const json_t *array, const json_t *item)
+{
+    for (size_t i = 0; i < json_array_size(array); i++)
+        if (json_equal(json_array_get(array, i), item))
+            return true;
+    return false;
+}
+
 static enum err read_role(struct reading *r, const json_t *body, struct grants *out)
 {
     const json_t *value;
@@ -209,10 +233,13 @@ static enum err read_role(struct reading *r, const json_t *body, struct grants *
     {
         e = e == ERR_OK ? read_permission(r, value, out) : e;
     }
+    /* A body with a name comes from a GET, whose grants only summarize its permissions. Expanding such a grant could add access, for example to the flags below a prefix of configs. */
+    json_t *summary = json_object_get(body, "name") ? shown_grants(out, r->arena) : NULL;
     json_array_foreach(json_object_get(body, "grants"), i, value)
     {
-        e = e == ERR_OK ? read_grant(r, value, out) : e;
+        e = e == ERR_OK && !array_contains(summary, value) ? read_grant(r, value, out) : e;
     }
+    json_decref(summary);
     return e;
 }
 
