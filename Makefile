@@ -42,7 +42,10 @@ WARN   = -std=c11 -D_GNU_SOURCE -Wall -Wextra $(WERROR) -Wshadow -Wconversion -W
 STRINGS      := $(shell f=-mstringop-strategy=libcall; \
                         $(CC) $$f -E -x c /dev/null >/dev/null 2>&1 && echo $$f)
 FLAGS_release = -O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong $(STRINGS)
-FLAGS_lto     = $(FLAGS_release) -flto=auto -g1
+FLAGS_lto     = $(FLAGS_release) -flto=auto -g1 -ffunction-sections
+# Places frequently used functions together, if the linker supports such a script.
+LAYOUT_lto    = $(shell f=-Wl,-T,tools/hot.ld; echo 'int main(void) { return 0; }' | \
+                        $(CC) $(LDFLAGS) $$f -x c - -o $@.probe 2>/dev/null && echo $$f; rm -f $@.probe)
 FLAGS_quick   = -Og -g1 -D_FORTIFY_SOURCE=2 -fstack-protector-strong
 # The tests start thousands of processes. A position-independent build would relocate sanitizer data
 # at every start, and the leak check would scan 16 MB of data for UBSan's messages at every exit. So
@@ -72,7 +75,7 @@ else
 step = @echo '  $1 $(patsubst $O/%,%,$@)' &&
 endif
 COMPILE = $(call step,CC ) mkdir -p $(@D) && $(CC) $(CFLAGS) -c -o $@ $<
-LINK    = $(call step,LD ) $(CC) $(CFLAGS) -o $@ $^
+LINK    = $(call step,LD ) $(CC) $(CFLAGS) $(LAYOUT_$(MODE)) -o $@ $^
 
 ONLY  ?= src
 SRC  := $(shell find $(ONLY) -name '*.c' ! -name '*_test.c' ! -name '*_fuzz.c' ! -name main.c)
