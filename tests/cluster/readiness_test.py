@@ -2,6 +2,7 @@
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
@@ -96,6 +97,28 @@ def test_strict_consistency_levels_need_a_quorum(cluster: Cluster) -> None:
     reads += [Request(member.port, "GET", "/v1/%s?consistency=session" % path)
               for path in ("rollouts", "timeline")]
     assert [read.result()[0] for read in reads] == [200, 503, 503, 503, 503]
+
+
+def test_a_session_on_a_provisional_check_is_refused_or_lasts(cluster: Cluster) -> None:
+    def lock_at(member: Member) -> tuple[int, object]:
+        def put(path, body=None):
+            return Request(port_of(member, "--listen-consul"), "PUT", "/v1/" + path, body).result()
+
+        def create():
+            status, answer = put("session/create", {"Checks": ["service:" + name]})
+            return status == 200 and answer["ID"]
+
+        name = "web%d" % member.number
+        put("agent/service/register", {"Name": name, "Check": {"TTL": "1h", "Status": "passing"}})
+        return put("kv/%s?acquire=%s" % (name, wait_until(create, SECONDS, "a session")))
+
+    leader, followers = cluster.leader(), cluster.followers()
+    leader.pause()
+    try:
+        with ThreadPoolExecutor(2) as pool:
+            assert list(pool.map(lock_at, followers)) == [(200, True)] * 2
+    finally:
+        leader.resume()
 
 
 def test_a_member_is_healthy_again_after_a_partition(cluster: Cluster) -> None:

@@ -456,7 +456,13 @@ static void lease_granted(struct consul_query *q, const struct reply *reply)
     consul_propose(q, &r, session_written);
 }
 
-enum check_state_kind { CHECK_GOOD, CHECK_IMPLIED, CHECK_MISSING, CHECK_CRITICAL };
+enum check_state_kind {
+    CHECK_GOOD,
+    CHECK_IMPLIED,
+    CHECK_MISSING,
+    CHECK_CRITICAL,
+    CHECK_PROVISIONAL
+};
 
 static enum check_state_kind check_state(struct consul_query *q, struct span id)
 {
@@ -473,9 +479,14 @@ static enum check_state_kind check_state(struct consul_query *q, struct span id)
     if (!i && span_is(id, CONSUL_HOST_CHECK) &&
         !(q->agent_node.len && span_equal(q->session.agent, q->agent)))
         return CHECK_IMPLIED;
-    return !i                                                    ? CHECK_MISSING
-           : catalog_get_check_status(i, at) == CATALOG_CRITICAL ? CHECK_CRITICAL
-                                                                 : CHECK_GOOD;
+    if (!i)
+        return CHECK_MISSING;
+    if (catalog_get_check_status(i, at) == CATALOG_CRITICAL)
+        return CHECK_CRITICAL;
+    /* The leader may not know the check's provisional state, and would end the session at once. */
+    return kv_version_is_outside_store(i->record) || kv_version_is_outside_store(i->health)
+               ? CHECK_PROVISIONAL
+               : CHECK_GOOD;
 }
 
 /* A session requires all its checks to exist and not be critical. Responds with an error and
@@ -492,11 +503,12 @@ static bool validate_session_checks(struct consul_query *q)
             s->has_heartbeat = true;
         if (found == CHECK_GOOD || found == CHECK_IMPLIED)
             continue;
-        consul_build_formatted_text_response(&q->owner->arena, 500, &a,
-                                             found == CHECK_MISSING
-                                                 ? "Missing check '%.*s' registration"
-                                                 : "Check '%.*s' is in critical state",
-                                             (int)id.len, (const char *)id.data);
+        consul_build_formatted_text_response(
+            &q->owner->arena, 500, &a,
+            found == CHECK_MISSING       ? "Missing check '%.*s' registration"
+            : found == CHECK_PROVISIONAL ? "Check '%.*s' is not committed yet; try again"
+                                         : "Check '%.*s' is in critical state",
+            (int)id.len, (const char *)id.data);
         consul_respond(q->owner, &a);
         return false;
     }
