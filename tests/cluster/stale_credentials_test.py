@@ -182,7 +182,7 @@ class MissedChangeTest(AuthenticatedCluster):
     def test_logout_fails_at_a_member_that_has_missed_auth_enable(self):
         self.must("POST", "/v3/auth/disable", {}, port=self.follower.port)
         self.root = None
-        self.must("POST", "/v1/logout", port=self.follower.port)
+        self.must("POST", "/v1/logout", token="old", port=self.follower.port)
         self.cluster.separate([self.follower.number], list(self.cluster.members))
         self.must("POST", "/v3/auth/enable", {})
         logout = Request(self.follower.port, "POST", "/v1/logout", None, self.login("app", "pw"))

@@ -182,6 +182,9 @@ class Routes(CommandTest):
                 ("DELETE", "environments/x?version=7", None),
                 ("DELETE", "secrets/x?version=7", None), ("DELETE", "secrets/x?versions=", None),
                 ("DELETE", "secrets/x?all=true&versions=7", None),
+                ("POST", "rollback?environment=default", {"revision": 1, "everything": True}),
+                ("POST", "rollback?environment=default",
+                 {"revision": 1, "prefix": "", "environment": "prod"}),
                 ("POST", "rollback", {"revision": 1, "everything": True, "environment": "prod"})):
             with self.subTest(method + " " + path):
                 self.assertEqual(self.http(method, "/v1/" + path, body).status, 400)

@@ -2,6 +2,7 @@
  * lookup gets the cached response to the last such lookup with the same credentials. */
 #include "agent/host/host_int.h"
 #include "api/gateway/gateway.h"
+#include "api/http/dry_run.h"
 #include "base/format.h"
 #include "base/number.h"
 #include "base/text.h"
@@ -437,6 +438,8 @@ static void reload(struct api_request *q)
     struct span why;
     if (a->token.len && !span_equal(q->token, a->token))
         agent_respond_text(q->client, 403, SPAN("Permission denied: use the agent's token"));
+    else if (http_wants_dry_run(&q->http, &q->arena))
+        agent_respond_text(q->client, 400, SPAN("A reload has no dry run"));
     else if (agent_reload(a, &why, &q->arena))
         agent_respond_text(q->client, 200, SPAN_NONE);
     else

@@ -394,7 +394,9 @@ json_t *vault_parse_params(const struct http_request *http, enum vault_method me
     if (e == ERR_OK && json_is_object(q.out))
         return q.out;
     json_decref(q.out);
-    *why = "error parsing JSON: failed to parse JSON input: the body must be one JSON object";
+    *why = e == ERR_BODY_TOO_LARGE
+               ? "error parsing JSON: the body has too many bytes or values; send smaller requests"
+               : "error parsing JSON: failed to parse JSON input: the body must be one JSON object";
     return NULL;
 }
 

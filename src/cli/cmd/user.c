@@ -247,7 +247,8 @@ static int run_passwd(const struct options *o, struct arena *arena)
 /* ---- confman user ---- */
 
 static const struct cli_option opt_no_password = {
-    "no-password", OPTION_FLAG, .text = "the user authenticates only with a client certificate"
+    "no-password", OPTION_FLAG, .text = "the user authenticates only with a client certificate",
+    .excludes = "new-password-file"
 };
 static const struct cli_option opt_new_password_file = {
     "new-password-file", OPTION_TEXT, "FILE",

@@ -888,7 +888,8 @@ static bool environment_refers_to_plan(const struct rollout_plan *p,
     size_t work = 0;
     range.range_end = kv_prefix_end(range.key, arena);
     CHECK(kv_range(kv, &range, arena, &found) == ERR_OK);
-    bool does = found.more; /* the safe answer if there are too many configs to search */
+    /* If there are too many configs to search, true is the safe answer. */
+    bool does = found.more && !reader->exact && !reader->flags;
     arena_open(&scratch, arena->alloc);
     for (size_t i = 0; i < found.n && !does; i++) {
         struct rollout_change own = { .key = kv_key(found.items[i]) };

@@ -85,7 +85,8 @@ enum err call_apply_read_consistency_level(struct call *call, struct request *r)
      * always linearizable. */
     bool reads = !request_writes(r) && !(call->rest && call->rest->secret);
     if (call->consistency && reads)
-        r->serializable = call->consistency == CONSISTENCY_SERIALIZABLE;
+        r->serializable = call->consistency == CONSISTENCY_SERIALIZABLE &&
+                          !call_consistency_needs_read_index(call);
     if (call->bounded && reads) {
         r->serializable =
             !call_consistency_needs_read_index(call) && call_is_within_max_staleness(call);

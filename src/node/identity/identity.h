@@ -223,6 +223,8 @@ void login_on_mesh_ca_changed(struct node *n); /* clears the cache of verified c
 /* Revokes the token that the call presented. The call gets its reply once the revocation is
  * applied. Returns false if the call has no valid token or the token needs no revocation. */
 bool login_revoke_callers_token(struct call *call);
+/* True if the HTTP request has a token or a session cookie, whether or not it is valid. */
+bool login_request_has_token(struct call *call);
 /* If logging out cannot revoke the call's credential, returns a message that says how to revoke it.
  * Otherwise returns NULL. */
 const char *login_why_logout_keeps_credential(struct call *call);

@@ -712,6 +712,13 @@ static int64_t token_lifetime_ms(struct node *n, struct span token, int64_t end_
     return ms < REVOKED_LAST_MS ? ms : REVOKED_LAST_MS;
 }
 
+bool login_request_has_token(struct call *call)
+{
+    struct span token;
+    bool basic;
+    return find_credential(call, &call->http, &token, &basic) && !basic;
+}
+
 bool login_revoke_callers_token(struct call *call)
 {
     struct node *n = call->node;

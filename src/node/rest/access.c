@@ -54,7 +54,7 @@ static void log_out(struct call *call)
 /* A lagging member may have missed `auth enable`, and would see no reason to revoke the token. */
 static void start_logout(struct call *call)
 {
-    if (auth_enabled(call->node->machine.auth))
+    if (auth_enabled(call->node->machine.auth) || !login_request_has_token(call))
         log_out(call);
     else
         call_await_read_index_unauthenticated(call, log_out);

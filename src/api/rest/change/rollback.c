@@ -27,8 +27,8 @@ static enum err read_keys(struct change_set *c, const struct jdoc *keys, enum ke
 }
 
 /* A key, keys, all below a prefix (of one environment's configs or flags), or everything. */
-static enum err read_scope(struct change_set *c, const struct jdoc *body, struct arena *arena,
-                           const char **detail)
+static enum err read_scope(struct change_set *c, const struct jdoc *body, struct span in_query,
+                           struct arena *arena, const char **detail)
 {
     static const enum keys_prefix_id roots[] = { KEYS_CONFIG, KEYS_FLAG, KEYS_FLAGSET, KEYS_ENV };
     const struct jdoc *keys = jdoc_get(body, "keys");
@@ -53,8 +53,7 @@ static enum err read_scope(struct change_set *c, const struct jdoc *body, struct
     if (everything + has_prefix + (keys != NULL) + (key.len > 0) != 1)
         return ERR_BAD_REQUEST;
     *detail = "everything covers all environments and kinds; to narrow it, give an empty prefix";
-    if (everything && (jdoc_get(body, "environment") || jdoc_get(body, "kind") ||
-                       !span_is(c->environment, "default")))
+    if (everything && (jdoc_get(body, "environment") || jdoc_get(body, "kind") || in_query.len))
         return ERR_BAD_REQUEST;
     if (keys)
         return read_keys(c, keys, root, arena, detail);
@@ -137,7 +136,8 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
                                            "batch",    "environment", "change_log", NULL };
     struct change_set *c = call->change;
     struct jdoc *body;
-    struct span in_query = c->environment;
+    struct span in_query = SPAN_NONE;
+    bool named = false;
     c->plan = change_set_plan_rollback;
     call->consent.accepted = true;
     enum err e = change_body(arena_copy(arena, http->body), arena, &body, detail);
@@ -153,15 +153,17 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
         return read_batch(call, body, arena, detail);
     if (e == ERR_OK)
         e = read_target(c, body, arena, detail);
+    if (e == ERR_OK)
+        e = http_query(http->query, "environment", arena, &in_query, &named);
     if (e != ERR_OK)
         return e;
-    if (!span_is(in_query, "default") && !span_equal(in_query, c->environment))
+    if (named && !span_equal(in_query, c->environment))
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "the query and the body name different environments; give only one");
     *detail = ENVIRONMENT_RULE;
     if (!environment_name_is_valid(c->environment))
         return ERR_BAD_REQUEST;
-    e = read_scope(c, body, arena, detail);
+    e = read_scope(c, body, in_query, arena, detail);
     c->gathers = c->n_scopes > 0;
     call->consent.restores_all = jdoc_get_bool(body, "everything");
     if (e == ERR_OK)
