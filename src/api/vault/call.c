@@ -114,11 +114,16 @@ static bool cannot_meet_consistency(const struct vault_request *r, struct span l
            (http_is_word(level, "home") && r->method < VAULT_POST);
 }
 
+static bool is_true(struct span value)
+{
+    return http_is_word(value, "true") || http_is_word(value, "t") || span_is(value, "1");
+}
+
 static enum err take_query(void *context, struct span name, struct span value)
 {
     struct query_parser *q = context;
     struct vault_request *r = q->request;
-    bool yes = http_is_word(value, "true") || http_is_word(value, "t") || span_is(value, "1");
+    bool yes = is_true(value);
     if (span_is(name, "list") && yes && r->method == VAULT_GET)
         r->method = VAULT_LIST;
     /* The command line adds its --consistency to every request, also to the native routes. */

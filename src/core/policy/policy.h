@@ -42,7 +42,8 @@ struct policy_match {
     /* If set, slashes and wildcards in a template variable's value are substituted as plain text. A
      * match made in this mode may be used only to restrict access, never to grant it. */
     bool literal;
-    /* Set if the path names something whose letter case does not matter. Together with `literal`, it makes patterns count as lower case. */
+    /* Set if the path names something whose letter case does not matter. Together with `literal`,
+     * it makes patterns count as lower case. */
     bool ignores_case;
 
     bool skipped;        /* some rule would match differently with `literal` */

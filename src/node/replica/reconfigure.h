@@ -44,8 +44,9 @@ typedef void reconfigure_done(void *context, const struct reconfigured *r);
  * in a later loop iteration. */
 struct reconfigure *reconfigure_start_member_change(struct node *n, const struct request *r,
                                                     reconfigure_done *done, void *context);
-/* Makes a change that has just been started depend on a key. Before each attempt, the member catches
- * up with the leader, and gives up with ERR_PRECONDITION if v is no longer the key's version. */
+/* Makes a change that has just been started depend on a key. Before each attempt, the member
+ * catches up with the leader, and gives up with ERR_PRECONDITION if v is no longer the key's
+ * version. */
 void reconfigure_require_unchanged(struct reconfigure *change, const struct kv_version *v);
 /* Ensures that the request's completion callback is not called. */
 void reconfigure_detach_done_callback(struct reconfigure *change);

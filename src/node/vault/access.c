@@ -336,7 +336,8 @@ static struct vault_match *match_live_and_lost(struct vault_work *w, const struc
  *
  * A templated rule is skipped if the token has no usable value for its template. A broader rule
  * could then match instead, and grant more access. To prevent that, a second pass includes the
- * skipped rules, and the rules from both passes are returned. The second pass also applies rules that spell a case-insensitive name with capitals. */
+ * skipped rules, and the rules from both passes are returned. The second pass also applies rules
+ * that spell a case-insensitive name with capitals. */
 static const struct vault_match *match_policies(struct vault_work *w, const struct bearer_token *t,
                                                 const char *path, bool folder)
 {

@@ -233,7 +233,8 @@ static enum err read_role(struct reading *r, const json_t *body, struct grants *
     {
         e = e == ERR_OK ? read_permission(r, value, out) : e;
     }
-    /* A body with a name comes from a GET, whose grants only summarize its permissions. Expanding such a grant could add access, for example to the flags below a prefix of configs. */
+    /* A body with a name comes from a GET, whose grants only summarize its permissions. Expanding
+     * such a grant could add access, for example to the flags below a prefix of configs. */
     json_t *summary = json_object_get(body, "name") ? shown_grants(out, r->arena) : NULL;
     json_array_foreach(json_object_get(body, "grants"), i, value)
     {
