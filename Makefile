@@ -75,7 +75,7 @@ else
 step = @echo '  $1 $(patsubst $O/%,%,$@)' &&
 endif
 COMPILE = $(call step,CC ) mkdir -p $(@D) && $(CC) $(CFLAGS) -c -o $@ $<
-LINK    = $(call step,LD ) $(CC) $(CFLAGS) $(LAYOUT_$(MODE)) -o $@ $^
+LINK    = $(call step,LD ) $(CC) $(CFLAGS) $(LAYOUT_$(MODE)) -o $@ $(filter-out %.ld,$^)
 
 ONLY  ?= src
 SRC  := $(shell find $(ONLY) -name '*.c' ! -name '*_test.c' ! -name '*_fuzz.c' ! -name main.c)
@@ -105,6 +105,7 @@ $O/confman: $(OBJ) $O/src/main.o ; $(LINK) $(LIBS)
 # in and hidden instead, because the system's libcurl needs the system's version of it.
 $O/confman-dist: $(OBJ) $O/src/main.o
 	$(LINK) -Wl,-rpath,'$$ORIGIN/../lib',--exclude-libs,ALL $(LIBS:-lnghttp2=-l:libnghttp2.a)
+$O/confman $O/confman-dist: tools/hot.ld
 $O/unit: $(OBJ) $(TEST:%.c=$O/%.o) $O/tests/sim/linear.o $O/tests/unit_main.o ; $(LINK) $(LIBS)
 $O/story $O/perf: $O/%: $(OBJ) ; $(LINK) $(LIBS)
 # JSON Schema's own test suite: schema_suite DIR.
