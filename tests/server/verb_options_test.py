@@ -211,6 +211,9 @@ class Options(unittest.TestCase):
         if "--" + option in base and not second:
             at = base.index("--" + option)
             words = base[:at] + words[at + 2:]
+        if option == "no-password":  # It excludes the sample's way of giving a password.
+            at = words.index("--new-password-file")
+            del words[at:at + 2]
         if both not in baselines:
             baselines[both] = self.observe(verb, base)
         sent, printed = self.observe(verb, words, (0, 1))
