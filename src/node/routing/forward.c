@@ -221,26 +221,12 @@ static struct span proven_user(const struct call *call, const struct request *wh
     return proven ? who->author : SPAN_NONE;
 }
 
-/* Removes a parameter from a query. `name` ends with "=". */
-static struct span query_without(struct span query, struct span name, struct arena *arena)
-{
-    struct buf kept;
-    buf_open(&kept, arena->alloc);
-    while (query.len) {
-        const uint8_t *end = memchr(query.data, '&', query.len);
-        struct span pair = span_of(query.data, end ? (size_t)(end - query.data) + 1 : query.len);
-        if (!span_starts(pair, name))
-            buf_span(&kept, pair);
-        query = span_from(query, pair.len);
-    }
-    return arena_take(arena, &kept);
-}
-
 static struct span query_with_consistency(struct span query, const char *level, struct arena *arena)
 {
-    const struct span name = SPAN("consistency=");
-    query = query_without(query, name, arena);
-    return ARENA_JOIN(arena, name, span_text(level), query.len ? SPAN("&") : SPAN_NONE, query);
+    struct span old;
+    (void)query_remove_param(&query, "consistency", arena, &old);
+    return ARENA_JOIN(arena, SPAN("consistency="), span_text(level),
+                      query.len ? SPAN("&") : SPAN_NONE, query);
 }
 
 void forward_call_to_region(struct routing_call_state *routing, struct span region,
@@ -350,6 +336,20 @@ static void on_consul_response(struct routing_call_state *x)
         x->consul_done(x->call, x->answer ? ERR_HOME_SILENT : x->err, valid ? x->answer : NULL);
 }
 
+static struct span query_without_token(struct span query, struct arena *arena)
+{
+    struct buf kept;
+    buf_open(&kept, arena->alloc);
+    while (query.len) {
+        const uint8_t *end = memchr(query.data, '&', query.len);
+        struct span pair = span_of(query.data, end ? (size_t)(end - query.data) + 1 : query.len);
+        if (!span_starts(pair, SPAN("token=")))
+            buf_span(&kept, pair);
+        query = span_from(query, pair.len);
+    }
+    return arena_take(arena, &kept);
+}
+
 void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
                          void (*done)(struct call *call, enum err e, const struct http_answer *a))
 {
@@ -358,8 +358,7 @@ void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
     struct http_request r = { .method =
                                   ARENA_JOIN(&call->arena, SPAN(METHOD_CONSUL), call->http.method),
                               .path = call->http.path,
-                              .query =
-                                  query_without(call->http.query, SPAN("token="), &call->arena),
+                              .query = query_without_token(call->http.query, &call->arena),
                               .body = call->http.body };
     struct http_header ns = { .name = SPAN("x-consul-namespace") };
     r.headers = &ns;
