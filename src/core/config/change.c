@@ -350,9 +350,7 @@ static size_t compare_unchanged(const struct change_set *c, struct kv_compare *o
     size_t n = 0;
     for (size_t i = 0; i < count_compared_noops(c); i++) {
         const struct change *x = &c->items[c->n + i];
-        struct request read = { .type = REQUEST_RANGE, .range = { .key = x->key } };
-        if (!c->world || !c->world->permits ||
-            c->world->permits(c->world->context, &read) == ERR_OK)
+        if (config_caller_may_read(c->world, x->key))
             out[n++] = compare_of(x);
     }
     return n;

@@ -941,7 +941,7 @@ void config_validate_request(const struct config_callbacks *cb,
     enum err e = config_validate_txn(cb, options, kv, &r->txn, arena, compares, &out->faults);
     if (e == ERR_OK && !dry_run)
         return;
-    enum err may = cb->permits ? cb->permits(cb->context, r) : ERR_OK;
+    enum err may = config_authorize(cb, r);
     if (may == ERR_OK && e == ERR_OK && cb->would)
         may = cb->would(cb->context, r);
     if (may == ERR_PERMISSION_DENIED && options->as_draft && set)

@@ -36,10 +36,9 @@ static void check_leases(struct validator *c, const struct guard *g, struct span
 {
     struct span name = span_from(guard_key, keys_prefix(KEYS_GUARD).len);
     struct span key = guard_find_dependency_on_leased_key(c->world, c->kv, g, name, c->scratch);
-    struct request read = { .type = REQUEST_RANGE, .range = { .key = key } };
     if (!key.len)
         return;
-    if (c->world->permits && c->world->permits(c->world->context, &read) != ERR_OK)
+    if (!config_caller_may_read(c->world, key))
         key = SPAN("a key");
     struct config_error f = { .pointer = SPAN("/refuse_raw"),
                               .message = arena_format_span(

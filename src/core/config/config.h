@@ -175,6 +175,12 @@ static inline int64_t config_id_base(const struct config_callbacks *world, int64
     return world->era ? world->era(world->context) * per_era : 0;
 }
 
+/* These check the caller's permissions. Without a `permits` callback, everything is allowed. */
+enum err config_authorize(const struct config_callbacks *callbacks, struct request *r) MUST_CHECK;
+enum err config_authorize_read(const struct config_callbacks *callbacks, struct span key,
+                               struct span range_end) MUST_CHECK;
+bool config_caller_may_read(const struct config_callbacks *callbacks, struct span key);
+
 struct config_write_options {
     /* True for a step of a batch that has passed batch_validate_step. References and schemas are
      * then not checked, because values may be invalid until later steps are written. */

@@ -568,11 +568,9 @@ static void check_conflicts(struct change_set *c, const struct draft *d, const s
         return;
     /* A kill switch can be committed between this check and the draft's transaction. While guards
      * exist, the fence detects that. Otherwise it takes a compare, which needs read permission. */
-    struct request read = { .type = REQUEST_RANGE };
-    read.range.key = found.first_replaced;
-    read.range.range_end = ARENA_JOIN(arena, found.last_replaced, SPAN("\0"));
-    if (!c->world->permits || c->world->permits(c->world->context, &read) == ERR_OK)
-        require_no_writes(c, read.range.key, read.range.range_end, kv);
+    struct span end = ARENA_JOIN(arena, found.last_replaced, SPAN("\0"));
+    if (config_authorize_read(c->world, found.first_replaced, end) == ERR_OK)
+        require_no_writes(c, found.first_replaced, end, kv);
 }
 
 /* Parses the items, and records an error for everything that prevents publishing the draft. */

@@ -261,14 +261,6 @@ enum err environment_check_count_and_inheritance(const struct links *references,
     return ERR_OK;
 }
 
-static bool may_read_record(const struct config_callbacks *world, struct span name,
-                            struct arena *arena)
-{
-    struct request r = { .type = REQUEST_RANGE,
-                         .range = { .key = environment_record_key(arena, name) } };
-    return !world->permits || world->permits(world->context, &r) == ERR_OK;
-}
-
 enum err environment_check_deletion_leaves_no_orphans(const struct config_callbacks *callbacks,
                                                       const struct kv *kv, const struct kv_txn *txn,
                                                       struct span key, struct arena *arena,
@@ -286,7 +278,8 @@ enum err environment_check_deletion_leaves_no_orphans(const struct config_callba
         if (!span_equal(parent_after(kv, txn, names[i], 0, arena), name))
             continue;
         children++;
-        if (listed < CHILDREN_LISTED_MAX && may_read_record(callbacks, names[i], arena))
+        if (listed < CHILDREN_LISTED_MAX &&
+            config_caller_may_read(callbacks, environment_record_key(arena, names[i])))
             buf_format(&b, "%s%.*s", listed++ ? ", " : "", SPAN_ARG(names[i]));
     }
     if (!listed)

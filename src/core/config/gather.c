@@ -356,15 +356,11 @@ static enum err authorize_step(const struct batch_planner *g, size_t budget)
     size_t left = g->all.n_success - g->at, n = left < budget ? left : budget;
     struct request r = { .type = REQUEST_TXN };
     r.txn = (struct kv_txn){ .success = g->all.success + g->at, .n_success = n };
-    enum err e = world->permits ? world->permits(world->context, &r) : ERR_OK;
-    if (e != ERR_OK || !world->permits || !g->c->import || !g->c->import->flags)
+    enum err e = config_authorize(world, &r);
+    if (!g->c->import || !g->c->import->flags)
         return e;
-    for (size_t i = 0; e == ERR_OK && i < n; i++) {
-        const struct kv_op *op = &g->all.success[g->at + i];
-        r = (struct request){ .type = REQUEST_RANGE };
-        r.range.key = op->type == KV_OP_PUT ? op->put.key : op->del.key;
-        e = world->permits(world->context, &r);
-    }
+    for (size_t i = 0; e == ERR_OK && i < n; i++)
+        e = config_authorize_read(world, g->c->items[g->at + i].key, SPAN_NONE);
     return e;
 }
 

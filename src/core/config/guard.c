@@ -683,10 +683,8 @@ static int64_t count_values(const struct guard_count *c, struct impact *m, struc
 static const char *format_share(const struct guard_count *c, int64_t total, const struct impact *m,
                                 struct arena *arena)
 {
-    struct request r = { .type = REQUEST_RANGE };
-    r.range.key = key_in(c, c->environment, c->name, arena);
-    r.range.range_end = kv_prefix_end(r.range.key, arena);
-    if (c->inherited && m->world->permits && m->world->permits(m->world->context, &r) != ERR_OK)
+    struct span key = key_in(c, c->environment, c->name, arena);
+    if (c->inherited && config_authorize_read(m->world, key, kv_prefix_end(key, arena)) != ERR_OK)
         return "too many";
     return arena_format(arena, "%lld of %lld", (long long)c->deleted, (long long)total);
 }

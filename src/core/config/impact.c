@@ -668,8 +668,7 @@ struct span impact_get_store_key_of_affected_value(const struct impact_value *v,
 
 bool impact_caller_may_read_key(const struct impact *m, struct span key)
 {
-    struct request r = { .type = REQUEST_RANGE, .range = { .key = key } };
-    return !m->world->permits || m->world->permits(m->world->context, &r) == ERR_OK;
+    return config_caller_may_read(m->world, key);
 }
 
 bool impact_caller_may_read_value(const struct impact *m, const struct impact_value *v,

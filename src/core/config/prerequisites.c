@@ -63,8 +63,7 @@ static bool deny(struct prerequisite_checker *c, const char *kind, struct span n
 
 static bool may_read(const struct prerequisite_checker *c, struct span key, struct span end)
 {
-    struct request r = { .type = REQUEST_RANGE, .range = { .key = key, .range_end = end } };
-    return c->world->permits(c->world->context, &r) == ERR_OK;
+    return config_authorize_read(c->world, key, end) == ERR_OK;
 }
 
 /* Returns the named field of a JSON object, or an empty value of the given type if there is no such

@@ -158,9 +158,7 @@ static bool range_compare(const struct read_set *s, const struct kv *kv, struct 
 /* A compare reveals whether a key has changed, so the caller needs read permission on it. */
 static bool may_compare(const struct config_callbacks *world, const struct kv_compare *c)
 {
-    struct request r = { .type = REQUEST_RANGE,
-                         .range = { .key = c->key, .range_end = c->range_end } };
-    return !world->permits || world->permits(world->context, &r) == ERR_OK;
+    return config_authorize_read(world, c->key, c->range_end) == ERR_OK;
 }
 
 bool read_set_build_compares(const struct read_set *s, const struct config_callbacks *world,

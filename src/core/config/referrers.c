@@ -246,8 +246,7 @@ void dangling_build_error(const struct config_callbacks *world, enum reference_k
                           struct span key, struct span environment, struct span name,
                           struct arena *arena, struct config_error *out)
 {
-    struct request r = { .type = REQUEST_RANGE, .range = { .key = key } };
-    bool may = !world->permits || world->permits(world->context, &r) == ERR_OK;
+    bool may = config_caller_may_read(world, key);
     struct buf b;
     buf_open(&b, arena->alloc);
     if (may) {

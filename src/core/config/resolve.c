@@ -154,8 +154,7 @@ bool config_lookup_after_txn(const struct kv *kv, const struct kv_txn *txn, stru
 
 static bool may_read(struct resolve_context *r, struct span key)
 {
-    struct request q = { .type = REQUEST_RANGE, .range = { .key = key } };
-    if (!r->world->permits || r->world->permits(r->world->context, &q) == ERR_OK)
+    if (config_caller_may_read(r->world, key))
         return true;
     /* Like a transaction, a batch needs no read permission to refer to its own writes. */
     return r->txn && r->txn->pending && batch_is_last_writer_of_key(r->txn->pending, key);

@@ -155,7 +155,7 @@ static bool report_flag_as_config(struct change_set *c, const struct kv *kv, str
         return false;
     read.range.key = flag_build_store_key(KEYS_FLAG, environment, name, arena);
     if (!kv_versions(kv, read.range.key, 0, &newest, 1) ||
-        (c->world && c->world->permits && c->world->permits(c->world->context, &read) != ERR_OK))
+        config_authorize(c->world, &read) != ERR_OK)
         return false;
     change_set_add_error(
         c, ERR_CONFIG_NOT_FOUND, SPAN_NONE,

@@ -63,7 +63,7 @@ static enum err authorize_write(const struct change_set *c, bool draft, struct a
         return draft_authorize_publish(c);
     for (size_t i = 0; i < c->n; i++)
         r.txn.n_success += change_append_kv_ops(c, &c->items[i], arena, ops + r.txn.n_success);
-    return c->world->permits ? c->world->permits(c->world->context, &r) : ERR_OK;
+    return config_authorize(c->world, &r);
 }
 
 enum err rollout_check_read_permission(const struct rollout *r,

@@ -10,7 +10,7 @@ bool schema_could_leak_values_to_caller(const struct impact *m, const struct kv_
     struct request r = { .type = REQUEST_RANGE,
                          .range = { .key = keys_prefix(KEYS_CONFIG),
                                     .range_end = keys_prefix_end(KEYS_CONFIG) } };
-    return m->world->permits && m->world->permits(m->world->context, &r) != ERR_OK &&
+    return config_authorize(m->world, &r) != ERR_OK &&
            span_equal(r.author, kv_author(m->kv, schema));
 }
 

@@ -30,8 +30,7 @@ struct surveyor {
 
 static bool may_read(struct surveyor *s, const struct kv_range *range)
 {
-    struct request r = { .type = REQUEST_RANGE, .range = *range };
-    bool may = !s->world->permits || s->world->permits(s->world->context, &r) == ERR_OK;
+    bool may = config_authorize_read(s->world, range->key, range->range_end) == ERR_OK;
     s->out->complete = s->out->complete && may;
     return may;
 }

@@ -259,7 +259,7 @@ static bool breaks_flag(struct variant_checker *c, struct span written, const st
     if (!find_definition(c->kv, c->after.txn, environment, name, scratch, &definition) ||
         !becomes_broken(c, environment, name, definition, scratch, &missing))
         return false;
-    if (c->world->permits && c->world->permits(c->world->context, &read) != ERR_OK) {
+    if (config_authorize(c->world, &read) != ERR_OK) {
         environment = written;
         name = SPAN("(not readable)");
     }

@@ -9,9 +9,7 @@ enum { ZONES_LISTED_MAX = 64 };
 
 static bool may_read(const void *context, struct span key, struct span end)
 {
-    const struct config_callbacks *world = context;
-    struct request read = { .type = REQUEST_RANGE, .range = { .key = key, .range_end = end } };
-    return !world->permits || world->permits(world->context, &read) == ERR_OK;
+    return config_authorize_read(context, key, end) == ERR_OK;
 }
 
 void rollout_write_redacted_reason(struct jsonw *w, const struct rest_call *call, const char *name,

@@ -242,9 +242,9 @@ static void place_last(struct spring_ask *a, struct span environment, struct spa
  * from "default". */
 static bool may_read_base(const struct rest_call *c, struct arena *arena)
 {
-    for (size_t i = 0; c->world && c->world->permits && i < c->spring->n_applications; i++) {
+    for (size_t i = 0; i < c->spring->n_applications; i++) {
         struct request r = { .type = REQUEST_RANGE, .range = range_of(c, SPAN(BASE), i, arena) };
-        if (c->world->permits(c->world->context, &r) != ERR_OK)
+        if (config_authorize(c->world, &r) != ERR_OK)
             return false;
     }
     return true;

@@ -39,12 +39,6 @@ static struct span newest_ciphertext(struct search *x, const struct kv_version *
     return newest->sealed;
 }
 
-static bool may_read(const struct subscriber_secret_usage *u, struct span key)
-{
-    struct request r = { .type = REQUEST_RANGE, .range = { .key = key } };
-    return u->world->permits(u->world->context, &r) == ERR_OK;
-}
-
 static void examine_secret(void *context, struct span name_space, struct span path)
 {
     struct search *x = context;
@@ -56,7 +50,7 @@ static void examine_secret(void *context, struct span name_space, struct span pa
         return;
     map_set(&x->seen, hash_bytes(*key, 0), key);
     const struct kv_version *now = kv_get(u->kv, *key, 0);
-    if ((now && now->mod_revision <= u->since) || !may_read(u, *key))
+    if ((now && now->mod_revision <= u->since) || !config_caller_may_read(u->world, *key))
         return;
     /* Compare the secret's current ciphertext with the one at revision u->since. If that revision
      * is compacted, the old ciphertext is unknown, and any later write counts as a change. */
