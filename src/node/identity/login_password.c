@@ -354,6 +354,8 @@ static uint64_t login_throttle_key(struct call *call, struct span user)
     char *port = strrchr(address, ':');
     buf_open(&b, &call->node->mem.pool.alloc);
     buf_put(&b, address, port ? (size_t)(port - address) : strlen(address));
+    if (call->from->relayed) /* A forwarded call has no address, so use its authenticated user. */
+        buf_sized(&b, buf_all(&call->from->author));
     buf_u8(&b, 0);
     buf_span(&b, user);
     login_hash_credential(call->node, buf_all(&b), hash);

@@ -2,8 +2,8 @@
  * its consistency level. A member that is restarting or lagging may have an old table, or none, and
  * cannot detect that from its own state.
  *
- * Forwarded requests do not wait: the other region routes them again, and forwarding must keep
- * working while this region has no leader. */
+ * Forwarded requests normally do not wait: the other region routes them again, and forwarding must
+ * keep working while this region has no leader. */
 #include "node/routing/routing_int.h"
 
 struct barrier {
@@ -30,13 +30,22 @@ static bool bounded_needs_leader(struct call *call)
     return call->bounded && !call_is_within_max_staleness(call) && replica_leader_id(call->node);
 }
 
+/* True if a draft action or rollback names a revision that this member has not applied yet. The
+ * revision must be translated here before the request can be forwarded. */
+static bool names_unapplied_revision(const struct call *call)
+{
+    const struct change_set *c = call->rest ? call->rest->change : NULL;
+    return c && call->node->machine.regions &&
+           (c->draft ? c->draft->revision : c->revision) > kv_revision(call->node->machine.kv);
+}
+
 bool routing_may_need_read_index(const struct call *call)
 {
     if (call->regional && call->regional->past_barrier)
         return false;
     return !call->node->state.federation->caught_up ||
            routing_requested_consistency_level(call) >= CONSISTENCY_HOME || call->bounded ||
-           session_token_has_newer_region_table(call);
+           session_token_has_newer_region_table(call) || names_unapplied_revision(call);
 }
 
 static bool barrier_needed(const struct routing_call_state *probe)
@@ -47,7 +56,9 @@ static bool barrier_needed(const struct routing_call_state *probe)
     bool forwarded =
         probe->forwardable &&
         region_get_key_placement(n->machine.regions, probe->key).may == REGION_ELSEWHERE;
-    if (forwarded || (call->regional && call->regional->from_here))
+    if (forwarded)
+        return names_unapplied_revision(call);
+    if (call->regional && call->regional->from_here)
         return false;
     /* Wait for a read index if the read asks for home consistency, or if this member is staler than
      * the read allows. A newer region table may give the key another home region, or replicate it

@@ -52,13 +52,31 @@ static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
     return c;
 }
 
-/* True if a write of the key must be sent to the home region. A drained region also sends writes of
- * shared keys that have no home, such as a disabled mount's archived encryption keys. */
+/* True if a write of the key is sent to the home region. This includes shared keys that have no
+ * home, such as a disabled mount's archived encryption keys, so that they change atomically with
+ * the home region's keys. */
 static bool is_written_at_home(const struct machine *m, struct span key)
 {
     struct region_key_placement place = region_get_key_placement(m->regions, key);
-    return place.may == REGION_ELSEWHERE ||
-           (place.may == REGION_DRAINED && place.kind == REGION_REPLICATED);
+    return place.may == REGION_ELSEWHERE || place.kind == REGION_REPLICATED;
+}
+
+static struct span written_key(const struct kv_op *op)
+{
+    return op->type == KV_OP_PUT ? op->put.key : op->type == KV_OP_DELETE ? op->del.key : SPAN_NONE;
+}
+
+/* True if the transaction writes a shared key that this region cannot write itself. */
+static bool needs_home(const struct machine *m, const struct kv_txn *t)
+{
+    for (size_t i = 0; i < t->n_success; i++) {
+        struct region_key_placement place =
+            region_get_key_placement(m->regions, written_key(&t->success[i]));
+        if (place.may == REGION_ELSEWHERE ||
+            (place.may == REGION_DRAINED && place.kind == REGION_REPLICATED))
+            return true;
+    }
+    return false;
 }
 
 /* Splits a transaction that spans regions. Returns the home region's compares and writes if
@@ -75,14 +93,9 @@ static struct request split_txn(struct call *call, struct request r, bool remote
         if (is_written_at_home(m, c.key) == remote)
             compares[r.txn.n_compares++] = remote ? by_value(m->kv, c) : c;
     }
-    for (size_t i = 0; i < all.n_success; i++) {
-        const struct kv_op *op = &all.success[i];
-        struct span key = op->type == KV_OP_PUT      ? op->put.key
-                          : op->type == KV_OP_DELETE ? op->del.key
-                                                     : SPAN_NONE;
-        if (is_written_at_home(m, key) == remote)
-            ops[r.txn.n_success++] = *op;
-    }
+    for (size_t i = 0; i < all.n_success; i++)
+        if (is_written_at_home(m, written_key(&all.success[i])) == remote)
+            ops[r.txn.n_success++] = all.success[i];
     return r;
 }
 
@@ -205,7 +218,7 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
     struct routing_call_state *x = routing_get_call_state(call);
     struct request remote = splits ? split_txn(call, *r, true) : *r;
     struct request local = splits ? split_txn(call, *r, false) : *r;
-    if (splits && !remote.txn.n_success)
+    if (splits && !needs_home(&call->node->machine, &r->txn))
         return false;
     struct http_request request = { .method = SPAN(METHOD_COMMAND),
                                     .body = routing_encode_write_as_command(call, &remote) };

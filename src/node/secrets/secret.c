@@ -708,7 +708,7 @@ static void submit_write(struct call *call)
 void secrets_on_rest_reply(struct call *call, const struct reply *reply)
 {
     enum secret_verb verb = call->rest->secret->verb;
-    bool writes = !call->head_only && !span_is(call->http.method, "GET") && verb != SECRET_UNSEAL;
+    bool writes = !http_method_in_list("GET, HEAD", call->http.method) && verb != SECRET_UNSEAL;
     if (reply->err != ERR_OK)
         call_answer_rest(call, reply);
     else if (cluster_is_catching_up_after_join(call->node)) /* A status is read without a state. */

@@ -1,0 +1,73 @@
+"""A request has the same effect whether it is sent to the home region or forwarded there."""
+import contextlib
+
+import pytest
+
+from lib.etcd_api import pb
+from lib.region_secrets import put, vault
+from lib.regions import Federation, eventually, request
+
+pytestmark = pytest.mark.check
+
+
+def newest_revision(region, prefix):
+    with contextlib.closing(region.door.api()) as api:
+        found = api.Range(pb.RangeRequest(key=prefix, range_end=prefix + b"\xff"), timeout=60)
+    return max(kv.mod_revision for kv in found.kvs)
+
+
+def test_a_mount_is_disabled_and_its_keys_archived_in_one_transaction():
+    with Federation(eu=1, us=1) as regions:
+        eu, us = regions.join()
+        assert vault(eu, "sys/mounts/kv", type="kv-v2").status == 204
+        assert vault(eu, "kv/data/a", data={"x": "1"}).status == 200
+        assert vault(us, "sys/mounts/kv", "DELETE").status == 204
+        regions.settle()
+        assert newest_revision(eu, b"confman/keyring/") == newest_revision(eu, b"confman/vault/")
+
+
+def test_a_lagging_follower_waits_for_the_revision_of_a_draft():
+    with Federation(eu=1, us=3) as regions:
+        _, us = regions.join()
+        us.door = eventually(lambda: next(
+            (m for m in us.members if m.metrics()["etcd_server_is_leader"]), None))
+        follower = next(m for m in us.members if m is not us.door)
+        regions.proxy.tell("delay", us.door.number, follower.number, 400)
+        draft = us.do("POST", "drafts", {"changes": [{"key": "x", "value": 1}]}).json
+        answer = request(follower.port, "POST",
+                         "/v1/drafts/{id}:publish?revision={revision}".format(**draft))
+        assert answer.status == 200, answer
+
+
+@pytest.fixture(scope="module")
+def us():
+    """A region that is not the home. Its users ann and bob may read the secret db."""
+    with Federation(eu=1, us=1) as regions:
+        eu, us = regions.join()
+        put(eu, "db")
+        eu.do("PUT", "roles/r", {"permissions": [{"right": "read", "prefix": "confman/secret/"}]})
+        for user, role in ("root", "root"), ("ann", "r"), ("bob", "r"):
+            eu.cli("user", "add", user + ":pw")
+            eu.cli("user", "grant-role", user, role)
+        regions.settle()
+        for region in eu, us:
+            region.cli("auth", "enable")
+        yield us
+
+
+def login(region, user):
+    return "Bearer " + region.do("POST", "login", {"user": user, "password": "pw"}).json["token"]
+
+
+def test_a_head_request_for_a_secret_is_a_read(us):
+    answer = us.ask("HEAD", "secrets/db?consistency=home", authorization=login(us, "bob"))
+    assert answer.status == 200
+
+
+def test_one_callers_wrong_passwords_do_not_block_another(us):
+    def change(token, old):
+        return us.ask("POST", "users/ann?action=password",
+                      {"password": "new", "old_password": old}, authorization=token).status
+    ann, bob = login(us, "ann"), login(us, "bob")
+    assert any(change(bob, f"wrong{i}") == 429 for i in range(100))
+    assert change(ann, "pw") < 300
