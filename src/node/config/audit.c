@@ -25,7 +25,7 @@ struct audit_note {
     size_t caller_bytes; /* length of the start of `text` that describes the caller */
     bool nobody;         /* the caller is anonymous */
     bool is_public;      /* the request can succeed without any permission */
-    bool is_attempt;     /* if a compare fails, the call retries the write or logs its refusal */
+    bool is_attempt;     /* if a compare fails, the write is retried or refused */
     bool is_fenced;      /* the call retries the write if its fence or fingerprint is outdated */
     /* The call that made the proposal, or NULL. It is not freed while the proposal is pending. */
     const struct call *call;
@@ -195,26 +195,6 @@ static struct audit_note *note_begin_for_caller(struct call *call)
 
 static struct proposal_observer *await_outcome(struct audit *a, struct audit_note *note);
 
-void audit_log_internal_write(struct node *n, const struct request *r, const char *protocol)
-{
-    audit_log_internal_write_with_fields(n, r, protocol, NULL, NULL, 0);
-}
-
-void audit_log_internal_write_with_fields(struct node *n, const struct request *r,
-                                          const char *protocol, const char *const *names,
-                                          const struct span *values, size_t count)
-{
-    struct audit_note *note = note_open(n, protocol, "", r->author);
-    if (!note)
-        return;
-    struct jsonw w = { &note->text, true };
-    jsonw_put_string(&w, "request", request_name(r->type));
-    write_subject(&w, r);
-    for (size_t i = 0; i < count; i++)
-        write_named(&w, names[i], values[i]);
-    replica_observe_last_proposal(n, await_outcome(n->state.config->audit, note));
-}
-
 /* Writes the keys of the puts and deletes in both branches, including nested transactions. *room is
  * the number of keys that may still be written. */
 static void write_txn_keys(struct jsonw *w, const struct kv_txn *t, size_t *room)
@@ -239,6 +219,29 @@ static void write_requested_keys(struct jsonw *w, const struct kv_txn *t)
     jsonw_array(w);
     write_txn_keys(w, t, &room);
     jsonw_array_end(w);
+}
+
+void audit_log_internal_write(struct node *n, const struct request *r, const char *protocol)
+{
+    audit_log_internal_write_with_fields(n, r, protocol, NULL, NULL, 0);
+}
+
+void audit_log_internal_write_with_fields(struct node *n, const struct request *r,
+                                          const char *protocol, const char *const *names,
+                                          const struct span *values, size_t count)
+{
+    struct audit_note *note = note_open(n, protocol, "", r->author);
+    if (!note)
+        return;
+    struct jsonw w = { &note->text, true };
+    jsonw_put_string(&w, "request", request_name(r->type));
+    write_subject(&w, r);
+    for (size_t i = 0; i < count; i++)
+        write_named(&w, names[i], values[i]);
+    note->is_attempt = r->type == REQUEST_TXN;
+    if (r->type == REQUEST_TXN)
+        write_requested_keys(&(struct jsonw){ &note->asked, true }, &r->txn);
+    replica_observe_last_proposal(n, await_outcome(n->state.config->audit, note));
 }
 
 static void write_secret_reason(struct jsonw *w, const struct call *call)
@@ -514,7 +517,9 @@ static void on_outcome(struct node *n, struct proposal_observer *observer, enum 
     struct audit_note *note = (struct audit_note *)observer;
     remove_from_pending(n->state.config->audit, note);
     if (reply && is_lost_attempt(note, reply, done)) {
-        if (note->call->conn && !note->call->ended)
+        if (!note->call)
+            audit_end(n, note, ERR_CONFLICT, NULL, NULL);
+        else if (note->call->conn && !note->call->ended)
             note_close(n, note);
         else
             audit_end(n, note, ERR_REQUEST_CANCELED, NULL, NULL);

@@ -36,9 +36,6 @@ struct running {
     struct buf from; /* The key at which the search for the batch's next stored step continues. */
     int flying;
     int64_t again_ms; /* the batch is skipped until this time */
-    /* The revision of the batch's metadata key when we last proposed to end the batch. It keeps a
-     * repeated proposal from being logged and counted twice. */
-    int64_t ending_revision;
     struct batch_verification verification;
 };
 
@@ -184,16 +181,14 @@ static void put_state(struct node *n, const struct batch *b, enum batch_state st
     next.state = state;
     next.why = why ? span_text(why) : SPAN_NONE;
     batch_build_txn_to_store_metadata(&next, &n->turn, &r.txn);
-    if (replica_propose(n, &r, NULL, 0) != ERR_OK ||
-        running->ending_revision == b->head->mod_revision)
+    if (replica_propose(n, &r, NULL, 0) != ERR_OK)
         return;
-    running->ending_revision = b->head->mod_revision;
     audit_log_internal_write(n, &r, "batch");
-    n->metrics.batches_stopped += state == BATCH_STOPPED;
-    n->metrics.batches_done += state == BATCH_DONE;
+    replica_count_on_commit(n, &n->metrics.batches_stopped, state == BATCH_STOPPED);
+    replica_count_on_commit(n, &n->metrics.batches_done, state == BATCH_DONE);
     if (why)
-        slog(SLOG_WARN, "a change in many steps is stopped", "batch=%lld why=%s", (long long)b->id,
-             slog_quote(why));
+        replica_log_on_commit(n, SLOG_WARN, "a change in many steps is stopped",
+                              "batch=%lld why=%s", (long long)b->id, slog_quote(why));
 }
 
 static bool is_transient(enum err e)

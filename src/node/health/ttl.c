@@ -298,7 +298,9 @@ static void handle_overdue(struct node *n, struct catalog_check_timer *t)
     } else if (!i->port) {
         if (!held)
             (void)postpone_expiry(n, i, t);
-        catalog_timer_postpone(d->catalog, t, now + most - held);
+        /* The postponement may be refused or lost, so check early that it was stored. */
+        bool rechecks = !held && most > HEARTBEAT_RETRY_MS;
+        catalog_timer_postpone(d->catalog, t, now + (rechecks ? HEARTBEAT_RETRY_MS : most - held));
     } else {
         catalog_timer_postpone(d->catalog, t, now + HEARTBEAT_PROBE_MS);
         if (d->n_probes < PROBES_MAX)

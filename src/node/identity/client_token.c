@@ -210,16 +210,32 @@ client_token_get_original_login_credential(struct node *n, const struct bearer_t
     return first.origin;
 }
 
+static void on_swept(struct waiter *waiter, const struct reply *reply)
+{
+    struct token_sweep *sweep = (struct token_sweep *)waiter;
+    bool succeeded = reply->err == ERR_OK && reply->txn.succeeded;
+    size_t deletes = 0;
+    for (size_t i = 0; succeeded && i < reply->txn.n_ops; i++)
+        deletes += reply->txn.ops[i].type == KV_OP_DELETE;
+    /* Each token takes two deletes: its record and its cubbyhole. */
+    sweep->node->metrics.vault_tokens_ended += deletes / 2;
+    sweep->failed |= !succeeded;
+}
+
 /* Proposes the collected token deletions and updates, and empties txn. Returns false if the
  * proposal was not accepted. */
 static bool flush(struct node *n, struct txn *txn)
 {
-    bool accepted = !txn->n_ops || replica_propose_txn(n, txn) == ERR_OK;
-    /* Add the number of deleted tokens to the metric. Deleting a token takes two operations and one
-     * compare, and updating one takes one of each. So operations minus compares is the number of
-     * deletions. */
+    static const struct waiter_ops ops = { .replied = on_swept };
+    struct token_sweep *sweep = &n->state.identity->token_sweep;
+    if (!txn->n_ops)
+        return true;
+    bool accepted = replica_propose_txn(n, txn) == ERR_OK;
+    sweep->waiter.ops = &ops;
+    sweep->node = n;
+    sweep->failed |= !accepted;
     if (accepted)
-        n->metrics.vault_tokens_ended += txn->n_ops - txn->n_compares;
+        replica_await_last_proposal(n, &sweep->waiter);
     txn->n_ops = txn->n_compares = 0;
     return accepted;
 }
@@ -271,10 +287,15 @@ void client_tokens_delete_expired(struct node *n)
     struct span root = SPAN(BEARER_TOKENS);
     struct kv_page page;
     struct txn txn = { .arena = &n->turn };
-    if (!replica_is_leader(n) || !cluster_can_serve_reads(n) || !replica_clock_is_trusted(n))
+    if (!replica_is_leader(n) || !cluster_can_serve_reads(n) || !replica_clock_is_trusted(n) ||
+        identity->token_sweep.waiter.waiting)
         return;
-    if (!at->len)
+    if (!at->len) { /* The previous scan has ended, and all its writes have an outcome. */
+        if (!identity->token_sweep.failed)
+            identity->clients_swept_revision = identity->clients_sweep_revision;
+        identity->token_sweep.failed = false;
         identity->clients_sweep_revision = kv_revision(n->machine.kv);
+    }
     if (kv_page(n->machine.kv, at->len ? buf_all(at) : root, kv_prefix_end(root, &n->turn),
                 kv_revision(n->machine.kv), SCAN_KEYS, &n->turn, &page) != ERR_OK)
         return;
@@ -284,8 +305,6 @@ void client_tokens_delete_expired(struct node *n)
             return; /* the next tick scans the same page of tokens again */
     }
     buf_reset(at);
-    if (page.over)
-        identity->clients_swept_revision = identity->clients_sweep_revision;
-    else
+    if (!page.over)
         buf_span(at, page.next);
 }

@@ -77,6 +77,13 @@ struct initial_root {
 bool initial_root_read_password(struct node *n);
 void initial_root_user_setup_step(struct node *n);
 
+/* Tracks the writes of the scan that deletes expired and revoked Vault tokens. */
+struct token_sweep {
+    struct waiter waiter; /* Must be first, because it is cast to this struct. */
+    struct node *node;
+    bool failed; /* A write of the current scan has failed, so revoked tokens may remain. */
+};
+
 struct identity {
     struct initial_root initial_root;
     struct logins logins;
@@ -92,6 +99,7 @@ struct identity {
     struct buf revoked_swept, clients_swept;
     /* The revisions at which the current scan and the last complete scan of Vault tokens began. */
     int64_t clients_sweep_revision, clients_swept_revision;
+    struct token_sweep token_sweep;
     struct revision_age revision_ages[REVISION_AGES];
     int64_t keep_signouts_ms;  /* see may_forget_signout */
     bool keeps_revocations;    /* see revocations_keep_expired */

@@ -11,6 +11,7 @@
 
 enum {
     MIN_DELAY_MS = 1000,
+    STORE_RETRY_MS = 5000,
     RETRY_MS = 10000, /* retry delay if the issuer did not respond, or has a new key */
 };
 
@@ -21,6 +22,7 @@ struct oidc_session {
     /* The session expires at `ends_ms`, and its next renewal is due at `due_ms`. Both are Unix
      * times. */
     int64_t ends_ms, due_ms;
+    int64_t store_again_ms; /* When to check that ends_ms was stored; 0 if it was. */
     bool busy;
 };
 
@@ -82,6 +84,20 @@ void oidc_register_session_for_renewal(struct call *call, struct span token)
     VEC_PUSH(&o->sessions, &n->alloc, s);
 }
 
+/* Proposes the session's deadline unless it is already stored. The write can be refused or lost, so
+ * this is repeated until the deadline is stored. */
+static void store_deadline(struct oidc_session *s)
+{
+    struct node *n = s->node;
+    int64_t stored_ms = token_revoked_from_ms(n, buf_all(&s->token));
+    s->store_again_ms = 0;
+    if (stored_ms <= 0 || stored_ms >= s->ends_ms)
+        return;
+    s->store_again_ms = loop_wall_ms(n->loop) + STORE_RETRY_MS;
+    token_postpone_revocation(n, buf_all(&s->token), s->ends_ms,
+                              s->ends_ms + n->state.identity->logins.ttl_ms + OIDC_SKEW_S * 1000);
+}
+
 /* Extends the session with the refreshed token. Returns false if the session can no longer be
  * renewed. */
 static bool apply_refresh(struct oidc_session *s)
@@ -107,8 +123,7 @@ static bool apply_refresh(struct oidc_session *s)
         return false;
     s->ends_ms = ends_ms;
     set_due(s);
-    token_postpone_revocation(n, buf_all(&s->token), ends_ms,
-                              ends_ms + n->state.identity->logins.ttl_ms + OIDC_SKEW_S * 1000);
+    store_deadline(s);
     return true;
 }
 
@@ -165,6 +180,8 @@ void oidc_renew_due_sessions(struct oidc *o)
             session_free(s);
         } else if (wall_ms >= s->due_ms && !o->node->state.stopping) {
             renew(s);
+        } else if (s->store_again_ms && wall_ms >= s->store_again_ms) {
+            store_deadline(s);
         }
     }
 }

@@ -90,7 +90,7 @@ void token_postpone_revocation(struct node *n, struct span token, int64_t from_m
     txn_put(&t, key, &b);
     enum err e = replica_propose_txn(n, &t);
     if (e != ERR_OK)
-        slog(SLOG_WARN, "a session that the issuer has renewed ends all the same", "error=%s",
+        slog(SLOG_WARN, "cannot store the renewal of a session; retrying", "error=%s",
              slog_quote(err_text(e)));
 }
 

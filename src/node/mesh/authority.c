@@ -356,8 +356,9 @@ static void adopt_revocations(struct node *n, struct arena *arena)
         taken += ca_revoke_serial(&x.authority, all.items[i], mesh_now_s(n), true);
     if (taken && sign_all_revocations(&x) == ERR_OK &&
         replica_propose_txn(n, change_end(&x)) == ERR_OK)
-        slog(SLOG_INFO, "the mesh's authority takes over revocations of regions", "count=%zu",
-             taken);
+        replica_log_on_commit(n, SLOG_INFO,
+                              "the mesh's authority takes over revocations of regions", "count=%zu",
+                              taken);
 }
 
 static void run_rotation_task(struct node *n, enum ca_rotation_task task, struct arena *arena)
@@ -373,8 +374,9 @@ static void run_rotation_task(struct node *n, enum ca_rotation_task task, struct
     }
     ca_advance_rotation(a, mesh_now_s(n), false);
     if (e == ERR_OK && replica_propose_txn(n, change_end(&x)) == ERR_OK)
-        slog(SLOG_INFO, "the mesh's authority takes the next step of a rotation", "step=%s",
-             steps[a->step]);
+        replica_log_on_commit(n, SLOG_INFO,
+                              "the mesh's authority takes the next step of a rotation", "step=%s",
+                              steps[a->step]);
 }
 
 void mesh_tick_ca_rotation(struct node *n)

@@ -226,8 +226,8 @@ void mesh_ensure_regional_issuer(struct node *n)
     update_begin(&u, n, &arena);
     if (make_issuers(&u, SPAN_NONE, &made) == ERR_OK && update_end(&u) == ERR_OK && u.txn.n_ops &&
         replica_propose_txn(n, &u.txn) == ERR_OK && made)
-        slog(SLOG_INFO, "this region has a new issuer for the mesh", "region=%s",
-             arena_text(&arena, u.all.items->name));
+        replica_log_on_commit(n, SLOG_INFO, "this region has a new issuer for the mesh",
+                              "region=%s", arena_text(&arena, u.all.items->name));
     arena_close(&arena);
 }
 

@@ -285,15 +285,23 @@ enum err proposer_add_released(struct node *n, struct span command, struct propo
     return add_command(n, command, p);
 }
 
-static struct proposal *newest_proposal(struct node *n)
+struct proposal *proposer_newest_proposal(struct node *n)
 {
     struct replica *r = n->state.replica;
     return r->submitted.n ? &r->submitted.items[r->submitted.n - 1] : NULL;
 }
 
+void replica_await_last_proposal(struct node *n, struct waiter *waiter)
+{
+    struct proposal *p = proposer_newest_proposal(n);
+    CHECK(p && !p->waiter);
+    p->waiter = waiter;
+    waiter->waiting++;
+}
+
 void replica_observe_last_proposal(struct node *n, struct proposal_observer *note)
 {
-    struct proposal *p = newest_proposal(n);
+    struct proposal *p = proposer_newest_proposal(n);
     CHECK(p && !p->note);
     p->note = note;
 }

@@ -286,6 +286,8 @@ bool restored_data_dir_matches_command_line(struct node *n, const struct raft_st
 
 /* ---- proposer.c ---- */
 
+/* Returns the last proposal that was queued in this event loop iteration, or NULL. */
+struct proposal *proposer_newest_proposal(struct node *n);
 /* Queues a command that another member has forwarded. Returns the errors of replica_propose,
  * ERR_NO_LEADER or a validation error. */
 enum err proposer_add_forwarded(struct node *n, struct span command, struct proposal p) MUST_CHECK;

@@ -79,20 +79,23 @@ static void log_step(struct node *n, const struct rollout *r, const struct rollo
     bool bad = next->phase == ROLLOUT_UNDONE || next->phase == ROLLOUT_HELD;
     const struct rollout_state *s = &r->state;
     if (next->roster.grown_ms) {
-        n->metrics.rollout_restarts += next->roster.restarts - s->roster.restarts;
-        n->metrics.rollout_disconnects += next->roster.disconnects - s->roster.disconnects;
+        replica_count_on_commit(n, &n->metrics.rollout_restarts,
+                                next->roster.restarts - s->roster.restarts);
+        replica_count_on_commit(n, &n->metrics.rollout_disconnects,
+                                next->roster.disconnects - s->roster.disconnects);
     }
     if (next->phase == s->phase && span_equal(next->gate, s->gate) &&
         !memcmp(next->bounds, s->bounds, sizeof(s->bounds)) && next->n_waves == s->n_waves)
         /* Log nothing if the phase, gate and waves are unchanged. The step then only updates the
          * list of processes that have the new values. */
         return;
-    n->metrics.rollouts_done += next->phase == ROLLOUT_DONE;
-    n->metrics.rollouts_undone += next->phase == ROLLOUT_UNDONE;
-    slog(bad ? SLOG_WARN : SLOG_INFO, "a rollout takes a step", "id=%lld state=%s wave=%zu why=%s",
-         (long long)r->id, rollout_phase_name(next->phase), next->n_waves,
-         slog_quote(arena_text(
-             &n->turn, client_error_redact_unless_authorized(next->why, NULL, NULL, &n->turn))));
+    replica_count_on_commit(n, &n->metrics.rollouts_done, next->phase == ROLLOUT_DONE);
+    replica_count_on_commit(n, &n->metrics.rollouts_undone, next->phase == ROLLOUT_UNDONE);
+    replica_log_on_commit(n, bad ? SLOG_WARN : SLOG_INFO, "a rollout takes a step",
+                          "id=%lld state=%s wave=%zu why=%s", (long long)r->id,
+                          rollout_phase_name(next->phase), next->n_waves,
+                          slog_quote(arena_text(&n->turn, client_error_redact_unless_authorized(
+                                                              next->why, NULL, NULL, &n->turn))));
 }
 
 /* Writes the audit record for a rollout step. Error texts from clients are left out, because they
@@ -132,8 +135,7 @@ static void propose(struct driver *d, const struct rollout *r, struct rollout_st
     rollout_audit_state_transition(n, &request, r, client_census_get_clients(d->census));
     d->proposed_on = r->state_revision;
     d->proposed_ms = now;
-    if (!again)
-        log_step(n, r, next);
+    log_step(n, r, next);
 }
 
 static void warn_overdue(struct driver *d, const struct rollout *r)

@@ -56,16 +56,16 @@ bool seal_is_waiting_for_transit_or_kms(struct node *n)
            seal_type_is_configured(&n->params, config.type);
 }
 
-static struct kv_range_result list(struct node *n, struct span from, struct span prefix,
-                                   int64_t limit)
+/* Returns the first key with the prefix at or after `from`, or NULL. */
+static const struct kv_version *find_first(struct node *n, struct span from, struct span prefix)
 {
     struct kv_range range = { .key = from,
                               .range_end = kv_prefix_end(prefix, &n->turn),
-                              .limit = limit };
+                              .limit = 1 };
     struct kv_range_result found;
     enum err e = kv_range(n->machine.kv, &range, &n->turn, &found);
     CHECK(e == ERR_OK);
-    return found;
+    return found.n ? found.items[0] : NULL;
 }
 
 bool secrets_namespace_lacks_keyring(struct node *n, struct span name)
@@ -75,9 +75,9 @@ bool secrets_namespace_lacks_keyring(struct node *n, struct span name)
     if (secrets_store_get(n, at) || key_archive_read_keyrings(n, at).n)
         return false;
     struct span prefix = ARENA_JOIN(&n->turn, SPAN(SECRET_ROOT), name, SPAN("/"));
-    struct kv_range_result found = list(n, prefix, prefix, 0);
-    for (size_t i = 0; i < found.n; i++) {
-        if (secret_read(kv_value(found.items[i]), &s) != ERR_OK)
+    for (const struct kv_version *v = find_first(n, prefix, prefix); v;
+         v = find_first(n, ARENA_JOIN(&n->turn, kv_key(v), SPAN("\0")), prefix)) {
+        if (secret_read(kv_value(v), &s) != ERR_OK)
             continue;
         for (size_t k = 0; k < s.n; k++)
             if (!s.versions[k].destroyed)
@@ -91,10 +91,10 @@ struct span secrets_find_missing_keyring(struct node *n)
     const struct span root = SPAN(SECRET_ROOT);
     struct span from = root;
     for (int i = 0; i < SECRET_NAMESPACES_MAX; i++) {
-        struct kv_range_result next = list(n, from, root, 1);
-        if (!next.n)
+        const struct kv_version *next = find_first(n, from, root);
+        if (!next)
             break;
-        struct span key = kv_key(next.items[0]), name = span_from(key, root.len);
+        struct span key = kv_key(next), name = span_from(key, root.len);
         const uint8_t *slash = name.len ? memchr(name.data, '/', name.len) : NULL;
         if (!slash) {
             from = ARENA_JOIN(&n->turn, key, span_of("", 1));

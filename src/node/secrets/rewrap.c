@@ -132,7 +132,7 @@ static void rewrap_ring(struct rewrap_pass *p, const struct key_ring *r,
     txn_require_unchanged(&t, n->machine.kv, r->at);
     txn_put(&t, r->at, &b);
     if (replica_propose_txn(n, &t) == ERR_OK)
-        n->metrics.secrets_rewrapped++;
+        replica_count_on_commit(n, &n->metrics.secrets_rewrapped, 1);
 }
 
 /* ---- rewrapping secrets with the newest key of their namespace ---- */
@@ -208,7 +208,7 @@ static bool rewrap_secret(struct rewrap_pass *p, const struct key_ring *ring,
     struct request r = txn_to_request(&t, true);
     r.author = rewrap_author(n, v, r.author);
     if (request_check(&r, &n->turn) == ERR_OK && replica_propose(n, &r, NULL, 0) == ERR_OK)
-        n->metrics.secrets_rewrapped++;
+        replica_count_on_commit(n, &n->metrics.secrets_rewrapped, 1);
     return true;
 }
 
@@ -226,8 +226,9 @@ static void drop_older_keys(struct node *n, struct span at, const struct secret_
     txn_require_unchanged(&t, n->machine.kv, at);
     txn_put(&t, at, &b);
     if (replica_propose_txn(n, &t) == ERR_OK)
-        slog(SLOG_INFO, "keys of before are taken away: nothing is sealed by them any more",
-             "at=%s keys=%zu", slog_quote(arena_text(&n->turn, at)), keys->n - 1);
+        replica_log_on_commit(n, SLOG_INFO,
+                              "keys of before are taken away: nothing is sealed by them any more",
+                              "at=%s keys=%zu", slog_quote(arena_text(&n->turn, at)), keys->n - 1);
 }
 
 /* Rewraps one namespace at a time. The position within the namespace is kept between ticks. */
