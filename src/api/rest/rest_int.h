@@ -234,4 +234,5 @@ bool access_has_only_fields(const json_t *object, const char *const *names);
 void grant_write(struct jsonw *w, const struct auth_permission *p, struct arena *arena);
 
 struct span page_token(int64_t revision, struct span last_key, struct arena *arena);
+/* Returns false if the token is malformed, or if *revision is set and differs from the token's. */
 bool page_token_read(struct span token, struct arena *arena, int64_t *revision, struct span *last);

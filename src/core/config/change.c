@@ -134,6 +134,11 @@ static void check_version(struct change_set *c, const struct change *x)
         return;
     if (x->has_version && x->version == version)
         return;
+    if (c->undoes) {
+        change_set_add_error(c, ERR_CONFLICT, SPAN_NONE,
+                             "a key was changed during the undo; force=true overwrites it");
+        return;
+    }
     struct change_error *f = add_error(c, ERR_PRECONDITION, x->pointer,
                                        x->has_version ? "it has another version than if_version"
                                                       : "it is not there to be deleted");

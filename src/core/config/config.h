@@ -101,9 +101,10 @@ bool environment_next_name(const struct kv *kv, struct span *from, struct arena 
 enum err environment_build_put_txn(const struct links *references, const struct kv *kv,
                                    struct span name, struct span parent, struct arena *arena,
                                    struct kv_txn *out, const char **detail) MUST_CHECK;
+struct config_callbacks;
 /* Builds the transaction that deletes an environment's record. Returns ERR_REFERRED if other
  * environments inherit from it and forced is false. */
-enum err environment_build_delete_txn(const struct links *references, const struct kv *kv,
+enum err environment_build_delete_txn(const struct config_callbacks *callbacks, const struct kv *kv,
                                       struct span name, bool forced, struct arena *arena,
                                       struct kv_txn *out, const char **detail) MUST_CHECK;
 
@@ -863,6 +864,7 @@ struct draft_request {
     int64_t id, at_ms;
     struct span title, text;
     struct span state; /* state filter for listing; empty for all */
+    struct span environment; /* if set, the draft must belong to this environment */
     int64_t before, limit;
     int64_t edit;     /* precondition on the draft's edit number; 0 for none */
     int64_t revision; /* precondition on the draft's revision; 0 for none */
@@ -897,6 +899,7 @@ struct draft {
     const struct jdoc *earlier_authors; /* the authors of its earlier edits; may be NULL */
     enum draft_state state;
     int64_t at_ms; /* scheduled publication time */
+    bool forced;   /* true if it was scheduled with force=true */
     /* The draft's edit number when the draft was scheduled or its rollout began. It is 0 if an
      * older release scheduled the draft or started the rollout. */
     int64_t scheduled_edit;
@@ -905,10 +908,14 @@ struct draft {
     size_t n_events;
 };
 
+/* Parses a key below KEYS_DRAFT_DUE. Returns false if it is malformed. */
+bool draft_parse_schedule_key(struct span key, int64_t *at_ms, int64_t *id);
 /* True if key version a was written after key version b. */
 bool draft_key_is_newer(const struct kv_version *a, const struct kv_version *b);
 struct span draft_key(struct arena *arena, int64_t id, const char *suffix);
 bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct draft *out);
+/* True if the draft or one of its changes names the environment, or if `environment` is empty. */
+bool draft_matches_environment(const struct draft *d, struct span environment);
 /* Finds the requested draft and checks its preconditions. On false, out holds the error. */
 bool draft_find_requested(const struct change_set *c, const struct kv *kv, struct arena *arena,
                           struct draft *found, struct change_outcome *out);

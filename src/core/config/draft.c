@@ -82,6 +82,7 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
     if (state) {
         out->at_ms = jdoc_get_uint(state, "at_ms", 0);
         out->scheduled_edit = jdoc_get_uint(state, "edit", 0);
+        out->forced = jdoc_get_bool(state, "force");
         out->why = jdoc_get_text(state, "why");
         draft_load_rollout(kv, out, arena);
     }
@@ -240,6 +241,8 @@ static void put_state(struct change_set *c, const struct draft *d, enum draft_st
     jsonw_put_number_if_set(&w, "at_ms", at_ms);
     if (state == DRAFT_SCHEDULED || state == DRAFT_ROLLING)
         jsonw_put_number(&w, "edit", kv_version(d->record));
+    if (state == DRAFT_SCHEDULED && c->consent->forced)
+        jsonw_put_bool(&w, "force", true);
     jsonw_put_text_if_set(&w, "why", why);
     jsonw_object_end(&w);
     /* A transaction cannot both delete and put the entry of an unchanged schedule. */
@@ -304,6 +307,14 @@ static void put_record(struct change_set *c, int64_t id, const struct draft *old
 
 /* ---- actions ---- */
 
+bool draft_matches_environment(const struct draft *d, struct span environment)
+{
+    bool matches = !environment.len || span_equal(environment, d->environment);
+    for (uint32_t i = 0; i < d->changes->n && !matches; i++)
+        matches = span_equal(environment, jdoc_get_text(&d->changes->items[i], "environment"));
+    return matches;
+}
+
 bool draft_find_requested(const struct change_set *c, const struct kv *kv, struct arena *arena,
                           struct draft *d, struct change_outcome *out)
 {
@@ -313,12 +324,16 @@ bool draft_find_requested(const struct change_set *c, const struct kv *kv, struc
         return false;
     }
     int64_t edit = kv_version(d->record), revision = d->record->mod_revision;
-    if ((!ask->edit || ask->edit == edit) && (!ask->revision || ask->revision == revision))
+    bool edited = (ask->edit && ask->edit != edit) || (ask->revision && ask->revision != revision);
+    if (!edited && draft_matches_environment(d, ask->environment))
         return true;
-    /* The draft was edited since the caller read it. */
     enum err e = draft_authorize_view(c, d, arena);
     change_outcome_set_error(out, e, NULL);
-    if (e == ERR_OK) {
+    if (e == ERR_OK && !edited) {
+        change_outcome_set_error(
+            out, ERR_BAD_REQUEST,
+            "the draft is for another environment; omit environment to apply it there");
+    } else if (e == ERR_OK) {
         change_outcome_set_error(out, ERR_PRECONDITION,
                                  "it was edited: the member version is the edit that it has now");
         out->version = edit;
@@ -828,7 +843,12 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
     }
     if (events >= DRAFT_EVENTS_MAX)
         add_error(c, ERR_DRAFT_STATE, "it has 200 comments and reviews, which is all it can have");
-    change_set_build_txn(c, arena, out);
+    /* The errors describe the draft's state, so only a caller who may read it gets them. */
+    enum err denial = c->n_faults ? draft_authorize_view(c, d, arena) : ERR_OK;
+    if (denial == ERR_OK)
+        change_set_build_txn(c, arena, out);
+    else
+        change_outcome_set_error(out, denial, NULL);
 }
 
 static void refuse_rolling(const struct change_set *c, const struct draft *d, struct arena *arena,
@@ -880,76 +900,6 @@ void draft_perform_action(struct change_set *c, const struct kv *kv, struct aren
 
 /* ---- scheduled publication ---- */
 
-static bool due_read(struct span key, int64_t *at_ms, int64_t *id)
-{
-    struct span s = span_from(key, keys_prefix(KEYS_DRAFT_DUE).len);
-    return s.len == 33 && s.data[16] == '/' && number_read(span_of(s.data, 16), at_ms) &&
-           number_read(span_from(s, 17), id);
-}
-
-int64_t draft_scheduled_time_ms(const struct kv_version *due)
-{
-    int64_t at_ms, id;
-    return due_read(kv_key(due), &at_ms, &id) ? at_ms : 0;
-}
-
-/* Adds the flag `name`, or the prefix of all flags, in each ancestor of the environment. The
- * item's `before` is the draft's record: a flag that is newer already conflicts with the draft. */
-static void add_inherited_flags(const struct kv *kv, const struct draft *d, struct span environment,
-                                struct span name, struct arena *arena, struct change_set *out)
-{
-    struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t levels = environment_load_ancestry(kv, environment, 0, arena, chain);
-    for (size_t i = 1; i < levels; i++)
-        *change_set_add_item(out, arena) =
-            (struct change){ .key = flagset_key(arena, chain[i], name), .before = d->record };
-}
-
-static void add_scheduled_flags(const struct kv *kv, const struct draft *d, struct arena *scratch,
-                                struct arena *arena, struct change_set *out)
-{
-    struct change_set *c = ARENA_NEW(scratch, struct change_set);
-    draft_parse_changes(c, d, scratch);
-    for (size_t i = 0; i < c->n && i < d->base->n; i++) {
-        const struct change *x = &c->items[i];
-        struct span environment, name;
-        if (draft_base_key_was_modified(d, i, kv, x))
-            continue;
-        if (span_starts(x->key, keys_prefix(KEYS_ENV)))
-            add_inherited_flags(kv, d, span_from(x->key, keys_prefix(KEYS_ENV).len), SPAN_NONE,
-                                arena, out);
-        if (!span_starts(x->key, keys_prefix(KEYS_FLAG)) ||
-            (!x->deletes && flagset_is_flag_switched_off(x->value, scratch)))
-            continue;
-        *change_set_add_item(out, arena) = (struct change){ .key = arena_copy(arena, x->key) };
-        if (!kv_get(kv, x->key, 0) && flagset_key_split(x->key, &environment, &name))
-            add_inherited_flags(kv, d, environment, name, arena, out);
-    }
-}
-
-struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena *arena)
-{
-    struct change_set *out = ARENA_NEW(arena, struct change_set);
-    struct kv_range all = { .key = keys_prefix(KEYS_DRAFT_DUE),
-                            .range_end = keys_prefix_end(KEYS_DRAFT_DUE),
-                            .limit = DRAFT_KEYS_MAX };
-    struct kv_range_result found;
-    struct arena scratch;
-    enum err e = kv_range(kv, &all, arena, &found);
-    CHECK(e == ERR_OK);
-    arena_open(&scratch, arena->alloc);
-    for (size_t i = 0; i < found.n; i++) {
-        struct draft d;
-        int64_t at_ms, id;
-        if (due_read(kv_key(found.items[i]), &at_ms, &id) && draft_find(kv, id, &scratch, &d) &&
-            d.state == DRAFT_SCHEDULED)
-            add_scheduled_flags(kv, &d, &scratch, arena, out);
-        arena_reset(&scratch);
-    }
-    arena_close(&scratch);
-    return out;
-}
-
 const char *draft_build_publish_due_txn(struct change_set *c, const struct kv *kv,
                                         const struct kv_version *due, struct arena *arena,
                                         struct span *author)
@@ -958,7 +908,7 @@ const char *draft_build_publish_due_txn(struct change_set *c, const struct kv *k
     struct draft d;
     int64_t at_ms, id;
     *author = SPAN_NONE;
-    if (!due_read(kv_key(due), &at_ms, &id) || !draft_find(kv, id, arena, &d) ||
+    if (!draft_parse_schedule_key(kv_key(due), &at_ms, &id) || !draft_find(kv, id, arena, &d) ||
         d.state != DRAFT_SCHEDULED || d.at_ms != at_ms)
         return "there is no draft that is scheduled for this time";
     /* Edits through this API reset the state. A record that is newer than its state was written
@@ -968,6 +918,7 @@ const char *draft_build_publish_due_txn(struct change_set *c, const struct kv *k
         (d.scheduled_edit && d.scheduled_edit != kv_version(d.record)))
         return "it was edited after it was scheduled";
     *author = kv_author(kv, d.state_key);
+    c->consent->forced = d.forced;
     publish(c, &d, kv, arena);
     if (c->n_faults)
         return c->faults[0].detail;
@@ -981,7 +932,7 @@ void draft_build_due_failure_txn(struct change_set *c, const struct kv *kv,
     struct change_outcome out;
     struct draft d;
     int64_t at_ms, id;
-    if (due_read(kv_key(due), &at_ms, &id) && draft_find(kv, id, arena, &d) &&
+    if (draft_parse_schedule_key(kv_key(due), &at_ms, &id) && draft_find(kv, id, arena, &d) &&
         d.state == DRAFT_SCHEDULED && d.at_ms == at_ms) {
         require_draft_unchanged(c, &d, arena);
         put_state(c, &d, DRAFT_FAILED, 0, span_text(why), arena);

@@ -322,7 +322,7 @@ enum err environment_build_put_txn(const struct links *references, const struct 
     return environment_check_count_and_inheritance(references, kv, out, key, arena, detail);
 }
 
-enum err environment_build_delete_txn(const struct links *references, const struct kv *kv,
+enum err environment_build_delete_txn(const struct config_callbacks *callbacks, const struct kv *kv,
                                       struct span name, bool forced, struct arena *arena,
                                       struct kv_txn *out, const char **detail)
 {
@@ -330,8 +330,7 @@ enum err environment_build_delete_txn(const struct links *references, const stru
     *op = (struct kv_op){ .type = KV_OP_DELETE,
                           .del = { .key = environment_record_key(arena, name) } };
     *out = record_txn(kv, op, 1, arena);
-    struct config_callbacks anybody = { .links = references };
-    if (forced || environment_check_deletion_leaves_no_orphans(&anybody, kv, out, op->del.key,
+    if (forced || environment_check_deletion_leaves_no_orphans(callbacks, kv, out, op->del.key,
                                                                arena, detail) == ERR_OK)
         return ERR_OK;
     *detail = arena_format(arena, "%s; to delete it anyway, use ?force=true or --force", *detail);

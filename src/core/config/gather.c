@@ -52,8 +52,8 @@ static void set_cursor(struct batch_planner *g, struct span key)
     g->from = buf_all(&g->place);
 }
 
-static void add_change(struct batch_planner *g, struct span key, const struct kv_version *was,
-                       bool there)
+static struct change *add_change(struct batch_planner *g, struct span key,
+                                 const struct kv_version *was, bool there)
 {
     struct change *x = change_set_add_item(g->c, g->arena);
     x->key = arena_copy(g->arena, key);
@@ -64,6 +64,7 @@ static void add_change(struct batch_planner *g, struct span key, const struct kv
         x->type = was->type;
     }
     g->bytes += x->key.len + x->value.len;
+    return x;
 }
 
 bool config_versions_have_same_value(const struct kv_version *a, const struct kv_version *b)
@@ -78,6 +79,11 @@ static bool compare_file_step(struct batch_planner *g, size_t budget)
     struct change_set *c = g->c;
     for (; g->at < g->n_given && budget; g->at++, budget--) {
         struct change *x = &c->items[g->at];
+        /* The flags' keys were unknown when the request was authorized. The response reveals
+         * their stored definitions, even by only counting the unchanged ones. */
+        g->err = c->import->flags ? config_authorize_read(c->world, x->key, SPAN_NONE) : ERR_OK;
+        if (g->err != ERR_OK)
+            return false;
         import_keep_stored_format_if_value_is_equal(c->import, g->kv, x, &g->scratch);
         const struct kv_version *now = kv_get(g->kv, x->key, 0);
         x->there = now != NULL;
@@ -138,7 +144,7 @@ static bool import_step(struct batch_planner *g, size_t budget)
         return true;
     bool first = !g->walks;
     g->walks = true;
-    return g->c->import->replace && (first || remove_missing_step(g));
+    return g->err == ERR_OK && g->c->import->replace && (first || remove_missing_step(g));
 }
 
 /* ---- rollback to a revision ---- */
@@ -221,8 +227,11 @@ static bool is_in_environment(struct span key, struct span environment)
 static void undo_key(void *context, struct span key, bool deleted)
 {
     struct batch_planner *g = context;
-    const struct kv_version *was, *now = kv_get(g->kv, key, 0);
-    enum err e = kv_get_from_retained_history(g->kv, key, g->undone_revision - 1, &was);
+    const struct kv_version *was = NULL, *now = kv_get(g->kv, key, 0);
+    /* The keys were unknown when the request was authorized, and any response reveals them. */
+    enum err e = g->err == ERR_OK ? config_authorize_read(g->c->world, key, SPAN_NONE) : g->err;
+    if (e == ERR_OK)
+        e = kv_get_from_retained_history(g->kv, key, g->undone_revision - 1, &was);
     if (e != ERR_OK)
         g->err = e;
     bool same = e == ERR_OK && config_versions_have_same_value(was, now);
@@ -238,10 +247,14 @@ static void undo_key(void *context, struct span key, bool deleted)
         return;
     }
     bool own = deleted ? !now : now && now->mod_revision == g->undone_revision;
-    if (!same && !own && !g->c->consent->forced)
+    if (!same && !own && !g->c->consent->forced) {
         add_conflict_error(g, key);
-    else
-        add_change(g, key, was, now != NULL);
+        return;
+    }
+    /* An undo that fits in one transaction also detects a write between now and its commit. */
+    struct change *x = add_change(g, key, was, now != NULL);
+    x->has_version = !g->c->consent->forced;
+    x->version = now ? kv_version_counted_across_deletes(now) : 0;
 }
 
 struct step_check {
@@ -346,22 +359,13 @@ void batch_planner_sort_changes(struct batch_planner *planner)
 }
 
 /* Authorizes the batch's next `budget` operations. This runs before schema validation, so that an
- * unauthorized caller learns nothing about schemas.
- *
- * For a flag import it also checks read permission, because the response reveals the old flags and
- * the request parser does not check that permission. */
+ * unauthorized caller learns nothing about schemas. */
 static enum err authorize_step(const struct batch_planner *g, size_t budget)
 {
-    const struct config_callbacks *world = g->c->world;
     size_t left = g->all.n_success - g->at, n = left < budget ? left : budget;
     struct request r = { .type = REQUEST_TXN };
     r.txn = (struct kv_txn){ .success = g->all.success + g->at, .n_success = n };
-    enum err e = config_authorize(world, &r);
-    if (!g->c->import || !g->c->import->flags)
-        return e;
-    for (size_t i = 0; e == ERR_OK && i < n; i++)
-        e = config_authorize_read(world, g->c->items[g->at + i].key, SPAN_NONE);
-    return e;
+    return config_authorize(g->c->world, &r);
 }
 
 enum err batch_planner_validate(struct batch_planner *planner, const struct kv *kv, size_t budget,

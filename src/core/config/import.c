@@ -272,8 +272,14 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
 {
     const struct import *m = c->import;
     import_convert_file_to_changes(c, arena);
-    for (size_t i = 0; i < c->n; i++)
+    for (size_t i = 0; i < c->n && !c->n_faults; i++) {
+        /* The request was authorized only for as many flags as fit in one transaction. */
+        enum err e =
+            m->flags ? config_authorize_read(c->world, c->items[i].key, SPAN_NONE) : ERR_OK;
+        if (e != ERR_OK)
+            return e;
         import_keep_stored_format_if_value_is_equal(m, kv, &c->items[i], arena);
+    }
     if (!m->replace || c->n_faults)
         return ERR_OK;
     struct change_walk all = { .prefixes = { import_get_target_key_prefix(c, arena) }, .n = 1 };

@@ -156,8 +156,10 @@ TEST(links_give_environment_checks_the_result_of_a_full_scan)
         enum err e = environment_build_put_txn(NULL, f.kv, name, parent, &f.arena, &txn, &why);
         EXPECT(e == environment_build_put_txn(f.links, f.kv, name, parent, &f.arena, &txn, &why));
         refused += e == ERR_CYCLE;
-        e = environment_build_delete_txn(NULL, f.kv, name, false, &f.arena, &txn, &why);
-        EXPECT(e == environment_build_delete_txn(f.links, f.kv, name, false, &f.arena, &txn, &why));
+        struct config_callbacks scanning = { .links = NULL }, indexed = { .links = f.links };
+        e = environment_build_delete_txn(&scanning, f.kv, name, false, &f.arena, &txn, &why);
+        EXPECT(e ==
+               environment_build_delete_txn(&indexed, f.kv, name, false, &f.arena, &txn, &why));
     }
     EXPECT(refused > 0 && refused < 100);
     fixture_close(&f);

@@ -232,6 +232,7 @@ static bool read_items(struct rollout_start *s, const struct kv *kv, struct aren
         c->draft = ARENA_NEW(arena, struct draft_request);
         c->draft->id = s->draft;
         c->draft->edit = s->draft_edit;
+        c->draft->environment = s->draft_environment;
         if (!draft_find_requested(c, kv, arena, &d, out))
             return false;
         draft_mark_rolling(c, &d, kv, s->rollout.id, arena);
@@ -357,12 +358,14 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
         return refuse(out, ERR_LEVEL, NULL);
     if (why)
         return refuse(out, ERR_BAD_REQUEST, why);
-    why = p->guarded && !fixed ? check_staged(p, s->wave_limits) : NULL;
-    if (!why)
+    if (!p->guarded || fixed)
+        return true;
+    why = check_staged(p, s->wave_limits);
+    if (!why && (!p->n_waves || p->waves->count <= 1))
         return true;
     struct guard_requirements demands = guard_find_demands(s->set, kv, GUARD_ROLLOUT, arena);
-    return (!demands.over && may_skip_stages(s->set->world, &demands)) ||
-           refuse(out, ERR_GUARD_ROLLOUT, why);
+    s->needs_small_first_wave = demands.over || !may_skip_stages(s->set->world, &demands);
+    return !why || !s->needs_small_first_wave || refuse(out, ERR_GUARD_ROLLOUT, why);
 }
 
 static void check_free_slot(const struct config_callbacks *world, struct change_outcome *out)

@@ -12,6 +12,7 @@ struct rollout_start {
     const struct jdoc *body; /* the request body */
     int64_t draft;           /* id of the draft to roll out, or 0 */
     int64_t draft_edit;      /* required edit number of the draft; 0 for any */
+    struct span draft_environment; /* required environment of the draft; empty for any */
     /* True if the cluster version supports a limit on the number of clients in a wave. */
     bool wave_limits;
     /* The store's revision when the request was first validated. The rollout does not start if one
@@ -20,6 +21,9 @@ struct rollout_start {
     int64_t first_revision;
     struct rollout rollout; /* output: the rollout to be started */
     size_t n_guard_gates;   /* output: the plan's first n_guard_gates gates come from guards */
+    /* Output: a guard limits the first wave, whose count must be checked against the number of
+     * clients. */
+    bool needs_small_first_wave;
 };
 
 /* Validates the changes as if they were written now, and builds the plan with the waves as

@@ -610,6 +610,10 @@ void rollout_count_client_groups_per_wave(
 size_t rollout_count_client_groups_per_zone(const struct rollout_state *s,
                                             const struct rollout_census *c,
                                             struct rollout_client_group_counts *out, size_t max);
+/* True if the first wave is a plain count that selects more client groups than 50% would, in any
+ * guarded environment. */
+bool rollout_first_wave_count_exceeds_half(const struct rollout_plan *p,
+                                           const struct rollout_census *c);
 struct rollout_regions {
     const struct span *names; /* the local region first */
     size_t n;

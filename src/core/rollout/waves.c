@@ -78,6 +78,21 @@ static bool next_environment(struct rollout_census *c)
     return next != 0;
 }
 
+bool rollout_first_wave_count_exceeds_half(const struct rollout_plan *p,
+                                           const struct rollout_census *c)
+{
+    const struct rollout_wave *w = p->waves;
+    if (!p->n_waves || w->count <= 1 || w->where || w->each.len ||
+        !rollout_plan_changes_any_key_of_kind(p, false))
+        return false;
+    int64_t fewest = count_matching_units(c, 0);
+    for (struct rollout_census one = *c; next_environment(&one);) {
+        int64_t units = count_matching_units(&one, 0);
+        fewest = units && units < fewest ? units : fewest;
+    }
+    return w->count > (fewest + 1) / 2;
+}
+
 static int64_t lowest_bound(const struct rollout_plan *p, const struct rollout_state *s,
                             const struct rollout_census *c)
 {

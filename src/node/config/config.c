@@ -20,6 +20,7 @@ static bool open(struct node *n)
     c->list_tags.key = (struct siphash_key){ loop_random(), loop_random() };
     for (size_t i = 0; i < CONFIG_LIST_BODIES; i++)
         buf_open(&c->list_tags.bodies[i].text, &n->alloc);
+    buf_open(&c->scheduler.cursor, &n->alloc);
     alloc_heap(&c->flag_alloc);
     c->flags = flagsets_open(&c->flag_alloc, (size_t)n->params.flag_cache_bytes, counts,
                              environment_load_current_ancestry);
@@ -44,6 +45,7 @@ static void close(struct node *n)
     audit_close(n);
     for (size_t i = 0; i < CONFIG_LIST_BODIES; i++)
         buf_close(&c->list_tags.bodies[i].text);
+    buf_close(&c->scheduler.cursor);
     flagsets_close(c->flags);
     CHECK(c->flag_alloc.used == 0);
     schema_cache_close(c->schemas);
@@ -95,6 +97,7 @@ static void on_state_installed(struct node *n)
 
 static bool on_iteration(struct node *n)
 {
+    schedule_publish_next_draft(n);
     audit_submit_pending_lines(n);
     return false;
 }

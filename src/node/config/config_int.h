@@ -65,6 +65,15 @@ struct pace {
     int64_t busy_ms;
 };
 
+struct draft_scheduler {
+    struct waiter waiter; /* Must be first, because it is cast to this struct. */
+    struct node *node;
+    struct buf
+        cursor;       /* The key at which the scan for due drafts continues; empty between scans. */
+    int64_t retry_ms; /* Earliest time of the next scan. */
+    bool records_failure; /* The pending proposal marks its draft as failed. */
+};
+
 struct config {
     struct config_list_tags list_tags;
     uint64_t changes; /* number of store changes so far that can affect a list of configs */
@@ -78,7 +87,7 @@ struct config {
     struct links *links;
     /* Time and store revision of the last scan for drafts that are past their retention. */
     int64_t tidied_ms, tidied;
-    int64_t schedule_ms; /* Earliest time of the next scan for scheduled drafts that are due. */
+    struct draft_scheduler scheduler;
 };
 
 /* ---- as_author.c ---- */
@@ -104,5 +113,6 @@ void audit_submit_pending_lines(struct node *n);
 
 /* ---- schedule.c ---- */
 
-void schedule_publish_due_drafts(struct node *n); /* on the leader, publishes due drafts */
+void schedule_publish_due_drafts(struct node *n); /* on the leader, starts a scan for due drafts */
+void schedule_publish_next_draft(struct node *n); /* continues that scan after a commit */
 void schedule_remove_old_drafts(struct node *n);  /* on the leader, removes old drafts */

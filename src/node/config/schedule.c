@@ -1,5 +1,6 @@
 /* Publishes scheduled drafts. The leader publishes each due draft as one transaction, with the
- * current permissions of the user who scheduled it.
+ * current permissions of the user who scheduled it. Drafts are proposed one at a time, so that each
+ * is validated against the result of the previous one.
  *
  * A new leader needs no state from the previous one. Each scheduled draft has a key that the
  * publishing transaction deletes, so the next leader finds the remaining drafts, and two leaders
@@ -8,12 +9,9 @@
 #include "node/config/config_int.h"
 
 enum {
-    DUE_MAX = 16, /* drafts proposed at once */
-    /* Delay before due drafts are proposed again; by then the earlier proposals have been applied
-     * or lost. */
-    DUE_RETRY_MS = 2000,
-    OLD_MAX = 64,       /* old drafts removed at once */
-    OLD_SCAN_MS = 2000, /* interval between scans for old drafts */
+    DUE_RETRY_MS = 2000, /* delay before a draft whose proposal has failed is proposed again */
+    OLD_MAX = 64,        /* old drafts removed at once */
+    OLD_SCAN_MS = 2000,  /* interval between scans for old drafts */
     /* Interval between scans for old drafts if the store has not changed since the last scan. */
     OLD_IDLE_SCAN_MS = 60000,
 };
@@ -46,8 +44,7 @@ static const char *prepare_publish(struct node *n, struct change_set *c,
     e = authorize_request_as_change_author(asker, r);
     /* With the highest auth revision, a change to another user does not outdate the write. */
     r->auth_revision = REQUEST_BY_NODE - 1;
-    /* Nobody waits for the reply, so a draft that a quota refuses would stay due, and keep later
-     * drafts waiting. */
+    /* A draft that a quota refuses must fail now, or it would be retried forever. */
     if (e == ERR_OK && replica_is_over_quota(n, r))
         e = ERR_NOSPACE;
     if (e == ERR_OK && replica_dry_run(n, r) == ERR_QUOTA_EXCEEDED)
@@ -68,8 +65,23 @@ static void prepare_failure(struct node *n, const struct kv_version *due, const 
                            .auth_revision = REQUEST_BY_NODE };
 }
 
+static void on_replied(struct waiter *waiter, const struct reply *reply)
+{
+    struct draft_scheduler *s = (struct draft_scheduler *)waiter;
+    struct node *n = s->node;
+    if (reply->err != ERR_OK || !reply->txn.succeeded)
+        s->retry_ms = loop_now_ms(n->loop) + DUE_RETRY_MS;
+    else if (s->records_failure)
+        n->metrics.drafts_failed++;
+    else
+        n->metrics.drafts_due++;
+    node_request_loop_iteration(n);
+}
+
 static bool propose_draft(struct node *n, const struct kv_version *due)
 {
+    static const struct waiter_ops ops = { .replied = on_replied };
+    struct draft_scheduler *s = &n->state.config->scheduler;
     struct change_author asker = { .node = n };
     struct config_callbacks world = config_make_callbacks_to_validate_as_author(&asker);
     struct config_write_options consent = { 0 };
@@ -79,36 +91,55 @@ static bool propose_draft(struct node *n, const struct kv_version *due)
     const char *why = prepare_publish(n, &c, due, &asker, &r);
     if (why)
         prepare_failure(n, due, why, &r);
-    if (replica_propose(n, &r, NULL, 0) != ERR_OK)
+    s->waiter.ops = &ops;
+    s->node = n;
+    s->records_failure = why != NULL;
+    if (replica_propose(n, &r, &s->waiter, 0) != ERR_OK)
         return false;
     audit_log_internal_write(n, &r, "schedule");
-    n->metrics.drafts_due += !why;
-    n->metrics.drafts_failed += why != NULL;
     if (why)
         slog(SLOG_WARN, "a draft that was scheduled is not published", "due=%s why=%s",
              slog_quote(arena_text(&n->turn, kv_key(due))), slog_quote(why));
     return true;
 }
 
+/* Returns the first schedule entry at or after the key `from`, or NULL if it is not due. */
+static const struct kv_version *find_due(struct node *n, struct span from)
+{
+    struct kv_range next = { .key = from,
+                             .range_end = keys_prefix_end(KEYS_DRAFT_DUE),
+                             .limit = 1 };
+    struct kv_range_result found;
+    if (!replica_is_home_region_leader(n) || transfer_is_loading_snapshot(n) ||
+        !cluster_can_serve_reads(n) || !replica_clock_is_trusted(n))
+        return NULL;
+    enum err e = kv_range(n->machine.kv, &next, &n->turn, &found);
+    CHECK(e == ERR_OK);
+    return found.n && draft_scheduled_time_ms(found.items[0]) <= loop_wall_ms(n->loop)
+               ? found.items[0]
+               : NULL;
+}
+
+void schedule_publish_next_draft(struct node *n)
+{
+    struct draft_scheduler *s = &n->state.config->scheduler;
+    if (!s->cursor.len || s->waiter.waiting)
+        return;
+    const struct kv_version *due = find_due(n, buf_all(&s->cursor));
+    buf_reset(&s->cursor);
+    if (due && propose_draft(n, due)) {
+        buf_span(&s->cursor, kv_key(due));
+        buf_u8(&s->cursor, 0);
+        node_request_loop_iteration(n);
+    }
+}
+
 void schedule_publish_due_drafts(struct node *n)
 {
-    struct kv_range all = { .key = keys_prefix(KEYS_DRAFT_DUE), .limit = DUE_MAX };
-    struct kv_range_result found;
-    int64_t now = loop_now_ms(n->loop);
-    if (!replica_is_home_region_leader(n) || transfer_is_loading_snapshot(n) ||
-        now < n->state.config->schedule_ms || !cluster_can_serve_reads(n) ||
-        !replica_clock_is_trusted(n))
-        return;
-    all.range_end = kv_prefix_end(all.key, &n->turn);
-    enum err e = kv_range(n->machine.kv, &all, &n->turn, &found);
-    CHECK(e == ERR_OK);
-    for (size_t i = 0; i < found.n; i++) {
-        if (draft_scheduled_time_ms(found.items[i]) > loop_wall_ms(n->loop))
-            return;
-        if (!propose_draft(n, found.items[i]))
-            return;
-        n->state.config->schedule_ms = now + DUE_RETRY_MS;
-    }
+    struct draft_scheduler *s = &n->state.config->scheduler;
+    if (!s->cursor.len && loop_now_ms(n->loop) >= s->retry_ms)
+        buf_span(&s->cursor, keys_prefix(KEYS_DRAFT_DUE));
+    schedule_publish_next_draft(n);
 }
 
 /* Removes finished drafts that are past their retention. Runs only on the leader. */
@@ -133,6 +164,6 @@ void schedule_remove_old_drafts(struct node *n)
         if (replica_propose(n, &old[i], NULL, 0) != ERR_OK)
             return;
         audit_log_internal_write(n, &old[i], "retention");
-        n->metrics.drafts_put_away++;
+        replica_count_on_commit(n, &n->metrics.drafts_put_away, 1);
     }
 }

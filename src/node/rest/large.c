@@ -847,17 +847,18 @@ static void run_batches(struct call_request *request)
     struct call *call = request->call;
     struct node *n = call->node;
     const struct batch_request *a = call->rest->batch;
-    struct batch *all = ARENA_ARRAY(&call->arena, struct batch, BATCHES_KEPT);
+    struct batch *all = ARENA_ARRAY(&call->arena, struct batch, 2 * BATCHES_KEPT);
     struct http_answer answer;
     size_t found = 0, kept = 0;
     if (a->verb == BATCHES_LIST)
-        found = batch_list(n->machine.kv, a->before, (size_t)a->limit, &call->arena, all);
+        found = batch_list(n->machine.kv, a->before, 2 * BATCHES_KEPT, &call->arena, all);
     else
         found = batch_load_metadata_by_id(n->machine.kv, a->id, &call->arena, all);
-    int64_t next_before = found && found == (size_t)a->limit ? all[found - 1].id : 0;
-    for (size_t i = 0; i < found; i++)
+    size_t limit = a->verb == BATCHES_LIST ? (size_t)a->limit : 1;
+    for (size_t i = 0; i < found && kept < limit; i++)
         if (may_see(request, &all[i]))
             all[kept++] = all[i];
+    int64_t next_before = kept == limit ? all[kept - 1].id : 0;
     if (a->verb != BATCHES_LIST && !kept) {
         call_refuse(request, not_found_error(request, a->id));
     } else if (a->verb == BATCHES_RESUME &&

@@ -201,12 +201,14 @@ static void list(struct call *call)
     CHECK(kv_page(kv, from, end, kv_revision(kv), SCAN_MAX, &call->arena, &page) == ERR_OK);
     struct jsonw *w = json_response_begin(call, &a);
     jsonw_put_array(w, "items");
-    for (int64_t told = 0; i < page.n && told < ask->limit && a.body.len < CONFLICTS_PAGE_BYTES_MAX;
-         i++) {
+    for (int64_t told = 0; i < page.n; i++) {
         struct conflict c = { .name = kv_key(page.items[i]) };
         if (region_conflict_decode(kv_value(page.items[i]), &call->arena, &c.of) != ERR_OK ||
             !span_starts(c.of.key, ask->prefix) || authorize(call, &c.of, false) != ERR_OK)
             continue;
+        /* Stop at a readable conflict, because its ID becomes the page token. */
+        if (told >= ask->limit || a.body.len >= CONFLICTS_PAGE_BYTES_MAX)
+            break;
         jsonw_object(w);
         write_conflict(call, w, &c);
         jsonw_object_end(w);

@@ -121,6 +121,8 @@ static enum err take_pair(void *context, struct span name, struct span value)
     struct asking *a = context;
     if (span_is(name, "environment")) {
         a->c->environment = value;
+        if (a->c->draft)
+            a->c->draft->environment = value;
         *a->detail = ENVIRONMENT_RULE;
         return environment_name_is_valid(value) ? ERR_OK : ERR_BAD_REQUEST;
     }

@@ -152,6 +152,8 @@ enum err draft_call(const struct http_request *http, struct arena *arena, struct
         e = read_body(http, call->change, arena, detail);
     if (e == ERR_OK && d->verb == DRAFT_EDIT)
         e = change_clear_implicit_environment(http, call->change, arena);
+    if (d->verb != DRAFT_LIST && d->verb != DRAFT_PUBLISH && d->verb != DRAFT_SCHEDULE)
+        d->environment = SPAN_NONE;
     if (e == ERR_OK)
         ask_first(call, arena);
     return e;

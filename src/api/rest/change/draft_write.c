@@ -174,7 +174,8 @@ static void list(const struct rest_call *call, const struct kv *kv, struct arena
             continue;
         bytes += d.record->value_size;
         last = id;
-        if (ask->state.len && !span_equal(ask->state, draft_state_name(d.state)))
+        if ((ask->state.len && !span_equal(ask->state, draft_state_name(d.state))) ||
+            !draft_matches_environment(&d, ask->environment))
             continue;
         jsonw_object(w);
         head_write(w, call, kv, &d, &scratch);

@@ -24,7 +24,7 @@ static enum err parse_start_param(struct request_parser *a, struct span name, st
                 : span_is(name, "force")   ? &a->call->consent.forced
                                            : NULL;
     if (span_is(name, "environment")) {
-        a->call->environment = value;
+        a->call->environment = a->ask->start.draft_environment = value;
         return require(a, environment_name_is_valid(value), ENVIRONMENT_RULE);
     }
     if (yes)

@@ -67,19 +67,20 @@ enum err rest_plan_environments(struct rest_call *c, const struct kv *kv, struct
 enum err rest_plan_environment(struct rest_call *c, const struct kv *kv, struct arena *arena,
                                const char **detail)
 {
-    struct kv_txn txn;
-    enum err e = ERR_OK;
-    if (c->writes)
-        e = environment_build_put_txn(c->world->links, kv, c->key, c->parent, arena, &txn, detail);
-    else if (c->deletes)
-        e = environment_build_delete_txn(c->world->links, kv, c->key, c->consent.forced, arena,
-                                         &txn, detail);
-    c->request.type = c->writes || c->deletes ? REQUEST_TXN : REQUEST_RANGE;
-    if (c->request.type == REQUEST_RANGE)
-        c->request.range = (struct kv_range){ .key = environment_record_key(arena, c->key) };
-    else if (e == ERR_OK)
-        c->request.txn = txn;
-    return e;
+    struct request *r = &c->request;
+    if (!c->writes && !c->deletes) {
+        r->type = REQUEST_RANGE;
+        r->range = (struct kv_range){ .key = environment_record_key(arena, c->key) };
+        return ERR_OK;
+    }
+    r->type = REQUEST_TXN;
+    enum err e = c->writes ? environment_build_put_txn(c->world->links, kv, c->key, c->parent,
+                                                       arena, &r->txn, detail)
+                           : environment_build_delete_txn(c->world, kv, c->key, c->consent.forced,
+                                                          arena, &r->txn, detail);
+    /* These errors describe other environments, so only an authorized caller gets them. */
+    enum err denial = e == ERR_OK ? ERR_OK : config_authorize(c->world, r);
+    return denial == ERR_OK ? e : http_refuse(detail, denial, NULL);
 }
 
 /* ---- answers ---- */

@@ -119,7 +119,8 @@ bool page_token_read(struct span token, struct arena *arena, int64_t *revision, 
     buf_open(&b, arena->alloc);
     bool ok = token.len < PAGE_TOKEN_MAX && base64_decode(token, true, &b);
     struct span s = buf_all(&b);
-    ok = ok && span_u64(&s, &number) && s.len > 0 && number > 0 && number < INT64_MAX;
+    ok = ok && span_u64(&s, &number) && s.len > 0 && number > 0 && number < INT64_MAX &&
+         (*revision <= 0 || (uint64_t)*revision == number);
     *revision = (int64_t)number;
     *last = ok ? arena_copy(arena, s) : SPAN_NONE;
     buf_close(&b);

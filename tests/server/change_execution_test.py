@@ -1,0 +1,176 @@
+"""Drafts, undos and rollouts obey their options, the caller's permissions and earlier writes."""
+import contextlib
+import datetime
+import json
+
+import pytest
+
+from lib import races
+from lib.discovery import SECONDS, DiscoveryTest, Request
+from lib.fleet import QUICK, Program
+from lib.hung_disk import hung_disk
+from lib.node import confman_only, wait_until
+
+
+def soon():
+    at = datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=5)
+    return {"at": at.strftime("%FT%TZ")}
+
+
+class ChangeExecutionTest(DiscoveryTest):
+    args = tuple(QUICK)
+
+    def draft(self, query="", **change):
+        return self.must("POST", "/v1/drafts" + query, {"changes": [change]})["id"]
+
+    def test_due_drafts_see_earlier_ones_and_keep_force(self):
+        for key, value in dict(x=1, y="${x}", a=1, b="${a}", c=1, d="${c}").items():
+            self.must("PUT", "/v1/config/" + key, {"value": value})
+        drafts = [self.draft(key="y", value=2),
+                  *(self.draft("?force=true", op="delete", key=key) for key in "xca")]
+        at = soon()
+        for number, query in zip(drafts, ("", "", "", "?force=true"), strict=True):
+            self.must("POST", f"/v1/drafts/{number}:schedule{query}", at)
+        wait_until(lambda: not self.must("GET", "/v1/drafts?state=scheduled")["items"], SECONDS,
+                   "the drafts are due")
+        self.assertEqual([self.must("GET", f"/v1/drafts/{n}")["state"] for n in drafts],
+                         ["published", "published", "failed", "published"])
+        self.assertEqual(self.metric("confman_drafts_due_total"), 3)
+        self.assertEqual(self.metric("confman_drafts_failed_total"), 1)
+
+    def test_a_draft_is_not_applied_to_another_environment_than_the_requested_one(self):
+        number = self.draft("?environment=prod", key="x", value=1)
+        other = self.draft(key="x", value=1, environment="test")
+        for path, body in ((f"drafts/{number}:publish", {}), ("rollouts", {"draft": number}),
+                           (f"drafts/{number}:schedule", {"at": "2099-01-01T00:00:00Z"})):
+            status, answer = self.call("POST", f"/v1/{path}?environment=test", body)
+            self.assertEqual(status, 400, answer)
+            self.assertIn("another environment", answer["detail"])
+        listed = self.must("GET", "/v1/drafts?environment=test")["items"]
+        self.assertEqual([d["id"] for d in listed], [other])
+        self.must("POST", f"/v1/drafts/{number}:publish?environment=prod", {})
+        self.must("POST", f"/v1/drafts/{other}:publish?environment=test", {})
+
+    def test_a_page_token_cannot_contradict_the_revision(self):
+        self.put_raw({"a": 1, "b": 1})
+        revisions = [self.must("PUT", "/v1/config/" + k, {"value": 1})["revision"] for k in "abc"]
+        for route in "config?", "keys?":
+            token = self.must("GET", f"/v1/{route}limit=1")["next_page_token"]
+            self.assertEqual([self.call("GET", f"/v1/{route}page_token={token}&revision={r}")[0]
+                              for r in revisions], [400, 400, 200])
+
+    def test_an_undo_needs_read_permission(self):
+        self.must("POST", "/v1/import?format=json", {f"k{i}": i for i in range(130)})
+        batch = {"batch": self.must("GET", "/v1/batches")["items"][0]["id"]}
+        self.must("PUT", "/v1/config/k1", {"value": "private"})
+        self.enable_auth()
+        ann = self.add_reader("ann")
+        self.assertEqual(self.call("POST", "/v1/rollback", batch, ann)[0], 403)
+        self.assertNotIn("next_before", self.must("GET", "/v1/batches?limit=1", token=ann))
+        for right, status in ("write", 403), ("readwrite", 200):
+            self.must("PUT", "/v1/roles/ann",
+                      {"permissions": [{"right": right, "prefix": "confman/config/"}]})
+            self.assertEqual(self.call("POST", "/v1/rollback?dry_run=true&force=true", batch,
+                                       self.login("ann"))[0], status)
+
+    def test_a_flag_import_cannot_confirm_a_guess_of_an_unreadable_flag(self):
+        hidden = {"x": {"percentage": 25}}
+        readable = {f"a{i:03}": {"percentage": 1} for i in range(128)}
+        self.must("POST", "/v1/import?format=flags", {"flags": readable | hidden})
+        self.enable_auth()
+        ann = self.add_reader("ann", "confman/flag/default/a")
+        for padding in b"", b" " * 66000:
+            for flags, status in (readable, 200), (hidden, 403), (readable | hidden, 403):
+                body = json.dumps({"flags": flags}).encode() + padding
+                self.assertEqual(self.call("POST", "/v1/import?format=flags&dry_run=true", body,
+                                           ann)[0], status, (len(flags), len(padding)))
+
+    def test_a_refusal_does_not_describe_an_unreadable_draft(self):
+        opened, published = self.draft(key="x", value=1), self.draft(key="y", value=1)
+        self.must("POST", f"/v1/drafts/{published}:publish", {})
+        self.enable_auth()
+        ann = self.add_reader("ann", "confman/draft")
+        for action in "publish", "approve", "reject", "cancel":
+            for number in opened, published:
+                status, answer = self.call("POST", f"/v1/drafts/{number}:{action}", {}, ann)
+                self.assertEqual((status, answer.get("errors")), (403, None), answer)
+
+    def test_inheritance_errors_need_permission(self):
+        self.must("PUT", "/v1/environments/base", {})
+        self.must("PUT", "/v1/environments/prod", {"parent": "base"})
+        self.enable_auth()
+        ann = self.add_reader("ann")
+        for method, body in ("DELETE", None), ("PUT", {"parent": "prod"}):
+            self.assertEqual(self.call(method, "/v1/environments/base", body, ann)[0], 403)
+        self.assertIn("prod inherits", self.call("DELETE", "/v1/environments/base")[1]["detail"])
+
+    def test_a_count_cannot_make_the_first_required_wave_reach_everybody(self):
+        self.must("PUT", "/v1/config/app/x", {"value": 1})
+        self.must("PUT", "/v1/guards/app/", {"rollout": True})
+        self.enable_auth()
+        self.add_reader("ann")
+        self.must("PUT", "/v1/roles/ann",
+                  {"permissions": [{"right": "readwrite", "prefix": "confman/config/"}]})
+        ann = self.login("ann")
+        for i in range(4):
+            self.addCleanup(Program([self.node.endpoint], "default",
+                                    f"shop; instance={i}; host=h{i}", user="root").close)
+        for count, token, code in (3, ann, "guard_rollout"), (2, ann, None), (4, self.root, None):
+            plan = {"changes": [{"key": "app/x", "value": 2}], "waves": [{"count": count}]}
+            _, answer = self.call("POST", "/v1/rollouts?dry_run=true", plan, token)
+            self.assertEqual(answer.get("code"), code, answer)
+
+
+@confman_only
+def test_a_small_undo_keeps_a_concurrent_write():
+    with races.server() as member:
+        races.http(member, "POST", "import?format=json&change_log=x",
+                   {f"k{i}": i for i in range(70)})
+        batch = {"batch": races.http(member, "GET", "batches")["items"][0]["id"]}
+        assert races.race(member, ("PUT", "config/k1", {"value": "new"}),
+                          ("POST", "rollback", batch)) == [200, 409]
+        assert races.http(member, "GET", "config/k1")["value"] == "new"
+
+
+def overtake(member, log, door, path):
+    """Has a POST committed just before the next background write of `door`, and returns that
+    write's audit record."""
+    def records():
+        found = map(json.loads, log.read_text().split("\n")[:-1])
+        return [r for r in found if r["door"] == door]
+    with hung_disk(member):
+        request = Request(member.port, "POST", "/v1/" + path, {})
+        wait_until(lambda: any(r["result"] == "asked" for r in records()), SECONDS,
+                   "the background write is logged as slow")
+    assert request.result()[0] == 200
+    wait_until(lambda: records()[-1]["result"] != "asked", SECONDS, "its outcome is logged")
+    return records()[-1]
+
+
+@confman_only
+@pytest.mark.check
+def test_a_canceled_publication_is_not_logged_or_counted_as_a_success(tmp_path):
+    log = tmp_path / "audit"
+    with races.server("--audit-log", str(log)) as member:
+        draft = races.http(member, "POST", "drafts", {"changes": [{"key": "x", "value": 1}]}, 201)
+        races.http(member, "POST", "drafts/%d:schedule" % draft["id"], soon())
+        record = overtake(member, log, "schedule", "drafts/%d:cancel" % draft["id"])
+        assert record["result"] == "conflict"
+        assert "confman/config/default/x" in record["asked"]
+        assert member.metrics()["confman_drafts_due_total"] == 0
+
+
+@confman_only
+@pytest.mark.check
+def test_an_aborted_rollout_is_not_logged_or_counted_as_done(tmp_path):
+    log = tmp_path / "audit"
+    with (races.server("--audit-log", str(log), *QUICK) as member,
+          contextlib.closing(Program([member.endpoint], "default", "shop; instance=1"))):
+        plan = {"changes": [{"key": "x", "value": 1}], "waves": [{}], "bake_s": 5}
+        path = "rollouts/%d" % races.http(member, "POST", "rollouts", plan, 201)["id"]
+        wait_until(lambda: races.http(member, "GET", path)["wave"] == 1, SECONDS, "the first wave")
+        record = overtake(member, log, "rollout", path + ":abort")
+        assert member.metrics()["confman_rollouts_done_total"] == 0
+        assert "state=done" not in member.log()
+        assert record["result"] == "conflict"
+        assert "confman/config/default/x" in record["asked"]
