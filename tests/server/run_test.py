@@ -13,10 +13,11 @@ from lib.web import curl
 
 # Writes its variables and a file to a log, a line a start or HUP; ends with 7 when told to.
 PROGRAM = r'''
-say() { echo "$1 ${DB_HOST-none} ${LIMIT-none} ${OTHER-none} $(cat "$2" 2>/dev/null)" >>"$LOG"; }
-trap 'say hup "$1"' HUP
-trap 'say term "$1"; exit 7' TERM
-say start "$1"
+file=$1  # A trap can run inside say(), where $1 is the function's argument.
+say() { echo "$1 ${DB_HOST-none} ${LIMIT-none} ${OTHER-none} $(cat "$file" 2>/dev/null)" >>"$LOG"; }
+trap 'say hup' HUP
+trap 'say term; exit 7' TERM
+say start
 while :; do sleep 0.05; done
 '''
 
