@@ -10,6 +10,7 @@ import pytest
 from lib.etcd_api import pb
 from lib.region_secrets import TEXT, Readable, decrypts, encrypt, put, reads, transit, vault
 from lib.regions import PATIENCE, Federation, eventually, request
+from lib.vault_servers import Client
 
 pytestmark = pytest.mark.check
 
@@ -498,6 +499,32 @@ class Revocations(Readable):
         self.assertEqual([c["name"] for e in us.get("timeline?kind=user")["items"]
                           for c in e["changes"] if c["action"] == "deleted"], ["bob", "ann"])
 
+    def test_a_replicated_user_deletion_survives_a_restart(self):
+        eu, us = self.eu, self.us
+        for words in "user add root:pw", "role add root", "user grant-role root root":
+            eu.cli(*words.split())
+        eu.cli("user", "add", "ann:pw")
+        eu.cli("user", "grant-role", "ann", "root")
+        self.all.settle()
+        # The periodic cleanup examines these keys first, so it does not reach ann's token.
+        with contextlib.closing(us.door.api()) as api:
+            for batch in range(200):
+                api.Txn(pb.TxnRequest(success=[
+                    dict(request_put=dict(key=b"confman/token/-%d-%d" % (batch, i)))
+                    for i in range(100)]), timeout=PATIENCE)
+        for r in eu, us:
+            r.cli("auth", "enable")
+            r.headers["authorization"] = "Basic " + base64.b64encode(b"root:pw").decode()
+        ann = Client(us.vault).login("userpass/login/ann", password="pw")
+        orphan = ann.login("token/create-orphan", policies=["shop"])
+        self.assertEqual(orphan.status("auth/token/lookup-self"), 200)
+        for words in "user delete ann", "user add ann:other", "user grant-role ann root":
+            eu.cli(*words.split(), "--user", "root:pw")
+        self.all.settle()
+        us.door.stop()
+        us.door.start().wait_ready(PATIENCE)
+        self.assertEqual(orphan.status("auth/token/lookup-self"), 403)
+
     def take_image(self):
         self.all.settle()
         self.eu.door.stop()
@@ -610,3 +637,30 @@ def test_lifting_a_restriction_is_not_reported_as_a_repair():
                     put(eu, "busy")
             assert [text for text in repairs.result() if "entries repaired: 0" not in text] == []
             assert "repaired" not in [a["kind"] for a in eu.get("regions")["alarms"]]
+
+
+def test_associated_data_of_an_old_key_on_a_worker_thread():
+    """A key from before cluster version 8 is used on a worker thread if another home has made an
+    asymmetric key with its name."""
+    with Federation(["--hold-level", "4"], eu=1, us=1) as federation:
+        eu, us = federation.ready()
+        transit(eu, "keys/k")
+        for m in federation.members:
+            m.stop()
+            m.args[m.args.index("--hold-level") + 1] = "0"
+            m.start()
+        federation.join()
+        transit(eu, "keys/signing", type="ed25519", exportable=True, allow_plaintext_backup=True)
+        data = [base64.b64encode(b"%04d" % i * 100).decode() for i in range(500)]
+        made = transit(eu, "encrypt/k",
+                       batch_input=[dict(plaintext=TEXT, associated_data=d) for d in data])
+        batch = [dict(ciphertext=item["ciphertext"], associated_data=d)
+                 for item, d in zip(made["batch_results"], data)]
+        federation.settle()
+        with federation.without(us):
+            us.cli("region", "home", "confman/", "us", "--force")
+            write(eu, "transit/restore/k", force=True, **read(eu, "transit/backup/signing"))
+            transit(us, "keys/k/rotate")
+        await_published(federation)
+        results = transit(us, "decrypt/k", batch_input=batch)["batch_results"]
+        assert {item.get("plaintext") for item in results} == {TEXT}

@@ -144,6 +144,14 @@ class Sessions(unittest.TestCase):
                                  content_type="application/json")
             return answer.status, stream.next()["event"]
 
+    def test_mesh_explain_obeys_a_session_token(self):
+        path = "/v1/mesh/explain?from=a&service=b"
+        with self.all.without(self.ap):
+            token = self.eu.do("PUT", "config/other", dict(value=1)).headers[SESSION]
+            reader = Reader(self, self.ap.door, token)
+            self.assertEqual(reader.rest(path), 412)
+        self.assertEqual(reader.rest(path), 200)
+
     def test_a_region_that_is_behind_refuses(self):
         with self.all.without(self.ap), ThreadPoolExecutor() as pool:
             token = self.write("new")

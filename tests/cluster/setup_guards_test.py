@@ -4,6 +4,7 @@ import glob
 import json
 import os
 import ssl
+import signal
 import subprocess
 import unittest
 import urllib.error
@@ -336,6 +337,51 @@ class SetupGuards(unittest.TestCase):
         b.start("--managed-tls-dir=")    # it never reports
         wait_until(lambda: "has not started" not in a.root("join-token", "list").stderr,
                    SECONDS, "the pending join is gone")
+
+    def test_a_join_that_is_revoked_between_two_attempts(self):
+        a, b, c, new = map(self.enterContext(Site()).machine, "abcd")
+        quick = "--election-timeout-ms", "500"
+        a.init()
+        a.start(*quick)
+        for m in b, c:
+            m.join(a.token())
+            m.start(*quick)
+        wait_until(lambda: a.voters() == list("abc"), SECONDS, "three voters")
+        token = a.json("join-token", "create")
+        new.join(token["token"], "--server", a.endpoint)
+
+        def size():
+            return len(a.json("member", "list")["members"])
+
+        def ask_to_be_added(answered):
+            process = new.launch("--join", "127.0.0.1:%d" % a.peer_port).process
+            try:
+                wait_until(answered, SECONDS, "the request to join is answered")
+            finally:
+                new.process = None
+                process.kill()
+                process.wait()
+
+        # The follower a forwards its first attempt to a leader that never reads it.
+        a, b, c = sorted((a, b, c), key=lambda m: m.metric("etcd_server_is_leader"))
+        a.root("join-token", "list")
+        for m in b, c:
+            m.process.send_signal(signal.SIGSTOP)
+        ask_to_be_added(lambda: "has refused us" in new.log())
+        a.process.send_signal(signal.SIGSTOP)
+        try:
+            for m in b, c:
+                m.process.kill()
+                m.process.wait()
+            c.launch(*quick)
+            b.start(*quick)
+            b.root("join-token", "revoke", token["id"], "--endpoint", b.endpoint,
+                   "--cacert", b.path("tls/ca.pem"), "--user", "root")
+        finally:
+            a.process.send_signal(signal.SIGCONT)
+        a.await_ready()
+        ask_to_be_added(lambda: "no member of the cluster has" in new.log() or size() > 3)
+        self.assertEqual(size(), 3)
 
     def test_concurrent_joins_cannot_share_a_name(self):
         def pending():

@@ -12,6 +12,7 @@ import pytest
 from lib.fleet import QUICK, SECONDS, ask
 from lib.node import Node, confman_bin, confman_only, wait_until
 from lib.pipelined import pipelined
+from lib.seal import write_private
 
 OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 
@@ -113,6 +114,12 @@ class AccountLimitsTest(unittest.TestCase):
             os.kill(self.node.process.pid, signal.SIGCONT)
         statuses = [link.getresponse().status for link, _ in links]
         self.assertEqual((sorted(statuses[:12]), statuses[12]), ([200] * 8 + [429] * 4, 200))
+
+    def test_no_password_excludes_a_password_file(self):
+        path = self.node.folder + "/new-password"
+        write_private(path, "pw")
+        self.assertIn("--no-password", self.cli("user", "add", "both", "--no-password",
+                                                "--new-password-file", path, status=2))
 
     def test_a_password_that_cannot_be_stored(self):
         self.cli("user", "add", "cert", "--no-password")

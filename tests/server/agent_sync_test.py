@@ -15,6 +15,7 @@ import pytest
 from lib.agent import Agent
 from lib.discovery import SECONDS, DiscoveryTest
 from lib.node import confman_bin, wait_until
+from lib.web import curl
 
 
 class Recorder(http.server.BaseHTTPRequestHandler):
@@ -51,6 +52,22 @@ class Failing(Recorder):
             self.send_error(500)
         else:
             super().do_GET()
+
+
+class Limited(Recorder):
+    """Answers 429 to the writes whose path contains `fails`."""
+
+    def do_PUT(self):
+        if self.server.fails and self.server.fails in self.path:
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.send_error(429)
+        else:
+            super().do_PUT()
+
+    def handle(self):
+        """Closes the connection without a response while `cut` is set."""
+        if not self.server.cut:
+            super().handle()
 
 
 class Partitioned(Recorder):
@@ -131,6 +148,36 @@ class DriftTest(DiscoveryTest):
                               "ServiceID": "web", "Status": "critical"})
         agent.stop()
         self.assertIn("_service_maintenance:web", self.check_ids())
+
+    def test_a_rate_limited_check_can_be_updated_during_an_outage(self):
+        proxy = self.proxy(Limited)
+        agent = self.agent("--servers", "127.0.0.1:%d" % proxy.server_port)
+        agent.must("PUT", "agent/service/register", {"Name": "web", "Check": {"TTL": "1h"}})
+        proxy.cut = True
+        agent.must("PUT", "agent/check/pass/service:web")
+        proxy.fails, proxy.cut = "agent/check/", False
+        agent.wait_for_log("the cluster refuses check")
+        proxy.cut = True
+        agent.must("PUT", "agent/check/warn/service:web")
+        proxy.fails, proxy.cut = None, False
+
+    def test_a_rate_limited_end_of_maintenance_is_repeated(self):
+        proxy = self.proxy(Limited)
+        agent = self.agent("--servers", "127.0.0.1:%d" % proxy.server_port)
+        agent.must("PUT", "agent/service/register", {"Name": "web"})
+        path = "agent/service/maintenance/web?enable="
+        proxy.drops = True
+        self.assertEqual(agent.call("PUT", path + "true")[0], 500)
+        proxy.drops = False
+        agent.must("PUT", path + "false")
+        proxy.fails = "maintenance"
+        # The request that timed out reaches the member after all.
+        late = curl(self.node.consul + path + "true", "-X", "PUT", "-H", "X-Confman-Node: host-a")
+        self.assertEqual(late.status, 200)
+        agent.wait_for_log("the cluster refuses to remove maintenance mark")
+        proxy.fails = None
+        wait_until(lambda: "_service_maintenance:web" not in self.check_ids(), SECONDS,
+                   "maintenance ends")
 
     def test_a_member_drops_writes_that_the_agent_has_abandoned(self):
         def abandon(path, body=""):

@@ -73,6 +73,23 @@ class GuardStagedTest(unittest.TestCase):
         self.assert_waits_for(rollout, "PUT", "config/limit?environment=" + self.staging,
                               {"value": 1})
 
+    def test_a_rollout_hidden_behind_more_dependencies_than_are_tracked(self):
+        # Each reference reads one key per environment, and 1,024 keys are tracked. The value has
+        # more than that with three environments, and fewer with two.
+        names = ["part%d" % i for i in range(400)]
+        for environment in (self.base, self.other):
+            for start in range(0, len(names), 50):
+                self.call("POST", "txn?environment=" + environment,
+                          {"changes": [{"key": n, "value": 1} for n in names[start:start + 50]]})
+        # Without any guard, a write with so many dependencies is refused.
+        self.call("PUT", "guards/url", {"rollout": True, "environments": [self.other]})
+        self.addCleanup(self.call, "DELETE", "guards/url")
+        self.put(self.prod, "url", "".join("${%s}" % name for name in names))
+        rollout = self.roll_out(self.base, self.prod, key=names[-1], value=2)
+        self.addCleanup(self.call, "POST", rollout + ":abort", {})
+        self.call("PUT", "guards/url", {"rollout": True, "environments": [self.prod]})
+        self.call("PUT", "environments/" + self.prod, {"parent": self.other}, "reference_limit")
+
     def test_an_equal_rollout_that_hides_an_approved_change(self):
         self.put(self.base, "host", "old")
         self.put(self.prod, "url", "${host}")

@@ -95,6 +95,24 @@ class LongRunningTest(DiscoveryTest):
         self.must("DELETE", "/v1/users/ann")
         self.assertEqual(mirror.wait(SECONDS), 1)
 
+    def test_watch_reconnects_under_a_rate_limit(self):
+        self.add_reader("ann", "a")
+        self.put_raw({"a": b"first"})
+        watch = self.start("watch", "a", "--revision", "1")
+        self.assertTrue(any("first" in line for line in watch.stdout))
+        watch.send_signal(signal.SIGSTOP)
+        self.node.kill()
+        self.node.args.append("--rate-limit-streams")
+        self.node.start()
+        self.root = self.login("root")
+        self.put_raw({"a": b"second"})
+        self.must("PUT", "/v1/quotas/user/ann", {"rate": 1, "burst": 1})
+        ann = self.login("ann")
+        wait_until(lambda: self.call("GET", "/v1/keys/a", token=ann)[0] == 429, SECONDS,
+                   "the limit is reached")
+        watch.send_signal(signal.SIGCONT)
+        self.assertTrue(any("second" in line for line in watch.stdout))
+
     def test_a_quiet_watch_resumes_after_a_compaction(self):
         watch = self.start("watch", "a", "--progress", "--revision", "1")
         revision = self.must("POST", "/v3/kv/put", {"key": b64("b")})["header"]["revision"]

@@ -2,28 +2,35 @@
 tests/mesh has the stories with Envoy."""
 import base64
 import concurrent.futures
+import contextlib
 import http.client
 import json
 import os
 import pathlib
+import select
+import signal
 import socket
+import socketserver
 import ssl
 import subprocess
 import sys
+import threading
 import time
 import unittest
 import urllib.request
 
 import grpc
 import jwt
+import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from lib.etcd_api import pb
+from lib.http2 import END_HEADERS, END_STREAM, HEADERS, PREFACE, frame, literal
 from lib.mesh_kit import (CLUSTERS, ENDPOINTS, LISTENERS, PATIENCE, ROUTES, Api, Stream, field,
                           seal_options, values)
-from lib.node import ROOT, Node, ServerTest, confman_only, free_port, wait_until
+from lib.node import ROOT, Node, ServerTest, confman_bin, confman_only, free_port, wait_until
 from lib.protocols import add_listeners
 
 PEM = serialization.Encoding.PEM
@@ -593,3 +600,83 @@ class Authority(unittest.TestCase):
                                env=dict(os.environ, XDG_STATE_HOME=self.folder))
         self.assertEqual(done.returncode, 127)
         self.assertIn("envoyproxy.io", done.stderr)
+
+
+@confman_only
+def test_the_audit_log_names_xds(tmp_path):
+    log = tmp_path / "audit.log"
+    with (Node(args=["--audit-log", log]) as node, grpc.insecure_channel(node.endpoint) as channel,
+          contextlib.closing(Stream(channel)) as stream, pytest.raises(grpc.RpcError)):
+        stream.fetch(CLUSTERS, "a" * (5 << 20))
+    assert [json.loads(line)["door"] for line in log.read_text().splitlines()] == ["xds"]
+
+
+# Accepts every configuration, and answers 200 on the admin socket and the mesh port.
+FAKE_ENVOY = """#!%s
+import http.server, socketserver, sys, threading
+class Ready(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.wfile.write(b"HTTP/1.1 200 OK\\r\\nContent-Length: 0\\r\\n\\r\\n")
+    do_POST = do_GET
+if "serve" in sys.argv:
+    mesh = http.server.HTTPServer(("127.0.0.1", %d), Ready)
+    threading.Thread(target=mesh.serve_forever).start()
+    socketserver.UnixStreamServer("admin.sock", Ready).serve_forever()
+"""
+
+
+class RefusingProxy(socketserver.BaseRequestHandler):
+    """Passes HTTP/2 frames on to a member, but answers heartbeats with the status `refusal`."""
+
+    def read(self, count):
+        return self.request.recv(count, socket.MSG_WAITALL) if count else b""
+
+    def handle(self):
+        with socket.create_connection(("127.0.0.1", self.server.member_port)) as member:
+            member.sendall(self.read(len(PREFACE)))
+            while self.relay(member):
+                pass
+
+    def relay(self, member):
+        if member in select.select([member, self.request], [], [])[0]:
+            self.request.sendall(data := member.recv(1 << 20))
+            return data
+        head = self.read(9)
+        payload = self.read(int.from_bytes(head[:3], "big"))
+        if b'"instance_id"' in payload and b'"status"' in payload:
+            self.request.sendall(
+                frame(HEADERS, END_HEADERS | END_STREAM, int.from_bytes(head[5:], "big"),
+                      literal(b":status", b"%d" % self.server.refusal)))
+            self.server.refused = True
+        else:
+            member.sendall(head + payload)
+        return head
+
+
+@confman_only
+@pytest.mark.parametrize("refusal", [429, 502])
+def test_a_sidecar_deregisters_after_a_temporary_refusal(tmp_path, refusal):
+    with contextlib.ExitStack() as stack:
+        api = Api(stack.enter_context(Node(args=seal_options(tmp_path))))
+        api.post("/v1/mesh/init", domain="test.confman")
+        api.post("/v1/mesh/admit", service="web")
+        proxy = stack.enter_context(
+            socketserver.ThreadingTCPServer(("127.0.0.1", 0), RefusingProxy))
+        proxy.member_port, proxy.refusal, proxy.refused = api.node.port, refusal, False
+        threading.Thread(target=proxy.serve_forever, args=(0.05,), daemon=True).start()
+        stack.callback(proxy.shutdown)
+        application = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        envoy, mesh_port = tmp_path / "envoy", free_port()
+        envoy.write_text(FAKE_ENVOY % (sys.executable, mesh_port))
+        envoy.chmod(0o700)
+        sidecar = stack.enter_context(subprocess.Popen(
+            [confman_bin(), "service", "sidecar", "--service", "web", "--host", "127.0.0.1",
+             "--port", str(application.getsockname()[1]), "--mesh-port", str(mesh_port),
+             "--envoy", envoy, "--dir", tmp_path / "web",
+             "--endpoint", "%s:%d" % proxy.server_address]))
+        stack.callback(sidecar.terminate)
+        wait_until(lambda: proxy.refused, PATIENCE, "a heartbeat")
+        sidecar.terminate()
+        sidecar.send_signal(signal.SIGINT)  # A second signal skips the drain.
+        sidecar.wait(PATIENCE)
+        assert api.must("GET", "/v1/services/web?health=any") == []

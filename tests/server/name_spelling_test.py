@@ -1,8 +1,10 @@
 """Permissions and lookups agree on names that have capitals or need escaping."""
 import contextlib
+import socket
 
 from lib.command import run
-from lib.discovery import DiscoveryTest
+from lib.discovery import SECONDS, DiscoveryTest
+from lib.node import wait_until
 from lib.vault_servers import Confman
 
 USERS = "auth/userpass/users/"
@@ -42,3 +44,21 @@ class GrantTest(DiscoveryTest):
         before = self.must("GET", "/v1/roles/r")
         self.must("PUT", "/v1/roles/r", before)
         self.assertEqual(self.must("GET", "/v1/roles/r"), before)
+
+
+class TransactionTest(DiscoveryTest):
+    def register(self, *namespaces, **fields):
+        return self.call("POST", "/v1/txn", {"changes": [
+            dict(kind="register", service="web", ns=ns, port=80, ttl_s=0, **fields)
+            for ns in namespaces]})
+
+    def test_a_registration_keeps_check_results_in_an_escaped_namespace(self):
+        application = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        checks = [dict(tcp="%s:%d" % application.getsockname(), interval_s=1)]
+        self.assertEqual(self.register("team:a", checks=checks)[0], 200)
+        wait_until(lambda: self.must("GET", "/v1/services/web?ns=team:a"), SECONDS,
+                   "the check passes")
+        self.assertFalse(self.register("team:a", checks=checks)[1]["services"][0]["changed"])
+
+    def test_two_spellings_of_a_namespace_name_one_instance(self):
+        self.assertIn("this instance is changed twice", str(self.register("Team", "team")))

@@ -348,6 +348,13 @@ class RateTest(DiscoveryTest):
         self.must("PUT", "/v1/quotas/prefix/", {"rate": 1, "burst": 1})
         self.assert_limited("GET", "/v1/drafts")
 
+    def test_a_lookup_by_id_in_a_namespace_that_needs_escaping(self):
+        self.must("PUT", "agent/service/register?ns=team:a", {"Name": "slow", "ID": "one"})
+        self.must("GET", "agent/service/one?ns=team:a")
+        self.must("PUT", "/v1/quotas/prefix/confman/service/team%253Aa/slow/",
+                  {"rate": 1, "burst": 1})
+        self.assert_limited("GET", "agent/service/one?ns=team:a")
+
     def test_keys_that_the_server_derives_from_a_name(self):
         query = {"Name": "q", "Service": {"Service": "web"}}
         path = "query/" + self.must("POST", "query", query)["ID"]

@@ -10,6 +10,7 @@ import pytest
 from lib.fleet import QUICK, SECONDS, Gates, Program, ask, vector
 from lib.libconfman import Driver
 from lib.node import Node, confman_bin, confman_only, free_port, wait_until
+from lib.protocols import b64
 from lib.sink_targets import private_file
 
 QUERY = [dict(query="errors", max=1)]
@@ -227,6 +228,19 @@ class UnitsTest(unittest.TestCase):
 
     def test_a_spring_client_with_many_profiles_counts(self):
         self.call("GET", "/spring/app/%s,a,b,c,d,e,f,g,h" % self.env, who="app; instance=i")
+        self.start(gates=QUERY)
+        self.assertEqual(self.until("held", lambda r: r["wave"] == 1)["clients"]["units"], 1)
+
+    def test_a_client_with_more_configs_than_are_searched_counts(self):
+        # Such a client counts in every rollout, so it needs a server of its own.
+        self.node = self.enterContext(Node(args=self.node.args))
+        self.call("PUT", "/v1/config/app/a?$E", dict(value="old"))
+        for start in range(0, 10000, 125):
+            self.call("POST", "/v3/kv/txn", dict(success=[dict(request_put=dict(
+                key=b64("confman/config/%s/many/%d" % (self.env, i)), value=b64("1")))
+                for i in range(start, start + 125)]))
+        self.call("PUT", "/v1/config/many/last?$E", dict(value="${app/a}"))
+        self.call("GET", "/v1/config?prefix=many/&resolve=true&$E", who="app; instance=many")
         self.start(gates=QUERY)
         self.assertEqual(self.until("held", lambda r: r["wave"] == 1)["clients"]["units"], 1)
 

@@ -2,8 +2,9 @@
 import subprocess
 
 from lib.command import run
-from lib.discovery import SECONDS, DiscoveryTest
+from lib.discovery import SECONDS, DiscoveryTest, b64
 from lib.node import Node
+from lib.seal import make_key
 
 
 class SilentLimitsTest(DiscoveryTest):
@@ -23,6 +24,21 @@ class SilentLimitsTest(DiscoveryTest):
         self.must("POST", "/v1/register", dict(service="web", port=8123, tags=[tag]))
         done = run(self.node.endpoint, self.node.folder, "service", "list", "web", "--tags", tag)
         self.assertIn("8123", done.stdout, done.stderr)
+
+    def test_the_newest_draft_is_listed_after_many_older_keys(self):
+        draft = self.must("POST", "/v1/drafts", {"changes": [{"key": "a", "value": 1}]})["id"]
+        self.put_raw({"confman/draft/%016d/%016d" % (draft - 1, i): {} for i in range(10000)})
+        self.assertEqual([d["id"] for d in self.must("GET", "/v1/drafts")["items"]], [draft])
+
+    def test_a_missing_keyring_is_noticed_after_many_unreadable_secrets(self):
+        self.node.stop()
+        self.node.args += ["--seal-key-file", make_key(self.node.folder)]
+        self.node.start()
+        self.must("PUT", "/v1/secrets/last?namespace=team", {"data": {}})
+        self.put_raw({"confman/secret/team/%d" % i: b"" for i in range(10000)})
+        self.must("POST", "/v3/kv/deleterange", {"key": b64("confman/seal/team")})
+        _, answer = self.call("PUT", "/v1/secrets/new?namespace=team", {"data": {}})
+        self.assertEqual(answer.get("code"), "corrupt")
 
     def test_too_many_log_outputs(self):
         files = ",".join("%s/%d" % (self.node.folder, i) for i in range(17))

@@ -27,6 +27,14 @@ class TranslatedRequestsTest(DiscoveryTest):
                                 metadata=[("dry_run", "true")])
         self.must("GET", "kv/a")
 
+    def test_the_agent_refuses_a_dry_run_of_a_reload(self):
+        agent = Agent("127.0.0.1:%d" % self.node.consul_port)
+        self.addCleanup(agent.close)
+        agent.start().define("web.json", {"service": {"name": "web"}})
+        self.assertEqual(curl("http://127.0.0.1:%d/v1/agent/reload" % agent.port, "-X", "PUT",
+                              "-H", "Dry-Run: true").status, 400)
+        self.assertEqual(agent.must("GET", "agent/services"), {})
+
     def test_the_url_of_mcp_cannot_select_an_environment(self):
         answer = self.must("POST", "/mcp?environment=prod", dict(
             jsonrpc="2.0", id=1, method="tools/call", params=dict(name="list_configs")))

@@ -40,6 +40,16 @@ class VaultFieldsTest(unittest.TestCase):
             ("auth/userpass/login/root", dict(password="pw")), ("auth/token/create", {}))],
             ["", "token"])
 
+    def test_a_staleness_limit_is_refused(self):
+        self.root.write("secret/data/fresh", data={})
+        status, answer = self.root.ask("GET", "secret/data/fresh?max_staleness_ms=1000")
+        self.assertEqual(status, 400)
+        self.assertIn("max_staleness_ms is not offered", answer["errors"][0])
+
+    def test_a_body_with_too_many_values(self):
+        self.refused(self.root, "transit/encrypt/many", "too many bytes or values",
+                     batch_input=[0] * (1 << 18))
+
     def test_null_in_a_metadata_patch(self):
         path = "secret/metadata/nulls"
         full = dict(max_versions=3, cas_required=True, custom_metadata={"a": "b"},
