@@ -320,6 +320,16 @@ static enum err add(struct provisional *p, struct provisional_entry head,
     return e == ERR_CORRUPT ? ERR_BAD_REQUEST : e;
 }
 
+/* True if the instance has a write whose time is only estimated, because it was copied. */
+static bool has_copied_write(struct provisional *p, const struct catalog_key_parts *at)
+{
+    const struct provisional_instance_writes *g = provisional_writes_find_for_instance(p, at);
+    for (size_t i = 0; g && i < g->entries.n; i++)
+        if (!g->entries.items[i]->accepted_here && !g->entries.items[i]->verdict)
+            return true;
+    return false;
+}
+
 enum err provisional_writes_add_write(struct provisional *p, const struct catalog_write *w,
                                       const struct provisional_origin *o)
 {
@@ -339,6 +349,10 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
     struct provisional_entry head = { .accepted_ms = o->accepted_ms,
                                       .stamp = o->stamp,
                                       .accepted_here = true };
+    /* The write was validated against the copies, so it must follow them. A copy that arrived while
+     * the request waited for a quorum can appear newer than the request. */
+    if (has_copied_write(p, &b.place))
+        head.accepted_ms = p->now.clock_ms;
     return add(p, head, &b);
 }
 

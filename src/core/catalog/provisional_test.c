@@ -91,3 +91,45 @@ TEST(provisional_merge_omits_writes_after_its_read_index)
     buf_close(&question);
     arena_close(&arena);
 }
+
+TEST(provisional_write_follows_a_copy_that_arrived_while_it_waited)
+{
+    struct alloc heap;
+    struct buf copy;
+    struct catalog *c[2];
+    struct provisional *p[2];
+    struct catalog_record record = { .name = SPAN("web") };
+    struct catalog_write w = { .op = CATALOG_REGISTER,
+                               .ns = SPAN(CATALOG_NS),
+                               .service = SPAN("web"),
+                               .agent = SPAN("10.0.0.1"),
+                               .id = SPAN("1"),
+                               .record = &record };
+    const struct catalog_key_parts at = { w.ns, w.service, w.agent, w.id };
+    alloc_heap(&heap);
+    buf_open(&copy, &heap);
+    struct kv *kv = kv_open(&heap);
+    for (size_t i = 0; i < 2; i++) {
+        c[i] = catalog_open(&heap);
+        p[i] = provisional_writes_open(c[i], i + 1);
+    }
+    provisional_writes_set_store_and_clocks(p[0], (struct provisional_context){ kv, 100, 100 });
+    EXPECT(provisional_writes_add_write(
+               p[0], &w, &(struct provisional_origin){ .accepted_ms = 100 }) == ERR_OK);
+    provisional_writes_encode_pending(p[0], 0, SIZE_MAX, &copy);
+    /* The copy took 10 ms, which the receiver estimates as 5 ms. */
+    provisional_writes_set_store_and_clocks(p[1], (struct provisional_context){ kv, 110, 110 });
+    EXPECT(provisional_writes_decode_and_add_pending(p[1], buf_all(&copy), 5, false) == ERR_OK);
+    EXPECT(catalog_find_instance_by_key(c[1], &at));
+    w.op = CATALOG_DEREGISTER;
+    w.record = NULL;
+    EXPECT(provisional_writes_add_write(
+               p[1], &w, &(struct provisional_origin){ .accepted_ms = 101 }) == ERR_OK);
+    EXPECT(!catalog_find_instance_by_key(c[1], &at));
+    for (size_t i = 0; i < 2; i++) {
+        provisional_writes_close(p[i]);
+        catalog_close(c[i]);
+    }
+    kv_close(kv);
+    buf_close(&copy);
+}
