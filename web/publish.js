@@ -451,8 +451,9 @@ export function review({
       changes: items.map(changeOf),
     }).catch(refused);
     recheck();
+    const schedule = `/v1/drafts/${id}:schedule?${queryOf({ force: consent.force })}`;
     if (time)
-      await call("POST", `/v1/drafts/${id}:schedule`, { at: time.toISOString() }).catch((e) => {
+      await call("POST", schedule, { at: time.toISOString() }).catch((e) => {
         throw new Error(`Draft ${id} is proposed, but not scheduled. ${e.message}`);
       });
     note(time ? `Draft ${id} is scheduled for ${clock(time)}.` : `Draft ${id} is proposed.`, [

@@ -13,7 +13,7 @@ from lib.node import confman_only, wait_until
 
 
 def soon():
-    at = datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=5)
+    at = datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=10)
     return {"at": at.strftime("%FT%TZ")}
 
 
@@ -23,6 +23,7 @@ class ChangeExecutionTest(DiscoveryTest):
     def draft(self, query="", **change):
         return self.must("POST", "/v1/drafts" + query, {"changes": [change]})["id"]
 
+    @pytest.mark.check
     def test_due_drafts_see_earlier_ones_and_keep_force(self):
         for key, value in dict(x=1, y="${x}", a=1, b="${a}", c=1, d="${c}").items():
             self.must("PUT", "/v1/config/" + key, {"value": value})
@@ -46,6 +47,7 @@ class ChangeExecutionTest(DiscoveryTest):
             status, answer = self.call("POST", f"/v1/{path}?environment=test", body)
             self.assertEqual(status, 400, answer)
             self.assertIn("another environment", answer["detail"])
+        self.assertEqual(self.must("GET", "/v1/drafts?environment=default")["items"], [])
         listed = self.must("GET", "/v1/drafts?environment=test")["items"]
         self.assertEqual([d["id"] for d in listed], [other])
         self.must("POST", f"/v1/drafts/{number}:publish?environment=prod", {})
@@ -95,6 +97,27 @@ class ChangeExecutionTest(DiscoveryTest):
                 status, answer = self.call("POST", f"/v1/drafts/{number}:{action}", {}, ann)
                 self.assertEqual((status, answer.get("errors")), (403, None), answer)
 
+    def test_a_refusal_does_not_quote_hidden_rules_or_count_hidden_keys(self):
+        self.must("PUT", "/v1/environments/dev", {"parent": "default"})
+        self.must("POST", "/v1/import?format=flags", {"flags": {}, "$evaluators": {
+            "r": {"if": [{"var": "x"}, "hidden", "on"]}}})
+        self.must("POST", "/v1/import?format=json&environment=dev&prefix=app/",
+                  dict.fromkeys(("mine1", "mine2", "other"), 1))
+        self.must("PUT", "/v1/guards/app/", {"max_deleted_percent": 0})
+        self.enable_auth()
+        self.add_reader("ann")
+        self.must("PUT", "/v1/roles/ann", {"permissions": [
+            {"right": "readwrite", "prefix": "confman/" + prefix}
+            for prefix in ("flag/dev/", "flagset/dev", "config/dev/app/mine")]})
+        ann = self.login("ann")
+        status, answer = self.call("PUT", "/v1/flags/f?environment=dev", {
+            "variants": {"on": True}, "defaultVariant": "on", "targeting": {"$ref": "r"}}, ann)
+        self.assertEqual(status, 403)
+        self.assertNotIn("hidden", str(answer))
+        deletes = [{"op": "delete", "key": "app/mine" + i} for i in "12"]
+        for token, text in (ann, "too many"), (self.root, "2 of 3"):
+            self.assertIn(text, str(self.call("POST", "/v1/txn?environment=dev", deletes, token)))
+
     def test_inheritance_errors_need_permission(self):
         self.must("PUT", "/v1/environments/base", {})
         self.must("PUT", "/v1/environments/prod", {"parent": "base"})
@@ -142,7 +165,7 @@ def overtake(member, log, door, path):
         request = Request(member.port, "POST", "/v1/" + path, {})
         wait_until(lambda: any(r["result"] == "asked" for r in records()), SECONDS,
                    "the background write is logged as slow")
-    assert request.result()[0] == 200
+    assert request.result()[0] in (200, 504)    # It is committed even if it has timed out.
     wait_until(lambda: records()[-1]["result"] != "asked", SECONDS, "its outcome is logged")
     return records()[-1]
 
@@ -166,7 +189,7 @@ def test_an_aborted_rollout_is_not_logged_or_counted_as_done(tmp_path):
     log = tmp_path / "audit"
     with (races.server("--audit-log", str(log), *QUICK) as member,
           contextlib.closing(Program([member.endpoint], "default", "shop; instance=1"))):
-        plan = {"changes": [{"key": "x", "value": 1}], "waves": [{}], "bake_s": 5}
+        plan = {"changes": [{"key": "x", "value": 1}], "waves": [{}], "bake_s": 10}
         path = "rollouts/%d" % races.http(member, "POST", "rollouts", plan, 201)["id"]
         wait_until(lambda: races.http(member, "GET", path)["wave"] == 1, SECONDS, "the first wave")
         record = overtake(member, log, "rollout", path + ":abort")

@@ -747,19 +747,22 @@ static void check_environment(struct validator *c, struct span key, bool deletes
     add_error(c, e, &(struct config_error){ .message = text });
 }
 
-static void check_prerequisites(struct validator *c, const struct kv_put *put)
+/* Returns false if the put uses a dependency that the caller may not read. */
+static bool check_prerequisites(struct validator *c, const struct kv_put *put)
 {
     struct config_error f;
     /* Skip the final write of a rollout. The prerequisites of its flags were already checked when
      * the rollout started, and again whenever an environment's parent changed. */
     if ((c->consent->rollout && c->consent->accepted) ||
         span_starts(put->key, keys_prefix(KEYS_CONFIG)))
-        return;
+        return true;
     if (!c->prerequisites)
         c->prerequisites =
             flag_prerequisite_acl_checker_open(c->world, c->kv, c->resolving.txn, &c->kept);
-    if (flag_put_uses_unauthorized_prerequisite(c->prerequisites, put, c->arena, &f))
-        add_error(c, ERR_PERMISSION_DENIED, &f);
+    if (!flag_put_uses_unauthorized_prerequisite(c->prerequisites, put, c->arena, &f))
+        return true;
+    add_error(c, ERR_PERMISSION_DENIED, &f);
+    return false;
 }
 
 static void check_variants(struct validator *c, const struct kv_put *put)
@@ -789,10 +792,9 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
     if (c->guards && guard_forbids_schema_change(c->world, c->kv, key, c->arena, &f))
         add_error(c, ERR_PERMISSION_DENIED, &f);
     check_active_rollout(c, op, key);
-    if (!deletes) {
-        check_prerequisites(c, &op->put);
+    /* An error about variants quotes the shared rules, so it must not follow a denial. */
+    if (!deletes && check_prerequisites(c, &op->put))
         check_variants(c, &op->put);
-    }
     if (deletes || span_starts(key, keys_prefix(KEYS_FLAGSET)))
         check_still_referenced(c, key, deletes ? SPAN_NONE : op->put.value);
     if (span_starts(key, keys_prefix(KEYS_SCHEMA)) && !deletes)

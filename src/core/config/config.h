@@ -914,7 +914,7 @@ bool draft_parse_schedule_key(struct span key, int64_t *at_ms, int64_t *id);
 bool draft_key_is_newer(const struct kv_version *a, const struct kv_version *b);
 struct span draft_key(struct arena *arena, int64_t id, const char *suffix);
 bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct draft *out);
-/* True if the draft or one of its changes names the environment, or if `environment` is empty. */
+/* True if one of the draft's changes is in the environment, or if `environment` is empty. */
 bool draft_matches_environment(const struct draft *d, struct span environment);
 /* Finds the requested draft and checks its preconditions. On false, out holds the error. */
 bool draft_find_requested(const struct change_set *c, const struct kv *kv, struct arena *arena,

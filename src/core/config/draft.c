@@ -309,9 +309,13 @@ static void put_record(struct change_set *c, int64_t id, const struct draft *old
 
 bool draft_matches_environment(const struct draft *d, struct span environment)
 {
-    bool matches = !environment.len || span_equal(environment, d->environment);
-    for (uint32_t i = 0; i < d->changes->n && !matches; i++)
-        matches = span_equal(environment, jdoc_get_text(&d->changes->items[i], "environment"));
+    bool matches = !environment.len;
+    for (uint32_t i = 0; i < d->changes->n && !matches; i++) {
+        const struct jdoc *change = &d->changes->items[i];
+        bool is_environment = span_is(jdoc_get_text(change, "kind"), "environment");
+        struct span own = jdoc_get_text(change, is_environment ? "key" : "environment");
+        matches = span_equal(environment, own.len ? own : d->environment);
+    }
     return matches;
 }
 

@@ -679,12 +679,12 @@ static int64_t count_values(const struct guard_count *c, struct impact *m, struc
     return total;
 }
 
-/* The counts of an inheriting environment are shown only to a caller who can list its values. */
+/* The counts are shown only to a caller who can list the guarded values. */
 static const char *format_share(const struct guard_count *c, int64_t total, const struct impact *m,
                                 struct arena *arena)
 {
     struct span key = key_in(c, c->environment, c->name, arena);
-    if (c->inherited && config_authorize_read(m->world, key, kv_prefix_end(key, arena)) != ERR_OK)
+    if (config_authorize_read(m->world, key, kv_prefix_end(key, arena)) != ERR_OK)
         return "too many";
     return arena_format(arena, "%lld of %lld", (long long)c->deleted, (long long)total);
 }

@@ -355,6 +355,8 @@ static enum err error_of(const struct http_answer *a)
 {
     if (a->problem != ERR_OK)
         return a->problem;
+    if (a->status == 413)
+        return ERR_BODY_TOO_LARGE;
     if (a->status == 403)
         return ERR_PERMISSION_DENIED;
     return a->status == 404 ? ERR_NOT_FOUND : ERR_BAD_REQUEST;

@@ -21,6 +21,7 @@ static bool open(struct node *n)
     for (size_t i = 0; i < CONFIG_LIST_BODIES; i++)
         buf_open(&c->list_tags.bodies[i].text, &n->alloc);
     buf_open(&c->scheduler.cursor, &n->alloc);
+    buf_open(&c->scheduler.failure, &n->alloc);
     alloc_heap(&c->flag_alloc);
     c->flags = flagsets_open(&c->flag_alloc, (size_t)n->params.flag_cache_bytes, counts,
                              environment_load_current_ancestry);
@@ -46,6 +47,7 @@ static void close(struct node *n)
     for (size_t i = 0; i < CONFIG_LIST_BODIES; i++)
         buf_close(&c->list_tags.bodies[i].text);
     buf_close(&c->scheduler.cursor);
+    buf_close(&c->scheduler.failure);
     flagsets_close(c->flags);
     CHECK(c->flag_alloc.used == 0);
     schema_cache_close(c->schemas);

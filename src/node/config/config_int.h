@@ -71,7 +71,7 @@ struct draft_scheduler {
     struct buf
         cursor;       /* The key at which the scan for due drafts continues; empty between scans. */
     int64_t retry_ms; /* Earliest time of the next scan. */
-    bool records_failure; /* The pending proposal marks its draft as failed. */
+    struct buf failure; /* Log fields, if the pending proposal marks its draft as failed. */
 };
 
 struct config {

@@ -69,12 +69,15 @@ static void on_replied(struct waiter *waiter, const struct reply *reply)
 {
     struct draft_scheduler *s = (struct draft_scheduler *)waiter;
     struct node *n = s->node;
-    if (reply->err != ERR_OK || !reply->txn.succeeded)
+    if (reply->err != ERR_OK || !reply->txn.succeeded) {
         s->retry_ms = loop_now_ms(n->loop) + DUE_RETRY_MS;
-    else if (s->records_failure)
+    } else if (s->failure.len) {
         n->metrics.drafts_failed++;
-    else
+        slog(SLOG_WARN, "a draft that was scheduled is not published", "%.*s",
+             SPAN_ARG(buf_all(&s->failure)));
+    } else {
         n->metrics.drafts_due++;
+    }
     node_request_loop_iteration(n);
 }
 
@@ -93,13 +96,14 @@ static bool propose_draft(struct node *n, const struct kv_version *due)
         prepare_failure(n, due, why, &r);
     s->waiter.ops = &ops;
     s->node = n;
-    s->records_failure = why != NULL;
-    if (replica_propose(n, &r, &s->waiter, 0) != ERR_OK)
-        return false;
-    audit_log_internal_write(n, &r, "schedule");
+    buf_reset(&s->failure);
     if (why)
-        slog(SLOG_WARN, "a draft that was scheduled is not published", "due=%s why=%s",
-             slog_quote(arena_text(&n->turn, kv_key(due))), slog_quote(why));
+        buf_format(&s->failure, "due=%s why=%s", slog_quote(arena_text(&n->turn, kv_key(due))),
+                   slog_quote(why));
+    if (replica_propose(n, &r, NULL, 0) != ERR_OK)
+        return false;
+    replica_await_last_proposal(n, &s->waiter);
+    audit_log_internal_write(n, &r, "schedule");
     return true;
 }
 

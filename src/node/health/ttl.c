@@ -210,7 +210,7 @@ static bool receiver_is_reachable(struct node *n, const struct catalog_check_tim
            peers_connected(n, h->members[t->via - REGISTRY_VIA_OTHERS].id);
 }
 
-static enum err propose_expiry(struct node *n, const struct catalog_check_timer *t)
+static void propose_expiry(struct node *n, const struct catalog_check_timer *t)
 {
     const struct catalog_instance *i = t->instance;
     struct catalog_write_context x = health_make_catalog_write_context(n, i->agent);
@@ -229,7 +229,8 @@ static enum err propose_expiry(struct node *n, const struct catalog_check_timer 
     enum err e =
         catalog_build_update_check_txn(&x, c->id, CATALOG_CRITICAL, buf_all(&output), false, &txn);
     buf_close(&output);
-    return e == ERR_OK && txn.n_ops ? replica_propose_txn(n, &txn) : e;
+    if (e == ERR_OK && txn.n_ops && replica_propose_txn(n, &txn) == ERR_OK)
+        replica_count_on_commit(n, &n->metrics.heartbeats_missed, 1);
 }
 
 /* True if the leader may mark an overdue TTL check critical at once, without probing the port or
@@ -289,7 +290,7 @@ static void handle_overdue(struct node *n, struct catalog_check_timer *t)
     if (catalog_get_check_status(i, t->at) == CATALOG_CRITICAL) {
         catalog_timer_cancel(d->catalog, t);
     } else if (held >= most || (!held && may_expire_now(n, t))) {
-        n->metrics.heartbeats_missed += propose_expiry(n, t) == ERR_OK;
+        propose_expiry(n, t);
         /* Set a timer to propose the expiry again, in case this proposal is not applied. Each check
          * of an instance gets a different delay, because the checks share one key and simultaneous
          * writes would conflict. */
@@ -317,10 +318,12 @@ void heartbeat_extend_or_expire_ttl_after_probe(struct node *n, struct catalog_c
         t->heard_ms + t->ttl_ms > registry_clock_excluding_stalls_ms(n) ||
         catalog_get_check_status(i, t->at) == CATALOG_CRITICAL)
         return;
-    if (status == CATALOG_PASSING)
-        catalog_timer_postpone(d->catalog, t, registry_clock_excluding_stalls_ms(n) + t->ttl_ms);
-    enum err e = status == CATALOG_PASSING ? postpone_expiry(n, i, t) : propose_expiry(n, t);
-    n->metrics.heartbeats_missed += e == ERR_OK && status != CATALOG_PASSING;
+    if (status != CATALOG_PASSING) {
+        propose_expiry(n, t);
+        return;
+    }
+    catalog_timer_postpone(d->catalog, t, registry_clock_excluding_stalls_ms(n) + t->ttl_ms);
+    enum err e = postpone_expiry(n, i, t);
     if (e != ERR_OK)
         slog(SLOG_DEBUG, "that an instance is silent is not written; it is tried again", "error=%s",
              slog_quote(err_text(e)));

@@ -60,7 +60,8 @@ bool replica_retry_fits_in_write_turn(int64_t attempt_ms);
  * replica_propose. A follower that cannot keep up with the log refuses with ERR_UNHEALTHY. It would
  * otherwise flood the log, because callers retry until they see the transaction applied locally. */
 enum err replica_propose_txn(struct node *n, const struct txn *t) MUST_CHECK;
-/* Adds a waiter to the proposal that has just been accepted without one. */
+/* Adds a waiter to the proposal that has just been accepted without one. Background writes use
+ * this, because overload refuses a proposal with a waiter sooner, as if it came from a client. */
 void replica_await_last_proposal(struct node *n, struct waiter *waiter);
 /* Returns the error that the request would get now, without proposing it. Besides the errors of
  * replica_propose, this may be ERR_QUOTA_EXCEEDED or ERR_CORRUPT_CLUSTER. */

@@ -302,18 +302,19 @@ static void fix_waves(void *context)
     struct request_state *a = context;
     struct call *call = a->call;
     const char *why;
-    if (a->ask->start.needs_small_first_wave &&
-        rollout_first_wave_count_exceeds_half(&a->settled, client_census_get_clients(a->census))) {
-        reject(a, ERR_GUARD_ROLLOUT,
-               "a guard requires a rollout in stages, but the first wave's count is over 50% of "
-               "the connected clients: use a smaller count or a percentage");
-        return;
-    }
     enum err e = rollout_plan_build_waves_from_request(
         &a->settled, client_census_get_clients(a->census),
         rollout_list_region_names(call->node, &call->arena), &call->arena, &why);
     if (e != ERR_OK) {
         reject(a, e, why);
+        return;
+    }
+    if (a->ask->start.needs_small_first_wave &&
+        rollout_first_wave_count_exceeds_half(&a->settled, client_census_get_clients(a->census))) {
+        reject(a, ERR_GUARD_ROLLOUT,
+               "a guard requires a rollout in stages, but the first wave's count is over 50% of "
+               "the guarded environment's clients in this region: use a smaller count or a "
+               "percentage");
         return;
     }
     client_census_close(&a->census);

@@ -154,8 +154,11 @@ void seal_create_first(struct node *n, const struct seal_job *j)
         put_config(n, &t, j);
         e = replica_propose_txn(n, &t);
     }
-    slog(e == ERR_OK ? SLOG_INFO : SLOG_WARN,
-         j->type == SECRET_SEAL_KMS ? "a seal is made, by the KMS"
-                                    : "a seal is made, by the transit",
-         "error=%s", slog_quote(err_text(e)));
+    if (e == ERR_OK)
+        replica_log_on_commit(n, SLOG_INFO,
+                              j->type == SECRET_SEAL_KMS ? "a seal is made, by the KMS"
+                                                         : "a seal is made, by the transit",
+                              "error=%s", slog_quote(err_text(e)));
+    else
+        slog(SLOG_WARN, "cannot create the seal", "error=%s", slog_quote(err_text(e)));
 }

@@ -16,7 +16,7 @@ void vault_fail(struct vault_work *w, int status, const char *text)
 {
     if (w->err != ERR_OK || w->waits)
         return;
-    w->err = ERR_BAD_REQUEST;
+    w->err = status == 413 ? ERR_BODY_TOO_LARGE : ERR_BAD_REQUEST;
     w->err_status = status;
     w->detail = text ? redact_urls_copy(span_text(text), w->arena) : NULL;
 }

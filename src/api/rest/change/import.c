@@ -144,8 +144,8 @@ static enum err read_document(const struct rest_call *call, struct span body, st
     return ERR_OK;
 }
 
-/* Whether all of it may be read; and what is planned is of a state as new as the request. Flags are
- * looked at one by one, for they have no folders; those of a large file when they are judged. */
+/* Plans the read that authorizes the import and brings the state up to date. Flags have no common
+ * prefix, so each is also authorized when the import is planned. */
 static void read_first(struct rest_call *c, struct arena *arena)
 {
     const struct import *m = c->change->import;

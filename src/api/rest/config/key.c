@@ -174,7 +174,7 @@ enum err rest_parse_keys_request(const struct http_request *http, struct arena *
     if (q.page_token.len && (!page_token_read(q.page_token, arena, &c->revision, &c->after) ||
                              !span_starts(c->after, q.prefix)))
         return http_refuse(detail, ERR_BAD_REQUEST,
-                           "page_token is not one that was given out for this list");
+                           "page_token is not one that was given out for this list and revision");
     if (span_starts(q.prefix, SPAN(RESERVED)))
         return http_refuse(detail, ERR_BAD_REQUEST, key_error(q.prefix));
     struct span end = q.prefix.len ? kv_prefix_end(q.prefix, arena) : SPAN("\0");

@@ -23,7 +23,7 @@ enum err rest_parse_configs_request(const struct http_request *http, struct aren
     c->prefix = q.prefix;
     c->limit = q.limit ? q.limit : REST_PAGE_DEFAULT;
     c->revision = q.revision;
-    *detail = "page_token is not one that was given out for this list";
+    *detail = "page_token is not one that was given out for this list and revision";
     return !q.page_token.len || (page_token_read(q.page_token, arena, &c->revision, &c->after) &&
                                  span_starts(c->after, q.prefix))
                ? ERR_OK
