@@ -111,6 +111,8 @@ stage_check() {
     export WERROR=-Werror
     step build_asan $make MODE=asan build/asan/confman build/asan/driver || return
     step build_tools $make build/release/linear build/release/subscribers || return
+    step build_quick $make MODE=quick build/quick/confman || return
+    # The region and browser tests mostly wait, so they come first, beside the builds and analyses.
     {
         priority=10
         step build $make confman libconfman
@@ -118,21 +120,17 @@ stage_check() {
     } &
     builds=$!
     analyses &
-    in_memory step sanitized tests/sanitized.sh asan $pytest \
-        --ignore-glob 'tests/cluster/region_*' --ignore-glob 'tests/server/verb_*'
-    # The browser tests mostly wait, so they run while the optimized server is still being built.
-    step build_quick $make MODE=quick build/quick/confman &&
-        step browser env CONFMAN_BIN=build/quick/confman tests/py -m pytest -q tests/web &
-    browser=$!
-    wait "$builds"
     {
-        step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest tests/cluster/scenarios_test.py \
-            tests/server/client_test.py
-        in_memory step races tests/sanitized.sh tsan $pytest -m races
         in_memory step sanitized_regions tests/sanitized.sh asan $pytest \
             tests/cluster/region_*_test.py tests/server/verb_*_test.py
+        in_memory step sanitized tests/sanitized.sh asan $pytest \
+            --ignore-glob 'tests/cluster/region_*' --ignore-glob 'tests/server/verb_*'
     } &
-    wait "$browser"
+    step browser env CONFMAN_BIN=build/quick/confman tests/py -m pytest -q tests/web
+    wait "$builds"
+    step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest -n 2 tests/cluster/scenarios_test.py \
+        tests/server/client_test.py
+    in_memory step races tests/sanitized.sh tsan $pytest -n 2 -m races
     in_memory step sdk tests/sdk/run.sh
     wait
 }

@@ -8,6 +8,7 @@ from typing import Any
 
 from lib.node import confman_only, wait_until
 from lib.pipelined import pipelined
+from lib.regions import request
 from lib.vault_servers import Client, Confman
 
 POLICY = '''path "secret/data/app" { capabilities = ["read"] }
@@ -40,6 +41,11 @@ class VaultAuditTest(unittest.TestCase):
         new = lines()[self.seen:]
         self.seen += len(new)
         return [tuple(map(json.loads(line).get, fields)) for line in new[:-1]]
+
+    def test_an_oversized_secret_is_logged_as_too_large(self) -> None:
+        request(self.root.port, "POST", "/v1/secret/data/big", {"data": {"a": "x" * 70000}},
+                {"X-Vault-Token": self.root.token})
+        self.assertEqual(self.new_records("result"), [("body_too_large",)])
 
     def test_orphans_belong_to_the_login_that_they_descend_from(self) -> None:
         orphan = self.ci.login("token/create-orphan", display_name="a")
