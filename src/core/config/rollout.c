@@ -334,6 +334,19 @@ static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
     return NULL;
 }
 
+/* Checks the caller's own plan against the minimum requirements of a guard. */
+static bool meets_minimum(struct rollout_start *s, const struct kv *kv, struct arena *arena,
+                          struct change_outcome *out)
+{
+    const struct rollout_plan *p = &s->rollout.plan;
+    const char *why = check_staged(p, s->wave_limits);
+    if (!why && (!p->n_waves || p->waves->count <= 1))
+        return true;
+    struct guard_requirements demands = guard_find_demands(s->set, kv, GUARD_ROLLOUT, arena);
+    s->needs_small_first_wave = demands.over || !may_skip_stages(s->set->world, &demands);
+    return !why || !s->needs_small_first_wave || refuse(out, ERR_GUARD_ROLLOUT, why);
+}
+
 static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct arena *arena,
                           struct change_outcome *out)
 {
@@ -358,14 +371,7 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
         return refuse(out, ERR_LEVEL, NULL);
     if (why)
         return refuse(out, ERR_BAD_REQUEST, why);
-    if (!p->guarded || fixed)
-        return true;
-    why = check_staged(p, s->wave_limits);
-    if (!why && (!p->n_waves || p->waves->count <= 1))
-        return true;
-    struct guard_requirements demands = guard_find_demands(s->set, kv, GUARD_ROLLOUT, arena);
-    s->needs_small_first_wave = demands.over || !may_skip_stages(s->set->world, &demands);
-    return !why || !s->needs_small_first_wave || refuse(out, ERR_GUARD_ROLLOUT, why);
+    return !p->guarded || fixed || meets_minimum(s, kv, arena, out);
 }
 
 static void check_free_slot(const struct config_callbacks *world, struct change_outcome *out)
