@@ -247,9 +247,9 @@ static json_t *repeat_members(const struct change *c, json_t *current)
 
 /* ---- single values ---- */
 
-/* Reapplies the edit `c` to `current`, a concurrently written value of a string that logins must
- * match. The new string replaces `current` if `current` is empty or still the old string. An empty
- * string matches every login, so an edit that empties the string is ignored. */
+/* Merges two concurrent writes of a text field that restricts logins: the edit `c` and the value
+ * `current`. The edit wins if `current` is empty or unchanged. An edit that empties the field never
+ * wins, because that would allow every login. */
 static json_t *repeat_text(const struct change *c, json_t *current)
 {
     bool replaced = !json_string_length(current) || json_equal(current, c->old);

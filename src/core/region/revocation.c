@@ -34,8 +34,8 @@ enum { REGRANTED = 0x80 };
  * revoking region's writer id. A new password hash or a restriction (restriction.h) may follow. */
 struct marker {
     uint8_t space;
-    /* The key, user or role from which access was revoked. Empty if a role was deleted, because
-     * that affects all users. */
+    /* The store key, user or role that the revocation changed. Empty if a role was deleted,
+     * because that affects all users. */
     struct span key;
     uint64_t grant;
     struct span replacement;

@@ -741,7 +741,7 @@ struct rollout_region_report {
     struct span why;
     struct rollout_tracked_processes roster;
     bool silent; /* the region is not responding; set by the node */
-    bool survives_drain; /* the region keeps this report current while it is drained */
+    bool survives_drain; /* the region keeps reporting after `confman region drain` */
     const char *blocked; /* why the region cannot update this report, or NULL; set by the node */
 };
 /* True if the encoded report says that a gate has failed. */

@@ -314,9 +314,9 @@ void secret_rotation_send_missed_notifications(struct subscription *subscription
     int64_t due = running_revision && subscription->known
                       ? search_subscription(&r, subscription, running_revision)->revision
                       : 0;
-    /* `due` is the revision that the client must acknowledge. If no secret has a new version after
-     * `read_revision`, later changes affected only metadata. The client is not notified of those,
-     * so it need not acknowledge them. */
+    /* `due` is the revision that the client must acknowledge. `unseen->revision` is 0 if only the
+     * secrets' metadata has changed since `read_revision`. The client is not notified of such
+     * changes, so it need not acknowledge them. */
     if (unseen && !unseen->revision && due > read_revision)
         due = read_revision;
     if (due)
