@@ -1,5 +1,6 @@
 """A request has the same effect whether it is sent to the home region or forwarded there."""
 import contextlib
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -37,6 +38,47 @@ def test_a_lagging_follower_waits_for_the_revision_of_a_draft():
         answer = request(follower.port, "POST",
                          "/v1/drafts/{id}:publish?revision={revision}".format(**draft))
         assert answer.status == 200, answer
+
+
+def test_a_write_is_validated_against_a_new_mount():
+    with Federation(eu=1, us=1) as regions:
+        eu, us = regions.join()
+        regions.proxy.tell("delay", eu.door.number, us.door.number, 300)
+        assert vault(eu, "sys/mounts/old", type="kv").status == 204
+        assert vault(us, "old/data/a", x="1").status == 204
+
+
+def test_a_write_that_keeps_losing_over_a_slow_link_ends():
+    with Federation(eu=1, us=1) as regions, ThreadPoolExecutor() as pool:
+        eu, us = regions.join()
+        regions.proxy.tell("delay", eu.door.number, us.door.number, 550)
+        write = pool.submit(vault, us, "secret/data/hot", data={"by": "us"})
+        eventually(lambda: put(eu, "hot") and write.done(), "the write ends")
+        assert write.result().status in (200, 429)  # It wins if this process pauses.
+
+
+def test_the_home_refuses_a_credential_that_it_has_revoked():
+    with Federation(eu=1, us=1) as regions:
+        eu, us = regions.join()
+        eu.cli("user", "add", "root:pw")
+        eu.cli("user", "grant-role", "root", "root")
+        eu.do("PUT", "service-accounts/ci", {"roles": ["root"]})
+        key = "Bearer " + eu.do("POST", "service-accounts/ci?action=key", {}).json["key"]
+        regions.settle()
+        for region in eu, us:
+            region.cli("auth", "enable")
+        eu.headers["authorization"], session = login(eu, "root"), login(us, "root")
+        regions.proxy.tell("delay", eu.door.number, us.door.number, 700)
+        writes = [("POST", "service-accounts/ci?action=key", {}), ("PUT", "roles/new", {}),
+                  ("PUT", "config/x", {"value": 1}), ("PUT", "flags/x", {"percentage": 1}),
+                  ("PUT", "secrets/x", {"data": {"a": "1"}})]
+        for token, path, body in ((key, "service-accounts/ci?action=rotate", {"grace_s": 0}),
+                                  (session, "users/root?action=password", {"password": "new"})):
+            us.headers["authorization"] = token
+            us.do("PUT", "config/x", {"value": 0})
+            eu.do("POST", path, body)
+            with ThreadPoolExecutor(len(writes)) as pool:
+                assert list(pool.map(lambda w: us.ask(*w).status, writes)) == [401] * len(writes)
 
 
 @pytest.fixture(scope="module")

@@ -24,19 +24,21 @@ class ChangeExecutionTest(DiscoveryTest):
         return self.must("POST", "/v1/drafts" + query, {"changes": [change]})["id"]
 
     @pytest.mark.check
-    def test_due_drafts_see_earlier_ones_and_keep_force(self):
+    def test_due_drafts_see_earlier_ones_and_keep_their_options(self):
         for key, value in dict(x=1, y="${x}", a=1, b="${a}", c=1, d="${c}").items():
             self.must("PUT", "/v1/config/" + key, {"value": value})
         drafts = [self.draft(key="y", value=2),
-                  *(self.draft("?force=true", op="delete", key=key) for key in "xca")]
+                  *(self.draft("?force=true", op="delete", key=key) for key in "xca"),
+                  self.draft(key="guarded", value=1)]
+        self.must("PUT", "/v1/guards/guarded", {"rollout": True})
         at = soon()
-        for number, query in zip(drafts, ("", "", "", "?force=true"), strict=True):
+        for number, query in zip(drafts, ("", "", "", "?force=true", "?now=true"), strict=True):
             self.must("POST", f"/v1/drafts/{number}:schedule{query}", at)
         wait_until(lambda: not self.must("GET", "/v1/drafts?state=scheduled")["items"], SECONDS,
                    "the drafts are due")
         self.assertEqual([self.must("GET", f"/v1/drafts/{n}")["state"] for n in drafts],
-                         ["published", "published", "failed", "published"])
-        self.assertEqual(self.metric("confman_drafts_due_total"), 3)
+                         ["published", "published", "failed", "published", "published"])
+        self.assertEqual(self.metric("confman_drafts_due_total"), 4)
         self.assertEqual(self.metric("confman_drafts_failed_total"), 1)
 
     def test_a_draft_is_not_applied_to_another_environment_than_the_requested_one(self):
@@ -52,6 +54,11 @@ class ChangeExecutionTest(DiscoveryTest):
         self.assertEqual([d["id"] for d in listed], [other])
         self.must("POST", f"/v1/drafts/{number}:publish?environment=prod", {})
         self.must("POST", f"/v1/drafts/{other}:publish?environment=test", {})
+
+    def test_every_list_accepts_a_consistency_level(self):
+        for path in "drafts", "batches", "rollouts", "users", "secrets", "config", "services":
+            for level, status in ("linearizable", 200), ("serializable", 200), ("strong", 400):
+                self.assertEqual(self.call("GET", f"/v1/{path}?consistency={level}")[0], status)
 
     def test_a_page_token_cannot_contradict_the_revision(self):
         self.put_raw({"a": 1, "b": 1})

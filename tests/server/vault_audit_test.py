@@ -8,7 +8,6 @@ from typing import Any
 
 from lib.node import confman_only, wait_until
 from lib.pipelined import pipelined
-from lib.regions import request
 from lib.vault_servers import Client, Confman
 
 POLICY = '''path "secret/data/app" { capabilities = ["read"] }
@@ -43,9 +42,18 @@ class VaultAuditTest(unittest.TestCase):
         return [tuple(map(json.loads(line).get, fields)) for line in new[:-1]]
 
     def test_an_oversized_secret_is_logged_as_too_large(self) -> None:
-        request(self.root.port, "POST", "/v1/secret/data/big", {"data": {"a": "x" * 70000}},
-                {"X-Vault-Token": self.root.token})
+        self.root.ask("POST", "secret/data/big", {"data": {"a": "x" * 70000}})
         self.assertEqual(self.new_records("result"), [("body_too_large",)])
+
+    def test_destroying_another_roles_secret_id_is_no_success(self) -> None:
+        self.root.approle("other")
+        accessor = self.root.write("auth/approle/role/ci/secret-id")["secret_id_accessor"]
+        self.new_records()
+        for role, status in ("other", 500), ("ci", 204), ("ci", 204):
+            path = "auth/approle/role/%s/secret-id-accessor/destroy" % role
+            self.assertEqual(self.root.ask("POST", path, {"secret_id_accessor": accessor})[0],
+                             status)
+        self.assertEqual(self.new_records("result")[:2], [("bad_request",), ("ok",)])
 
     def test_orphans_belong_to_the_login_that_they_descend_from(self) -> None:
         orphan = self.ci.login("token/create-orphan", display_name="a")

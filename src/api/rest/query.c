@@ -6,7 +6,6 @@ struct query_parser {
     struct rest_call *call;
     struct query *query;
     const char **detail;
-    struct span consistency;
 };
 
 /* ---- query parameters ---- */
@@ -92,8 +91,6 @@ static enum err parse_query_param(void *context, struct span name, struct span v
         q->has_key = true;
     } else if (span_is(name, "environment")) {
         r->call->environment = value;
-    } else if (span_is(name, "consistency")) {
-        r->consistency = value;
     } else if (span_is(name, "change_log")) {
         r->call->why = value;
         if (value.len > CHANGE_LOG_MAX)
@@ -157,11 +154,7 @@ enum err rest_parse_query(const struct http_request *http, struct arena *arena,
         return e;
     if (!environment_name_is_valid(call->environment))
         return http_refuse(r.detail, ERR_BAD_REQUEST, ENVIRONMENT_RULE);
-    bool linearizable = span_is(r.consistency, "linearizable");
-    if (r.consistency.len && !linearizable && !span_is(r.consistency, "serializable"))
-        return http_refuse(r.detail, ERR_BAD_REQUEST,
-                           "consistency must be linearizable or serializable");
-    call->request.serializable = !linearizable;
+    call->request.serializable = true;
     *detail = NULL;
     return ERR_OK;
 }

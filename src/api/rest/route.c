@@ -239,19 +239,30 @@ bool query_remove_param(struct span *query, const char *name, struct arena *aren
     return false;
 }
 
-/* True for a read whose route has no parser for ?consistency=. The parameter must then be removed
- * from the query before the route sees it. */
-static bool has_common_consistency(const struct rest_call *c)
+static bool needs_read_index(const struct rest_call *c)
 {
-    bool flags = c->route == ROUTE_FLAGS || c->route == ROUTE_FLAG ||
-                 c->route == ROUTE_FLAG_EVALUATE || c->route == ROUTE_FLAG_EXPLAIN;
-    return (flags || c->route == ROUTE_EXPORT || c->route == ROUTE_SPRING) && !c->writes &&
-           !c->deletes;
+    return c->consistency >= CONSISTENCY_LINEARIZABLE && c->consistency != CONSISTENCY_BOUNDED;
 }
 
-/* Parses the query parameters that all routes share, and removes them from the query. Some routes
- * parse ?consistency=linearizable and ?consistency=serializable themselves; for those routes, these
- * two stay in the query. */
+/* Parses ?consistency= and removes it from the query. A second value never weakens the first. */
+static enum err extract_consistency(struct span *query, struct arena *arena, struct rest_call *c,
+                                    const char **detail)
+{
+    struct span value;
+    while (query_remove_param(query, "consistency", arena, &value)) {
+        if (needs_read_index(c) &&
+            (span_is(value, "linearizable") || span_is(value, "serializable")))
+            continue;
+        if (needs_read_index(c))
+            return http_refuse(detail, ERR_BAD_REQUEST, "give consistency only once");
+        enum err e = consistency_parse_level(value, c->bounded, &c->consistency);
+        if (e != ERR_OK)
+            return http_refuse(detail, e == ERR_CONSISTENCY ? ERR_BAD_REQUEST : e, err_text(e));
+    }
+    return ERR_OK;
+}
+
+/* Parses the query parameters that all routes share, and removes them from the query. */
 static enum err extract_common_params(struct http_request *http, struct arena *arena,
                                       struct rest_call *out, const char **detail)
 {
@@ -269,22 +280,14 @@ static enum err extract_common_params(struct http_request *http, struct arena *a
         if (!out->consent.now && !span_is(value, "false"))
             return http_refuse(detail, ERR_BAD_REQUEST, "now must be true or false");
     }
-    struct span rest = http->query;
-    if (!query_remove_param(&rest, "consistency", arena, &value))
-        return ERR_OK;
-    if (has_common_consistency(out) ||
-        (!span_is(value, "linearizable") && !span_is(value, "serializable")))
-        http->query = rest;
-    enum err e = consistency_parse_level(value, out->bounded, &out->consistency);
-    *detail = err_text(e);
-    return e == ERR_CONSISTENCY ? ERR_BAD_REQUEST : e;
+    return extract_consistency(&http->query, arena, out, detail);
 }
 
 /* Makes the read linearizable within this region if its consistency level requires that. Besides
  * "linearizable", the levels "session", "home" and "global" do. */
 static void apply_consistency(struct rest_call *c)
 {
-    if (c->consistency < CONSISTENCY_LINEARIZABLE || c->consistency == CONSISTENCY_BOUNDED)
+    if (!needs_read_index(c))
         return;
     c->request.serializable = false;
     if (c->service)

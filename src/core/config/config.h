@@ -899,7 +899,7 @@ struct draft {
     const struct jdoc *earlier_authors; /* the authors of its earlier edits; may be NULL */
     enum draft_state state;
     int64_t at_ms; /* scheduled publication time */
-    bool forced;   /* true if it was scheduled with force=true */
+    bool forced, now; /* the options force=true and now=true, if it was scheduled with them */
     /* The draft's edit number when the draft was scheduled or its rollout began. It is 0 if an
      * older release scheduled the draft or started the rollout. */
     int64_t scheduled_edit;

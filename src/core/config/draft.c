@@ -83,6 +83,7 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
         out->at_ms = jdoc_get_uint(state, "at_ms", 0);
         out->scheduled_edit = jdoc_get_uint(state, "edit", 0);
         out->forced = jdoc_get_bool(state, "force");
+        out->now = jdoc_get_bool(state, "now");
         out->why = jdoc_get_text(state, "why");
         draft_load_rollout(kv, out, arena);
     }
@@ -243,6 +244,8 @@ static void put_state(struct change_set *c, const struct draft *d, enum draft_st
         jsonw_put_number(&w, "edit", kv_version(d->record));
     if (state == DRAFT_SCHEDULED && c->consent->forced)
         jsonw_put_bool(&w, "force", true);
+    if (state == DRAFT_SCHEDULED && c->consent->now)
+        jsonw_put_bool(&w, "now", true);
     jsonw_put_text_if_set(&w, "why", why);
     jsonw_object_end(&w);
     /* A transaction cannot both delete and put the entry of an unchanged schedule. */
@@ -643,7 +646,9 @@ static void check_schedulable(struct change_set *c, const struct kv *kv, struct 
 {
     struct change_set *tried = copy_changed_items(c, kv, arena);
     struct config_callbacks world = *c->world;
-    struct config_write_options consent = { .forced = true, .approvals = c->consent->approvals };
+    struct config_write_options consent = { .forced = true,
+                                            .now = c->consent->now,
+                                            .approvals = c->consent->approvals };
     struct change_outcome out;
     world.rollouts = NULL;
     change_set_build_txn(tried, arena, &out);
@@ -923,6 +928,7 @@ const char *draft_build_publish_due_txn(struct change_set *c, const struct kv *k
         return "it was edited after it was scheduled";
     *author = kv_author(kv, d.state_key);
     c->consent->forced = d.forced;
+    c->consent->now = d.now;
     publish(c, &d, kv, arena);
     if (c->n_faults)
         return c->faults[0].detail;

@@ -103,7 +103,9 @@ static bool propose_draft(struct node *n, const struct kv_version *due)
     if (replica_propose(n, &r, NULL, 0) != ERR_OK)
         return false;
     replica_await_last_proposal(n, &s->waiter);
-    audit_log_internal_write(n, &r, "schedule");
+    static const char *const names[] = { "about_user", "reason" };
+    const struct span values[] = { asker.author, why ? span_text(why) : SPAN_NONE };
+    audit_log_internal_write_with_fields(n, &r, "schedule", names, values, why ? 2 : 0);
     return true;
 }
 

@@ -226,6 +226,15 @@ struct span credential_encode_id_for_revocation_check(struct call *call)
     return arena_take(&call->arena, &bytes);
 }
 
+struct span credential_id_for_forwarding(struct call *call)
+{
+    const struct caller *c = &call->caller;
+    if (call->from->relayed)
+        return call->from->forwarded_credential;
+    bool is_vault_token = !c->basic && span_starts(c->said, SPAN(BEARER_PREFIX));
+    return !c->who || is_vault_token ? SPAN_NONE : credential_encode_id_for_revocation_check(call);
+}
+
 bool credential_id_is_revoked(struct node *n, struct span user, struct span reference,
                               int64_t presented_at_ms)
 {

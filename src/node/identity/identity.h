@@ -73,6 +73,8 @@ struct origin {
     /* The requests were forwarded by another region, which has authenticated the user in
      * `author`. */
     bool relayed;
+    /* Identifies the credential of a forwarded request (credential_id_for_forwarding), or empty. */
+    struct span forwarded_credential;
     bool child; /* The peer is a child process of this member, and acts as the root user. */
     /* True for a public listener that refuses requests until authentication is enabled. */
     bool asks;
@@ -294,6 +296,9 @@ struct span credential_encode_id_for_revocation_check(struct call *call);
  * revocation. */
 bool credential_id_is_revoked(struct node *n, struct span user, struct span reference,
                               int64_t presented_at_ms);
+/* Like credential_encode_id_for_revocation_check, for the check by the home region. Empty for Vault
+ * tokens and certificates, which only the region that accepted them can verify. */
+struct span credential_id_for_forwarding(struct call *call);
 /* While `keep` is true, the leader keeps the revocation records of expired tokens, unless there are
  * too many. They show whether a token was revoked before it expired (credential_id_is_revoked). */
 void revocations_keep_expired(struct node *n, bool keep);

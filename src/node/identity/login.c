@@ -590,6 +590,19 @@ enum err login_check_forwarded_author(struct node *n, const struct request *r)
     return revoked ? ERR_AUTH_TOKEN : ERR_OK;
 }
 
+/* True if the credential of a forwarded request was revoked here, which the forwarding region may
+ * not know yet. Only an up-to-date member of the home region can tell, because any other may lack a
+ * new key or password. A request that has written may have revoked its own credential. */
+static bool forwarded_credential_is_revoked(struct call *call, struct span user)
+{
+    struct node *n = call->node;
+    return call->from && call->from->forwarded_credential.len && !call->proposed &&
+           (call->current || read_barrier_is_unnecessary(n)) &&
+           replica_is_in_config_home_region(n) &&
+           credential_id_is_revoked(n, user, call->from->forwarded_credential,
+                                    loop_wall_ms(n->loop));
+}
+
 static enum err check_author(struct node *n, const struct request *r)
 {
     /* A disabled account's keys are invalid, but it can also have a certificate or a password. */
@@ -630,6 +643,8 @@ enum err login_set_request_author(struct call *call, struct request *r)
     }
     if (!c->who && c->err == ERR_OK)
         r->author = login_connection_user(call);
+    if (forwarded_credential_is_revoked(call, r->author))
+        return ERR_AUTH_TOKEN;
     /* This request cancels a stuck membership change. Without a quorum no read index would arrive,
      * so the credential is not rechecked. */
     if (reconfigure_request_undoes_pending_change(n, r) && read_barrier_is_unnecessary(n))

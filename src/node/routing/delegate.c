@@ -24,6 +24,10 @@
 /* Request header with the reason for the audit log. Older releases ignore it. */
 #define REASON_HEADER "x-confman-reason"
 
+/* The limit on attempts over a link that is too slow for write turns. CALL_ATTEMPTS_MAX attempts
+ * would take minutes, and the write could commit long after its client has given up. */
+enum { SLOW_ATTEMPTS_MAX = 12 };
+
 struct span routing_encode_write_as_command(struct call *call, const struct request *r)
 {
     struct buf b;
@@ -118,6 +122,9 @@ static void on_replicated(struct routing_call_state *x)
         replica_retry_fits_in_write_turn(loop_now_ms(call->node->loop) - x->delegated_ms);
     if (x->answer && !session_can_skip_wait_for_replication(x))
         reply.err = ERR_HOME_SILENT;
+    if (reply.err == ERR_PRECONDITION && !x->fits_in_turn &&
+        call->conflicts + 1 >= SLOW_ATTEMPTS_MAX)
+        reply.err = ERR_TOO_MANY_REQUESTS;
     if (reply.err == ERR_REGION_DELETIONS) {
         routing_reject_call(call, reply.err, "repeat it with confirm_deletions=%zu",
                             x->delegated_deletions);

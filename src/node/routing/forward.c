@@ -19,6 +19,8 @@ enum { HEADERS_MAX = 256 }; /* per request */
  * METHOD_CANCEL sends that ID as its body. */
 #define QUERY_HEADER "x-confman-query"
 #define METHOD_CANCEL "CANCEL"
+/* Identifies the caller's credential, without its secret. Older releases ignore this header. */
+#define CREDENTIAL_HEADER "x-confman-credential"
 
 static void put_header(struct buf *out, struct span name, struct span value)
 {
@@ -44,7 +46,8 @@ static bool is_stripped_header(struct span name)
 {
     static const char *const names[] = {
         "authorization",  "proxy-authorization", "cookie",       "token",     "x-vault-token",
-        "x-consul-token", "confirm_deletions",   SESSION_HEADER, HOPS_HEADER, AUTH_HEADER
+        "x-consul-token", "confirm_deletions",   SESSION_HEADER, HOPS_HEADER, AUTH_HEADER,
+        CREDENTIAL_HEADER
     };
     for (size_t i = 0; i < sizeof(names) / sizeof(*names); i++)
         if (span_is(name, names[i]))
@@ -171,6 +174,8 @@ void forward_http_request_to_target_region(struct routing_call_state *routing,
     /* Put our request ID before the client's headers. The receiver uses the first header of this
      * name, so both regions log the same ID. */
     put_header(&headers, SPAN(REQUEST_ID_HEADER), call_request_id(routing->call));
+    if (user.len && !span_is(r->method, METHOD_COMMAND))
+        put_header(&headers, SPAN(CREDENTIAL_HEADER), credential_id_for_forwarding(routing->call));
     if (routing->blocks) {
         routing->query_id = loop_random();
         put_header(&headers, SPAN(QUERY_HEADER), query_id_of(routing));
@@ -608,6 +613,7 @@ void forward_handle_incoming_request(struct node *n, struct region_caller caller
     snprintf(call->from->peer, sizeof(call->from->peer), "region:%.*s", TEXT(from));
     copy_request(call, r);
     call_take_request_id(call, &call->http);
+    http_header_find(&call->http, CREDENTIAL_HEADER, &call->from->forwarded_credential);
     if (span_is(r->method, METHOD_CONSUL "GET"))
         http_header_find(&call->http, QUERY_HEADER, &in->query_id);
     if (span_is(r->method, METHOD_RESTORE)) {

@@ -251,11 +251,10 @@ static json_t *id_list(struct vault_work *w, const struct role *r)
     return out;
 }
 
-/* Returns the hash of the secret ID with this accessor, or "". For a generated secret ID, the
- * accessor is the first half of the ID's hash, which allows a direct lookup. Custom secret IDs and
- * those from older releases are found by a scan. */
-static const char *find_by_accessor(struct vault_work *w, const struct role *r,
-                                    const char *accessor)
+/* Returns the hash of the generated secret ID with this accessor, or NULL. Such an accessor is the
+ * first half of the hash, which allows a direct lookup. */
+static const char *find_by_hash_prefix(struct vault_work *w, const struct role *r,
+                                       const char *accessor)
 {
     char digits[ACCESSOR_HEX_DIGITS + 1];
     size_t n = 0;
@@ -270,7 +269,27 @@ static const char *find_by_accessor(struct vault_work *w, const struct role *r,
         if (strcmp(jsonr_get_string(id_get(w, r, hash), "secret_id_accessor"), accessor) == 0)
             return hash;
     }
-    return jsonr_get_string(id_list(w, r), accessor);
+    return NULL;
+}
+
+/* Returns the hash of the secret ID with this accessor, or "". Custom secret IDs and those from
+ * older releases are found by a scan. */
+static const char *find_by_accessor(struct vault_work *w, const struct role *r,
+                                    const char *accessor)
+{
+    const char *hash = find_by_hash_prefix(w, r, accessor);
+    return hash ? hash : jsonr_get_string(id_list(w, r), accessor);
+}
+
+static bool any_role_has_accessor(struct vault_work *w, const char *accessor)
+{
+    json_t *names = vault_list_key_names(w, vault_mount_store_key_prefix(w, &w->mount), true);
+    for (size_t i = 0; i < json_array_size(names); i++) {
+        struct role r = load_role(w, vault_get_string_from_array(names, i));
+        if (r.record && find_by_hash_prefix(w, &r, accessor))
+            return true;
+    }
+    return false;
 }
 
 /* Counts the shared keys that the transaction writes, apart from its deletion of the keys under
@@ -582,7 +601,8 @@ bool vault_handle_secret_id_request(struct vault_work *w)
         return VAULT_BAD(w, "missing %s", field);
     const char *hash = by_accessor ? find_by_accessor(w, &r, given) : vault_sha256_hex(w, given);
     json_t *id = id_get(w, &r, hash);
-    if (!id && by_accessor && destroys && w->mount.record)
+    /* Existing clients of the built-in mount rely on being able to destroy a secret ID twice. */
+    if (!id && by_accessor && destroys && (w->mount.record || any_role_has_accessor(w, given)))
         return VAULT_FAIL(w, 500, VAULT_ONE_ERROR(NO_ACCESSOR), given);
     if (!id)
         return !by_accessor || destroys || VAULT_FAIL(w, 404, NO_ACCESSOR, given);

@@ -212,7 +212,8 @@ bool vault_catch_up_for_login(struct vault_work *w)
 static bool respond_without_handler(struct vault_work *w, enum err e)
 {
     /* A write without a route may be meant for a mount that the home region has just created. */
-    bool may_exist = e == ERR_NOT_FOUND && w->request.method >= VAULT_POST &&
+    bool may_exist = (e == ERR_NOT_FOUND || e == ERR_METHOD_NOT_ALLOWED) &&
+                     w->request.method >= VAULT_POST &&
                      !span_starts(span_text(w->request.path), SPAN("sys/"));
     if ((may_exist && !catch_up_with_home(w)) || !vault_count_token_use(w))
         return false;
@@ -244,10 +245,11 @@ static bool dispatch_request(struct vault_work *w)
             : NULL;
     if (authorizes && !vault_authorize(w, given))
         return false;
-    if (!w->in)
-        return VAULT_BAD(w, "%s", why);
+    /* Catch up before refusing the fields, because a new mount can change the route. */
     if (w->err != ERR_OK || (changes_home_data(w) && !catch_up_with_home(w)))
         return false;
+    if (!w->in)
+        return VAULT_BAD(w, "%s", why);
     vault_reset_null_settings(w->route, w->request.method, given, w->in);
     w->judged = true;
     return check_final_slash(w) && handlers[w->route->op](w);

@@ -14,7 +14,7 @@ struct diff_side {
 struct diff_call {
     struct diff_side from, to;
     struct span name; /* a key, or a prefix */
-    bool prefix, key, has_to_environment, linearizable, inherited, flags;
+    bool prefix, key, has_to_environment, inherited, flags;
 };
 
 /* ---- what is asked ---- */
@@ -67,11 +67,6 @@ static enum err take_pair(void *context, struct span name, struct span value)
         *a->detail = "own must be true or false";
         return d->inherited || span_is(value, "true") ? ERR_OK : ERR_BAD_REQUEST;
     }
-    if (span_is(name, "consistency")) {
-        d->linearizable = span_is(value, "linearizable");
-        *a->detail = "consistency must be linearizable or serializable";
-        return d->linearizable || span_is(value, "serializable") ? ERR_OK : ERR_BAD_REQUEST;
-    }
     *a->detail = "unknown query parameter; known are: key prefix environment to_environment from "
                  "to own kind consistency";
     return ERR_BAD_REQUEST;
@@ -111,7 +106,7 @@ enum err rest_parse_diff_request(const struct http_request *http, struct arena *
     if (*detail)
         return ERR_BAD_REQUEST;
     c->request.type = REQUEST_TXN;
-    c->request.serializable = !d->linearizable;
+    c->request.serializable = true;
     return ERR_OK;
 }
 

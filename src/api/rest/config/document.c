@@ -65,10 +65,10 @@ static enum err parse_parameter(void *context, struct span name, struct span val
     } else if (span_is(name, "wait_ms")) {
         *p->detail = "wait_ms must be a number from 0 to 600000";
         valid = query_parse_int(value, 0, DOCUMENT_WAIT_MAX_MS, &c->document->wait_ms) == ERR_OK;
-    } else { /* only "consistency" is valid here; rest_parse_request has parsed it */
+    } else {
         *p->detail = "unknown query parameter; known are: prefix environment format wait_ms "
                      "consistency max_staleness_ms";
-        valid = span_is(name, "consistency");
+        valid = false;
     }
     if (valid)
         *p->detail = "a percent escape in the query is not valid";

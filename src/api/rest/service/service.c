@@ -377,10 +377,6 @@ static enum err parse_query_param(void *context, struct span name, struct span v
         return query_parse_bool(value, &a->counts);
     } else if (span_is(name, "service") && a->verb == SERVICE_TARGETS) {
         a->name = value;
-    } else if (span_is(name, "consistency")) {
-        *r->detail = "consistency must be linearizable or serializable";
-        a->linearizable = span_is(value, "linearizable");
-        return a->linearizable || span_is(value, "serializable") ? ERR_OK : ERR_BAD_REQUEST;
     } else {
         *r->detail = a->verb == SERVICE_INSTANCES
                          ? "unknown query parameter; known are: ns tag health consistency region"
