@@ -320,14 +320,21 @@ static enum err add(struct provisional *p, struct provisional_entry head,
     return e == ERR_CORRUPT ? ERR_BAD_REQUEST : e;
 }
 
-/* True if the instance has a write whose time is only estimated, because it was copied. */
-static bool has_copied_write(struct provisional *p, const struct catalog_key_parts *at)
+/* Returns the time by which a new write is ordered. Normally that is its arrival. But the time of a
+ * write that was copied from another member is only an estimate. If the two are too close to tell
+ * apart, the new write follows the copy, because it was validated against it. */
+static int64_t time_after_close_copies(struct provisional *p, const struct catalog_key_parts *at,
+                                       int64_t arrived_ms)
 {
     const struct provisional_instance_writes *g = provisional_writes_find_for_instance(p, at);
-    for (size_t i = 0; g && i < g->entries.n; i++)
-        if (!g->entries.items[i]->accepted_here && !g->entries.items[i]->verdict)
-            return true;
-    return false;
+    int64_t ms = arrived_ms;
+    for (size_t i = 0; g && i < g->entries.n; i++) {
+        const struct provisional_entry *e = g->entries.items[i];
+        int64_t latest_ms = e->accepted_ms + e->uncertainty_ms;
+        if (e->accepted_ms - e->uncertainty_ms <= arrived_ms && latest_ms > ms)
+            ms = latest_ms < p->now.clock_ms ? latest_ms : p->now.clock_ms;
+    }
+    return ms;
 }
 
 enum err provisional_writes_add_write(struct provisional *p, const struct catalog_write *w,
@@ -346,13 +353,10 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
      * may end a maintenance that is active now, or start one. */
     if (w->op == CATALOG_REGISTER)
         b.write.on |= (i && i->own == CATALOG_MAINTENANCE) || (w->anew && w->text.len);
-    struct provisional_entry head = { .accepted_ms = o->accepted_ms,
+    struct provisional_entry head = { .accepted_ms =
+                                          time_after_close_copies(p, &b.place, o->accepted_ms),
                                       .stamp = o->stamp,
                                       .accepted_here = true };
-    /* The write was validated against the copies, so it must follow them. A copy that arrived while
-     * the request waited for a quorum can appear newer than the request. */
-    if (has_copied_write(p, &b.place))
-        head.accepted_ms = p->now.clock_ms;
     return add(p, head, &b);
 }
 

@@ -123,6 +123,7 @@ uint64_t provisional_writes_encode_pending(const struct provisional *p, uint64_t
 enum err provisional_writes_decode_and_add_pending(struct provisional *p, struct span in,
                                                    int64_t since_ms, bool estimated)
 {
+    enum { JITTER_MS = 20 }; /* Allows for rounding, and for slower copies by other members. */
     struct decoder t = { .rest = in };
     enum err e = ERR_OK;
     while (t.rest.len && e == ERR_OK) {
@@ -135,6 +136,7 @@ enum err provisional_writes_decode_and_add_pending(struct provisional *p, struct
         if (t.bad || age > CATALOG_AGE_MS_MAX)
             return ERR_CORRUPT;
         head.accepted_ms = p->now.clock_ms - since_ms - (int64_t)age;
+        head.uncertainty_ms = estimated ? 0 : since_ms + JITTER_MS;
         e = provisional_writes_add_encoded_write(p, head, body);
         arena_reset(&p->scratch);
     }

@@ -35,6 +35,7 @@ struct provisional_entry {
     uint16_t failures;
     /* True if an earlier batch of merges found that another member has committed this write. */
     bool merged;
+    int64_t uncertainty_ms; /* for a copy from another member, the possible error of accepted_ms */
     bool accepted_here; /* false for a copy from another member or from the journal file */
     bool replaces_checks; /* true if the write removes every check that it does not name */
     uint8_t n_checks;
