@@ -68,6 +68,8 @@ def test_the_home_refuses_a_credential_that_it_has_revoked():
         for region in eu, us:
             region.cli("auth", "enable")
         eu.headers["authorization"], session = login(eu, "root"), login(us, "root")
+        key = "Bearer " + us.do("POST", "service-accounts/ci?action=rotate", {"grace_s": 0},
+                                authorization=key).json["key"]  # A key may revoke itself.
         regions.proxy.tell("delay", eu.door.number, us.door.number, 700)
         writes = [("POST", "service-accounts/ci?action=key", {}), ("PUT", "roles/new", {}),
                   ("PUT", "config/x", {"value": 1}), ("PUT", "flags/x", {"percentage": 1}),

@@ -592,11 +592,11 @@ enum err login_check_forwarded_author(struct node *n, const struct request *r)
 
 /* True if the credential of a forwarded request was revoked here, which the forwarding region may
  * not know yet. Only an up-to-date member of the home region can tell, because any other may lack a
- * new key or password. A request that has written may have revoked its own credential. */
+ * new key or password. */
 static bool forwarded_credential_is_revoked(struct call *call, struct span user)
 {
     struct node *n = call->node;
-    return call->from && call->from->forwarded_credential.len && !call->proposed &&
+    return call->from && call->from->forwarded_credential.len &&
            (call->current || read_barrier_is_unnecessary(n)) &&
            replica_is_in_config_home_region(n) &&
            credential_id_is_revoked(n, user, call->from->forwarded_credential,
@@ -618,20 +618,25 @@ bool login_user_is_blocked(struct node *n, struct span user)
     return auth_enabled(n->machine.auth) && check_author(n, &r) != ERR_OK;
 }
 
+/* With auth disabled, a request has an author only if the connection already supplies one. */
+static enum err set_author_without_auth(struct call *call, struct request *r)
+{
+    struct node *n = call->node;
+    r->author = buf_all(&call->from->author);
+    bool required = call->from->asks || cluster_lacks_required_auth(n);
+    if (!required || r->type == REQUEST_AUTH_STATUS || r->type == REQUEST_HEALTH)
+        return ERR_OK;
+    /* A member without its complete state may not know yet that authentication is enabled. */
+    return cluster_can_serve_reads(n) ? ERR_OPEN_ADDRESS : ERR_UNHEALTHY;
+}
+
 enum err login_set_request_author(struct call *call, struct request *r)
 {
     struct node *n = call->node;
     struct caller *c = &call->caller;
     r->auth_revision = 0;
-    /* With auth disabled, a request has an author only if the connection already supplies one. */
-    if (!auth_enabled(n->machine.auth)) {
-        r->author = buf_all(&call->from->author);
-        bool required = call->from->asks || cluster_lacks_required_auth(n);
-        if (!required || r->type == REQUEST_AUTH_STATUS || r->type == REQUEST_HEALTH)
-            return ERR_OK;
-        /* A member without its complete state may not know yet that authentication is enabled. */
-        return cluster_can_serve_reads(n) ? ERR_OPEN_ADDRESS : ERR_UNHEALTHY;
-    }
+    if (!auth_enabled(n->machine.auth))
+        return set_author_without_auth(call, r);
     reauthenticate(call);
     r->author = c->who ? principal_name(c->who) : SPAN_NONE;
     if (c->err == ERR_OK && !login_user_is_unchanged(call, r->author))
