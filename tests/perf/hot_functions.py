@@ -11,7 +11,7 @@ import subprocess
 from lib.discovery import Request
 from lib.node import ROOT, Node
 
-LOADS = (["range", "--linearizable"], ["put"], ["http", "--path", "/v1/config/a"],
+LOADS = (["range", "--linearizable"], ["put"], ["txn-else"], ["http", "--path", "/v1/config/a"],
          ["http", "--path", "/ofrep/v1/evaluate/flags/a", "--method", "POST",
           "--body", '{"context":{"targetingKey":"u#"}}'])
 HEAD = """/* Places the functions that frequent requests run on few pages, which saves misses of the
