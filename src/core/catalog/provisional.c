@@ -321,8 +321,8 @@ static enum err add(struct provisional *p, struct provisional_entry head,
 }
 
 /* Returns the time by which a new write is ordered. Normally that is its arrival. But the time of a
- * write that was copied from another member is only an estimate. If the two are too close to tell
- * apart, the new write follows the copy, because it was validated against it. */
+ * write that was copied from another member is only an estimate. If the two are too close to be
+ * ordered, the new write follows the copy, because it was validated against it. */
 static int64_t time_after_close_copies(struct provisional *p, const struct catalog_key_parts *at,
                                        int64_t arrived_ms)
 {

@@ -591,7 +591,7 @@ enum err login_check_forwarded_author(struct node *n, const struct request *r)
 }
 
 /* True if the credential of a forwarded request was revoked here, which the forwarding region may
- * not know yet. Only an up-to-date member of the home region can tell, because any other may lack a
+ * not know yet. Only an up-to-date member of the home region can check this: any other may lack a
  * new key or password. */
 static bool forwarded_credential_is_revoked(struct call *call, struct span user)
 {
