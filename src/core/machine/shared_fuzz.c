@@ -56,9 +56,10 @@ static void command(struct side *s, uint8_t kind, struct buf *b)
     apply(s, (struct request){ .type = REQUEST_REGION, .region = c });
 }
 
-static void propose(void *side, const struct region_command *c)
+static bool propose(void *side, const struct region_command *c)
 {
     region_command_encode(c, &((struct side *)side)->log);
+    return true;
 }
 
 static void send_request(void *side, struct span region, struct span question)

@@ -36,6 +36,7 @@ struct comparison {
     bool repair, voids;
     bool source_is_wrong; /* the region that we repair from lacks an entry that it should have */
     bool asks_for_repair;
+    bool refused; /* a proposal was refused, so the comparison must start again */
     int64_t began_ms;
     uint64_t jumps, entries;
     struct arena arena;
@@ -73,11 +74,14 @@ static uint64_t key_hash(const struct region_sync *y, const struct region_entry 
 }
 
 /* Proposes an anti-entropy command. `replaced` is an entry for the key that the command replaces or
- * removes, or NULL. */
+ * removes, or NULL. Nothing follows a refused command, which may have been meant to save the value
+ * that the next one overwrites. */
 static void propose_for(struct region_sync *y, const struct region_entry *replaced, uint8_t kind,
                         uint64_t number, struct span bytes)
 {
-    region_sync_propose_raft_command(
+    if (y->comparison->refused)
+        return;
+    y->comparison->refused = !region_sync_propose_raft_command(
         y,
         (struct region_command){ .kind = kind,
                                  .flag = replaced && region_value_is_from_stale_backup(y, replaced),
@@ -631,6 +635,8 @@ bool anti_entropy_client_continue_comparing_with_peer(struct region_sync *sync)
     enum progress progress = !still_valid(sync, c) ? FAILED
                              : x->waits            ? WAITING
                                                    : phases[c->phase](sync, c);
+    if (c->refused)
+        progress = FAILED;
     if (progress == DONE)
         finish(sync, c);
     if (progress == FAILED && x->peer)

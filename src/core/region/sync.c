@@ -54,10 +54,10 @@ void region_sync_close(struct region_sync *sync)
 
 /* ---- commands ---- */
 
-void region_sync_propose_raft_command(struct region_sync *sync, struct region_command c)
+bool region_sync_propose_raft_command(struct region_sync *sync, struct region_command c)
 {
     sync->pending++;
-    sync->io.propose(sync->io.context, &c);
+    return sync->io.propose(sync->io.context, &c);
 }
 
 void region_sync_on_proposal_finished(struct region_sync *sync)

@@ -18,8 +18,9 @@ struct region_io {
     void *context;
     /* Appends a command to the log, in order. The node must call region_sync_on_proposal_finished
      * for each command, unless it loses leadership. At most REGION_SYNC_WINDOW commands are in
-     * flight, and they carry at most the data of one anti-entropy reply. */
-    void (*propose)(void *context, const struct region_command *c);
+     * flight, and they carry at most the data of one anti-entropy reply. Returns false if the
+     * command was refused at once. */
+    bool (*propose)(void *context, const struct region_command *c);
     /* Sends an anti-entropy request to another region. The member of that region to which we are
      * connected passes the request to anti_entropy_server_on_request. */
     void (*ask)(void *context, struct span region, struct span request);

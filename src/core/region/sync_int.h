@@ -188,7 +188,7 @@ struct region_sync {
 
 /* ---- sync.c ---- */
 
-void region_sync_propose_raft_command(struct region_sync *sync, struct region_command c);
+bool region_sync_propose_raft_command(struct region_sync *sync, struct region_command c);
 struct buf *sync_get_scratch_buffer(struct region_sync *sync); /* clears and returns sync->bytes */
 /* Proposes a change of the region table, at most once per SYNC_RETRY_MS. */
 void sync_propose_region_table_change(struct region_sync *sync, struct region_change c);

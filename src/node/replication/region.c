@@ -73,10 +73,12 @@ static void sync_replied(struct waiter *t, const struct reply *reply)
     region_schedule_replication_timer(r, 0);
 }
 
-static void sync_propose(void *context, const struct region_command *c)
+static bool sync_propose(void *context, const struct region_command *c)
 {
     struct replication *r = context;
-    r->sync_refused += region_propose_command(r, c, &r->sync_proposer.waiter) != ERR_OK;
+    bool accepted = region_propose_command(r, c, &r->sync_proposer.waiter) == ERR_OK;
+    r->sync_refused += !accepted;
+    return accepted;
 }
 
 static void sync_send_request(void *context, struct span region, struct span question)

@@ -839,6 +839,21 @@ static void repair_reaches_a_wrong_value(void)
     HOLDS(shown(B, "r/k") == w);
 }
 
+static void repair_repeats_a_refused_proposal(void)
+{
+    federate(2);
+    int w = put(A, "r/k");
+    settle();
+    stored(B, "r/k")->value[0] = '?';
+    world.sites[B].refuses_next_repair = true;
+    world.branched = true;
+    uint64_t groups = state_table(site_state(B))->n_groups;
+    uint64_t before = region_sync_status(world.sites[B].sync).repairs;
+    region_sync_schedule_repair(world.sites[B].sync, SPAN_NONE);
+    UNTIL(region_sync_status(world.sites[B].sync).repairs >= before + groups);
+    HOLDS(!world.sites[B].refuses_next_repair && shown(B, "r/k") == w);
+}
+
 static void repair_reaches_a_missing_key(void)
 {
     struct kv *kv = world.sites[B].machine.kv;
@@ -925,6 +940,7 @@ const struct directed directed_repair[] = {
     CASE(restamp_keeps_the_order_of_writes),
     CASE(restamp_survives_a_new_leader),
     CASE(repair_reaches_a_wrong_value),
+    CASE(repair_repeats_a_refused_proposal),
     CASE(deletion_meets_a_lagging_source),
     CASE(repair_reaches_a_missing_key),
     CASE(repair_reaches_a_wrong_type),

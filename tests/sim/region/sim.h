@@ -98,7 +98,8 @@ struct site {
     uint64_t cluster, jumps;
     int64_t skew_ms, member_skew_ms;
     int source;
-    bool alive;
+    int refused; /* refused proposals that `sync` still counts as pending */
+    bool alive, refuses_next_repair;
 };
 
 struct link {

@@ -218,9 +218,16 @@ static int index_of(const void *site)
     return (int)((const struct site *)site - world.sites);
 }
 
-static void io_propose(void *site, const struct region_command *c)
+static bool io_propose(void *site, const struct region_command *c)
 {
+    struct site *s = site;
+    if (s->refuses_next_repair && c->kind == REGION_DO_REPAIR) {
+        s->refuses_next_repair = false;
+        s->refused++;
+        return false;
+    }
     append(index_of(site), *c, true);
+    return true;
 }
 
 static void io_ask(void *site, struct span region, struct span question)
@@ -284,6 +291,8 @@ void site_tick(int i)
     struct site *s = &world.sites[i];
     struct buf answer;
     commit(i, world.jitter && !pick(3) ? (size_t)pick(3) : SIZE_MAX);
+    for (; s->refused; s->refused--)
+        region_sync_on_proposal_finished(s->sync);
     size_t before = s->log.list.n - s->log.at;
     while (region_sync_run_leader_tasks(s->sync, world.now_ms, site_wall_ms(i)))
         ;
