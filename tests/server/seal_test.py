@@ -135,7 +135,10 @@ class TwoTest(unittest.TestCase):
         node = self.node
         self.assertEqual(node.state()["transit_key_version"], 1)
         self.root.secrets.transit.rotate_key(name=KEY)
+        exported = node.cli("seal", "export").strip()
+        node.cli("seal", "import", exported)
         self.assertIn("version 2 of its key", node.cli("seal", "rewrap"))
+        self.assertIn("outdated", node.cli("seal", "import", exported, code=1))
         node.kill()
         node.start()
         node.opens()

@@ -214,6 +214,14 @@ static bool delete_unused_roots(struct node *n, struct txn *t)
     return true;
 }
 
+/* A rewrap keeps the seal's ID, so an older export can hold a ciphertext that the key service no
+ * longer decrypts. A sealed member accepts any settings, because they may repair its own. */
+static bool would_replace_settings_in_use(struct node *n, struct span imported)
+{
+    const struct kv_version *stored = secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG));
+    return stored && seal_is_unsealed(n) && !span_equal(kv_value(stored), imported);
+}
+
 enum err seal_import_settings(struct call *call, struct span text, const char **detail)
 {
     struct node *n = call->node;
@@ -222,7 +230,8 @@ enum err seal_import_settings(struct call *call, struct span text, const char **
     struct buf b;
     buf_open(&b, &n->alloc);
     bool decoded = base64_decode_standard_or_url(text, &b);
-    if (secret_seal_read(arena_take(&n->turn, &b), &config) != ERR_OK || !decoded) {
+    struct span imported = arena_take(&n->turn, &b);
+    if (secret_seal_read(imported, &config) != ERR_OK || !decoded) {
         *detail = "config must be the text that confman seal export prints";
         return ERR_BAD_REQUEST;
     }
@@ -231,6 +240,11 @@ enum err seal_import_settings(struct call *call, struct span text, const char **
     if (!same && (secrets_cluster_is_federated(n) || !delete_unused_roots(n, &t))) {
         *detail = "this cluster has encryption keys under another seal, or is a region already: "
                   "import the seal into an empty cluster, before confman region add";
+        return ERR_SEAL_THERE;
+    }
+    if (same && would_replace_settings_in_use(n, imported)) {
+        *detail = "this cluster already uses this seal with other settings, which work; the export "
+                  "may be outdated. Use confman seal rewrap to update the settings";
         return ERR_SEAL_THERE;
     }
     txn_require_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL));
