@@ -121,6 +121,14 @@ class ChangeExecutionTest(DiscoveryTest):
             "variants": {"on": True}, "defaultVariant": "on", "targeting": {"$ref": "r"}}, ann)
         self.assertEqual(status, 403)
         self.assertNotIn("hidden", str(answer))
+        rules = "/v1/import?format=flags&environment=dev"
+        self.must("POST", rules, {"$evaluators": {"r": {"if": [True, "on"]}}, "flags": {"f": {
+            "variants": {"on": True}, "defaultVariant": "on", "targeting": {"$ref": "r"}}}})
+        for token, quoted in (ann, False), (self.root, True):
+            status, answer = self.call("POST", rules, {
+                "flags": {}, "$evaluators": {"other": {"if": [True, "on"]}}}, token)
+            self.assertGreaterEqual(status, 400)
+            self.assertEqual("hidden" in str(answer), quoted, answer)
         deletes = [{"op": "delete", "key": "app/mine" + i} for i in "12"]
         for token, text in (ann, "too many"), (self.root, "2 of 3"):
             self.assertIn(text, str(self.call("POST", "/v1/txn?environment=dev", deletes, token)))

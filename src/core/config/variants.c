@@ -16,6 +16,7 @@ struct rule_scope {
     size_t n_levels;
     struct {
         struct fval rules;
+        struct span key;
         const struct shared_rules *index;
         uint64_t *seen_in; /* for each rule, the last search that visited it */
     } levels[ENVIRONMENT_LEVELS_MAX];
@@ -38,6 +39,7 @@ struct search {
     /* The flag's variants. They are kept in a struct shared_rules only because that type offers
      * lookup by name. */
     const struct shared_rules *variants;
+    bool hidden; /* `missing` comes from a shared rule that the caller may not read */
 };
 
 /* Returns the named field of a JSON object. Returns a JSON null if the text is not an object or
@@ -72,8 +74,8 @@ static void scope_load(struct variant_checker *c, struct rule_scope *s, struct s
     for (size_t i = 0; i < s->n_levels; i++) {
         struct fval *rules = &s->levels[i].rules;
         *rules = (struct fval){ .type = FVAL_NULL };
-        if (lookup(c->kv, s->txn,
-                   flag_build_store_key(KEYS_FLAGSET, chain[i], SPAN_NONE, &s->arena), &text))
+        s->levels[i].key = flag_build_store_key(KEYS_FLAGSET, chain[i], SPAN_NONE, &s->arena);
+        if (lookup(c->kv, s->txn, s->levels[i].key, &text))
             *rules = field_of(text, "$evaluators", &s->arena);
         c->work += text.len;
         s->levels[i].index = shared_rules_open(rules, &s->arena);
@@ -106,7 +108,10 @@ static bool search_shared(struct search *s, struct span name, bool truthy, int d
             return false;
         s->scope->levels[i].seen_in[at] = c->searches;
         c->work += m->raw.len / 16;
-        return search_rule(s, &m->value, truthy, depth);
+        if (!search_rule(s, &m->value, truthy, depth))
+            return false;
+        s->hidden |= !config_caller_may_read(c->world, s->scope->levels[i].key);
+        return true;
     }
     return false;
 }
@@ -166,6 +171,7 @@ struct verdict {
     const struct fval *targeting;
     /* The undefined variant's name; valid until the rule_scope is used again. */
     struct span missing;
+    bool hidden;
 };
 
 static bool is_broken(struct variant_checker *c, struct rule_scope *scope, struct span environment,
@@ -179,10 +185,13 @@ static bool is_broken(struct variant_checker *c, struct rule_scope *scope, struc
     out->targeting = fval_find(&all, SPAN("targeting"));
     if (!variants || !out->targeting)
         return false;
-    struct search s = { c, scope, environment, SPAN_NONE, shared_rules_open(variants, arena) };
+    struct search s = {
+        c, scope, environment, SPAN_NONE, shared_rules_open(variants, arena), false
+    };
     c->searches++;
     bool broken = search_rule(&s, out->targeting, false, 0);
     out->missing = s.missing;
+    out->hidden = s.hidden;
     return broken;
 }
 
@@ -208,7 +217,7 @@ static bool becomes_broken(struct variant_checker *c, struct span environment, s
     struct span stored;
     if (!is_broken(c, &c->after, environment, definition, arena, &now))
         return false;
-    *missing = utf8_truncate(now.missing, FLAG_WHY_MAX);
+    *missing = now.hidden ? SPAN("(not readable)") : utf8_truncate(now.missing, FLAG_WHY_MAX);
     return !find_definition(c->kv, NULL, environment, name, arena, &stored) ||
            !is_broken(c, &c->before, environment, stored, arena, &old) ||
            !fval_same(old.targeting, now.targeting) || !span_equal(old.missing, now.missing);
@@ -245,7 +254,6 @@ static bool inherits(const struct variant_checker *c, struct span heir, struct s
 static bool breaks_flag(struct variant_checker *c, struct span written, const struct kv_version *v,
                         struct arena *scratch, struct arena *arena, struct config_error *out)
 {
-    struct request read = { .type = REQUEST_RANGE, .range = { .key = kv_key(v) } };
     struct span environment, name, definition, missing;
     enum reference_kind kind;
     c->work += 16 + kv_value(v).len;
@@ -259,7 +267,7 @@ static bool breaks_flag(struct variant_checker *c, struct span written, const st
     if (!find_definition(c->kv, c->after.txn, environment, name, scratch, &definition) ||
         !becomes_broken(c, environment, name, definition, scratch, &missing))
         return false;
-    if (config_authorize(c->world, &read) != ERR_OK) {
+    if (!config_caller_may_read(c->world, kv_key(v))) {
         environment = written;
         name = SPAN("(not readable)");
     }
