@@ -7,6 +7,7 @@
  * since the probe. */
 #include "base/check.h"
 #include "node/health/health_int.h"
+#include "node/replica/on_commit.h"
 
 enum {
     PROBERS_US = 2000,         /* time budget per loop iteration */
@@ -305,19 +306,21 @@ static void move_from(struct node *n, const struct catalog_agent *a, struct span
 {
     struct catalog_write_context x = health_make_catalog_write_context(n, a);
     struct txn t;
+    bool proposed = a->itself;
     enum err e = a->itself ? catalog_build_move_instance_txn(&x, a->itself, to, &t) : ERR_OK;
     if (a->itself && e == ERR_OK)
         e = replica_propose_txn(n, &t);
     for (uint32_t i = 0; i < a->instances.n && i < PROBERS_MOVES_MAX && e == ERR_OK; i++) {
         if (!a->instances.items[i]->record)
             continue;
+        proposed = true;
         e = catalog_build_move_instance_txn(&x, a->instances.items[i], to, &t);
         if (e == ERR_OK)
             e = replica_propose_txn(n, &t);
     }
-    slog(SLOG_INFO, "a member has another address: services of its host move there",
-         "from=%.*s to=%.*s", (int)a->text.len, (const char *)a->text.data, (int)to.len,
-         (const char *)to.data);
+    if (e == ERR_OK && proposed)
+        replica_log_on_commit(n, SLOG_INFO, "moved services to a member's new address",
+                              "from=%.*s to=%.*s", SPAN_ARG(a->text), SPAN_ARG(to));
 }
 
 /* True if no cluster member has the address `a`. When a member changes its address, the instances
