@@ -517,9 +517,10 @@ static void on_replied(struct call *call, const struct reply *reply)
          * changes again. Do it at once, because the leader may be briefly delaying competing writes
          * for this retry (node/replica/write_turn.h). */
         x->told = false;
-        if (x->lost_starts < UINT8_MAX)
-            x->lost_starts++;
-        (void)store(x);
+        if (++x->lost_starts < CALL_ATTEMPTS_MAX)
+            (void)store(x);
+        else
+            refuse(x, ERR_TOO_MANY_REQUESTS, NULL);
     } else if (!reply->txn.succeeded && !x->revision) {
         /* Another batch was created with the same ID, so start over with a new one. */
         begin_store(x);
