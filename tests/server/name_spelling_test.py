@@ -4,7 +4,7 @@ import socket
 
 from lib.command import run
 from lib.discovery import SECONDS, DiscoveryTest
-from lib.node import wait_until
+from lib.node import confman_only, wait_until
 from lib.vault_servers import Confman
 
 USERS = "auth/userpass/users/"
@@ -13,6 +13,7 @@ path "auth/userpass/users/Admin*" { capabilities = ["deny"] }
 path "auth/userpass/users/Bob" { capabilities = ["read", "delete"] }"""
 
 
+@confman_only
 def test_a_vault_rule_with_capitals_restricts_access():
     with contextlib.closing(Confman()) as root:
         root.write("sys/policies/acl/desk", policy=POLICY)
