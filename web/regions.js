@@ -338,7 +338,7 @@ function deletionsLast(conflicts) {
  * it if it was restored, and stay in review if it was not.
  * @param {any[]} writes */
 async function restoreAll(writes) {
-  /** @type {Map<string, boolean>} */
+  /** @type {Map<string, {stamp?: string} | false>} */
   const restored = new Map();
   let done = 0;
   for (const c of deletionsLast(writes)) {
@@ -346,8 +346,8 @@ async function restoreAll(writes) {
     if (c.kind !== "key" || earlier === false) continue;
     try {
       const force = Boolean(earlier) && !c.may_undo_revocation;
-      await call("POST", `/v1/conflicts/${c.id}:restore?region=*&force=${force}`, {});
-      restored.set(c.key, true);
+      const query = queryOf({ region: "*", force, unchanged_since: earlier?.stamp });
+      restored.set(c.key, await call("POST", `/v1/conflicts/${c.id}:restore?${query}`, {}));
       done++;
     } catch (/** @type {any} */ e) {
       if (e.status !== 409 && e.status !== 412) throw e;

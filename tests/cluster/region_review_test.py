@@ -60,6 +60,31 @@ class TwoHomes(Readable):
             self.us.cli("region", "home", "confman/", "us", "--force")
             yield
 
+    def test_a_series_of_restores_keeps_a_write_that_came_between(self):
+        with self.two_homes():
+            for value in range(4):
+                self.eu.do("PUT", "config/series", {"value": value})
+            self.us.do("PUT", "config/series", {"value": "won"})
+        first, second, third, _ = (f"conflicts/{c['id']}:restore?region=*"
+                                   for c in conflicts(self.us, "confman/config/default/series"))
+        stamp = self.eu.do("POST", first).json["stamp"]
+        stamp = self.us.do("POST", f"{second}&force=true&unchanged_since={stamp}").json["stamp"]
+        for method, body in ("PUT", {"value": "live"}), ("DELETE", None):
+            self.us.do(method, "config/series", body)
+            for region in self.eu, self.us:
+                refused = region.ask("POST", f"{third}&force=true&unchanged_since={stamp}")
+                self.assertEqual(refused.status, 412)
+
+    def test_a_page_of_conflicts_ends_at_one_that_matches(self):
+        with self.two_homes():
+            for region in self.eu, self.us:
+                for key in "paged/a", "other", "paged/b", "last":
+                    region.do("PUT", "config/" + key, {"value": region.name})
+        query = "conflicts?prefix=confman/config/default/paged/&limit="
+        whole = self.us.get(query + "2")
+        self.assertNotIn("next_page_token", whole)
+        self.assertEqual(self.us.get(query + "1")["next_page_token"], whole["items"][1]["id"])
+
     def test_mounts_and_keys_are_deleted_outside_the_home(self):
         eu, us = self.eu, self.us
         self.assertEqual(vault(eu, "sys/mounts/gone", type="kv-v2").status, 204)

@@ -239,21 +239,16 @@ bool query_remove_param(struct span *query, const char *name, struct arena *aren
     return false;
 }
 
-static bool needs_read_index(const struct rest_call *c)
-{
-    return c->consistency >= CONSISTENCY_LINEARIZABLE && c->consistency != CONSISTENCY_BOUNDED;
-}
-
 /* Parses ?consistency= and removes it from the query. A second value never weakens the first. */
 static enum err extract_consistency(struct span *query, struct arena *arena, struct rest_call *c,
                                     const char **detail)
 {
     struct span value;
     while (query_remove_param(query, "consistency", arena, &value)) {
-        if (needs_read_index(c) &&
+        if (consistency_needs_read_index(c->consistency) &&
             (span_is(value, "linearizable") || span_is(value, "serializable")))
             continue;
-        if (needs_read_index(c))
+        if (consistency_needs_read_index(c->consistency))
             return http_refuse(detail, ERR_BAD_REQUEST, "give consistency only once");
         enum err e = consistency_parse_level(value, c->bounded, &c->consistency);
         if (e != ERR_OK)
@@ -287,7 +282,7 @@ static enum err extract_common_params(struct http_request *http, struct arena *a
  * "linearizable", the levels "session", "home" and "global" do. */
 static void apply_consistency(struct rest_call *c)
 {
-    if (!needs_read_index(c))
+    if (!consistency_needs_read_index(c->consistency))
         return;
     c->request.serializable = false;
     if (c->service)

@@ -136,33 +136,45 @@ int cli_print_conflicts_lost_if_region_fails(const struct options *o,
     return status;
 }
 
-/* Resolves a write conflict in all regions, by restoring the losing write or discarding it. Sets
- * *incomplete if a region did not respond, because that region may still list the conflict. */
-static int resolve_conflict(const struct options *o, const json_t *c, bool restore,
-                            bool *incomplete)
+/* Sends a request about a conflict to all regions, and closes `path`. Sets *incomplete if a region did not
+ * respond, because that region may still list the conflict. Returns the answer, or NULL on failure. */
+static json_t *resolve_conflict(const struct options *o, const char *method, struct buf *path,
+                                bool *incomplete)
 {
-    struct buf path;
     json_t *answer;
-    buf_open(&path, &cli_heap);
-    buf_text(&path, "/v1/conflicts/");
-    path_add(&path, jsonr_get_string(c, "id"), "");
-    buf_text(&path, restore ? ":restore" : "");
-    path_query(&path, "region", "*");
-    path_query(&path, "force", restore && option_flag_if_declared(o, "force") ? "true" : NULL);
-    int status = door_read(o, restore ? "POST" : "DELETE", &path, SPAN_NONE, &answer);
+    path_query(path, "region", "*");
+    int status = door_read(o, method, path, SPAN_NONE, &answer);
     if (!*incomplete)
         region_warn_about_unreachable_regions(answer);
     *incomplete |= json_array_size(json_object_get(answer, "unreachable")) > 0;
+    buf_close(path);
+    if (status)
+        json_decref(answer);
+    return status ? NULL : answer;
+}
+
+static void open_conflict_path(struct buf *path, const json_t *c)
+{
+    buf_open(path, &cli_heap);
+    buf_text(path, "/v1/conflicts/");
+    path_add(path, jsonr_get_string(c, "id"), "");
+}
+
+static bool discard_write(const struct options *o, const json_t *c, bool *incomplete)
+{
+    struct buf path;
+    open_conflict_path(&path, c);
+    json_t *answer = resolve_conflict(o, "DELETE", &path, incomplete);
+    bool done = answer;
     json_decref(answer);
-    buf_close(&path);
-    return status;
+    return done;
 }
 
 /* Restores the losing write of the conflict `c`. Returns true on success.
  *
- * One key can have several conflicts, so `outcomes` records whether each key's last restore
- * succeeded. After a success, `c` may overwrite the restored value. After a failure, `c` is
- * skipped. */
+ * One key can have several conflicts, so `outcomes` has the answer to each key's last restore, or
+ * false if that failed. After a success, `c` may overwrite the restored value, but not a later
+ * write. After a failure, `c` is skipped. */
 static bool restore_write(const struct options *o, const json_t *c, json_t *outcomes,
                           bool *incomplete)
 {
@@ -177,15 +189,23 @@ static bool restore_write(const struct options *o, const json_t *c, json_t *outc
         return false;
     const json_t *earlier =
         json_object_getn(outcomes, json_string_value(key), json_string_length(key));
+    if (json_is_false(earlier))
+        return false;
     if (jsonr_get_bool(c, "recreated"))
-        return json_is_true(earlier) && resolve_conflict(o, c, false, incomplete) == 0;
-    struct options again = *o;
-    if (json_is_true(earlier) && !jsonr_get_bool(c, "may_undo_revocation"))
-        option_set(&again, "force", "true");
-    bool done = !json_is_false(earlier) && resolve_conflict(&again, c, true, incomplete) == 0;
+        return earlier && discard_write(o, c, incomplete);
+    struct buf path;
+    open_conflict_path(&path, c);
+    buf_text(&path, ":restore");
+    if (option_flag(o, "force")) {
+        path_query(&path, "force", "true");
+    } else if (earlier && !jsonr_get_bool(c, "may_undo_revocation")) {
+        path_query(&path, "force", "true");
+        path_query(&path, "unchanged_since", json_string_value(json_object_get(earlier, "stamp")));
+    }
+    json_t *answer = resolve_conflict(o, "POST", &path, incomplete);
     json_object_setn_new(outcomes, json_string_value(key), json_string_length(key),
-                         json_boolean(done));
-    return done;
+                         answer ? answer : json_false());
+    return answer;
 }
 
 /* True if two conflicts come from the same write. Their IDs then differ only after the last
@@ -301,8 +321,7 @@ static int review(const struct options *o, bool restore)
     }
     for (size_t i = 0; !status && i < all; i++) {
         const json_t *c = json_array_get(found, i);
-        if (restore ? restore_write(o, c, outcomes, &incomplete)
-                    : resolve_conflict(o, c, false, &incomplete) == 0)
+        if (restore ? restore_write(o, c, outcomes, &incomplete) : discard_write(o, c, &incomplete))
             continue;
         fprintf(stderr, "left for review: %s\n",
                 terminal_escape_single_line(jsonr_get_string(c, "key")));

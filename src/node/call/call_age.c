@@ -52,9 +52,8 @@ enum err call_parse_consistency(struct call *call, const struct http_request *he
 
 bool call_consistency_needs_read_index(const struct call *call)
 {
-    int level = call->rest && call->rest->consistency > call->consistency ? call->rest->consistency
-                                                                          : call->consistency;
-    return level >= CONSISTENCY_LINEARIZABLE && level != CONSISTENCY_BOUNDED;
+    return consistency_needs_read_index(call->consistency) ||
+           (call->rest && consistency_needs_read_index(call->rest->consistency));
 }
 
 bool call_watch_resume_token_is_from_other_region(const struct call *call, struct span token_region)

@@ -21,6 +21,7 @@ struct conflict {
     struct work work;
     struct span name; /* store key of the conflict record */
     struct region_conflict of;
+    struct span stamp; /* the HLC of the restoring write in decimal, if it has one */
 };
 
 static struct span name_of(struct call *call, struct span id)
@@ -268,6 +269,8 @@ static void on_discarded(struct call_request *request, const struct reply *reply
     struct jsonw *w = json_response_begin(request->call, &a);
     jsonw_put_text(w, "key", c->of.key);
     jsonw_put_number(w, "revision", reply->revision);
+    if (c->stamp.len)
+        jsonw_put_text(w, "stamp", c->stamp);
     respond(request->call, &a);
 }
 
@@ -310,14 +313,30 @@ static void refuse_superseded(struct call *call)
     call_refuse_http(call, ERR_PRECONDITION, why);
 }
 
+/* True if a client has replaced or deleted the value since the stamp in ?unchanged_since=. The
+ * server's own writes, such as a re-encryption, do not count. */
+static bool changed_since_earlier_restore(const struct call *call, struct span key)
+{
+    const struct machine *m = &call->node->machine;
+    uint64_t since = (uint64_t)call->rest->regions->unchanged_since;
+    struct region_key_metadata now = region_get_key_replication_metadata(m->region, key);
+    struct span author = now.version ? kv_author(m->kv, now.version) : SPAN_NONE;
+    return since && now.hlc > since && !takes_operations(m->regions, key) &&
+           !span_is(author, "server") && !span_starts(author, SPAN("server for "));
+}
+
 static void on_restored(struct call *call, const struct reply *reply)
 {
+    struct conflict *c = (struct conflict *)call->work;
+    uint64_t hlc = region_get_key_replication_metadata(call->node->machine.region, c->of.key).hlc;
+    if (hlc)
+        c->stamp = arena_format_span(&call->arena, "%llu", (unsigned long long)hlc);
     if (reply->err != ERR_OK)
         call_end(call, reply->err);
     else if (!reply->txn.succeeded)
         refuse_superseded(call);
     else
-        discard(call, (struct conflict *)call->work);
+        discard(call, c);
 }
 
 static const struct work_ops restoring = { .replied = on_restored };
@@ -328,8 +347,13 @@ static void on_restored_at_home(struct routing_call_state *x)
         forward_send_response_to_client(x);
         return;
     }
+    struct conflict *c = (struct conflict *)x->call->work;
+    struct jdoc *body;
+    struct jdoc_fault fault;
+    if (jdoc_read(x->answer->body, &x->call->arena, &body, &fault) == ERR_OK)
+        c->stamp = arena_copy(&x->call->arena, jdoc_get_text(body, "stamp"));
     x->answerer = SPAN_NONE;
-    discard(x->call, (struct conflict *)x->call->work);
+    discard(x->call, c);
 }
 
 /* True if restoring `lost`, the secret as written by the losing side of a conflict, would discard a
@@ -627,6 +651,9 @@ static void restore(struct call *call, const struct region_conflict *c)
         call_refuse_http(call, ERR_PRECONDITION, refusal);
     } else if (!call->rest->regions->force && !winner_is_current(m, c)) {
         refuse_superseded(call);
+    } else if (changed_since_earlier_restore(call, c->key)) {
+        call_refuse_http(call, ERR_PRECONDITION,
+                         "the key has changed since its earlier conflict was restored");
     } else if (objection) {
         call_refuse_http(call, ERR_PRECONDITION, objection);
     } else {

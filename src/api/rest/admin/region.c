@@ -149,6 +149,9 @@ static enum err parse_action_param(const struct request_parser *r, struct span n
     if (span_is(name, "wait_ms") && a->verb >= REGIONS_ADD)
         return parse_number(r, value, REGIONS_WAIT_MAX_MS, &a->wait_ms,
                             "wait_ms must be 1 to 600000");
+    if (span_is(name, "unchanged_since") && a->verb == REGIONS_RESTORE)
+        return parse_number(r, value, INT64_MAX, &a->unchanged_since,
+                            "unchanged_since must be the stamp that an earlier restore returned");
     if (span_is(name, "dry_run") && a->verb == REGIONS_ADD) {
         *r->detail = "dry_run must be true or false";
         return query_parse_bool(value, &a->dry_run);

@@ -59,6 +59,7 @@ struct region_rest_request {
     struct span webhook;          /* conflict webhook URL; used by REGIONS_SHARE */
     struct span address, service; /* used by REGIONS_EXPLAIN */
     bool force, dry_run;
+    int64_t unchanged_since; /* for REGIONS_RESTORE, the HLC of an earlier restore, or 0 */
     int64_t limit, wait_ms, drill_s;
     struct span after; /* when listing conflicts, the id at which the page starts */
     /* When listing conflicts, the resolution policy to preview. For POLICY_HOME, the `name` field
@@ -78,6 +79,11 @@ enum consistency {
     CONSISTENCY_HOME,
     CONSISTENCY_GLOBAL,
 };
+
+static inline bool consistency_needs_read_index(enum consistency level)
+{
+    return level >= CONSISTENCY_LINEARIZABLE && level != CONSISTENCY_BOUNDED;
+}
 
 /* Parses a consistency level, ignoring case. The level "bounded" requires that the request has
  * max_staleness_ms. Returns ERR_CONSISTENCY on failure. */
