@@ -70,6 +70,44 @@ void schema_wrong(struct compiling *c, const struct jdoc *at, const char *format
                                               .message = arena_take(r->arena, &message) };
 }
 
+/* ---- indexes of resources and anchors ---- */
+
+struct resource_index {
+    struct uri_parts base;
+    struct tree anchors; /* by name */
+};
+
+struct index_entry {
+    struct tree_node node;
+    struct span name;
+    void *value;
+};
+
+static int compare_entry(const void *name, const struct tree_node *node)
+{
+    return span_compare(*(const struct span *)name, ((const struct index_entry *)node)->name);
+}
+
+static const struct tree_type by_name = { .compare = compare_entry };
+
+static void *index_get(const struct tree *index, struct span name)
+{
+    struct index_entry *entry = (struct index_entry *)tree_find(index, &name);
+    return entry ? entry->value : NULL;
+}
+
+/* Adds an entry and returns NULL, or returns the existing value if the name already has one. */
+static void *index_add(struct compiling *c, struct tree *index, struct span name, void *value)
+{
+    void *old = index_get(index, name);
+    if (!old) {
+        struct index_entry *entry = ARENA_NEW(&c->scratch, struct index_entry);
+        *entry = (struct index_entry){ .name = name, .value = value };
+        tree_insert(index, &name, &entry->node);
+    }
+    return old;
+}
+
 /* ---- finding schemas ---- */
 
 static bool applies(const struct keyword_info *k, const struct resource *r)
@@ -98,25 +136,23 @@ static const struct jdoc *text_member(struct compiling *c, const struct jdoc *v,
 static void add_anchor(struct compiling *c, struct node *node, struct span name, bool dynamic)
 {
     struct anchor *a = ARENA_NEW(&c->schema->arena, struct anchor);
-    for (struct anchor *old = node->resource->anchors; old; old = old->next)
-        if (span_equal(old->name, name) && old->node != node)
-            schema_wrong(c, node->value, "the anchor \"%.*s\" stands twice in this schema",
-                         (int)(name.len < 100 ? name.len : 100), (const char *)name.data);
+    struct anchor *old = index_add(c, &node->resource->index->anchors, name, a);
+    if (old && old->node == node)
+        old->dynamic = old->dynamic || dynamic;
+    else if (old)
+        schema_wrong(c, node->value, "the anchor \"%.*s\" stands twice in this schema",
+                     (int)(name.len < 100 ? name.len : 100), (const char *)name.data);
     *a = (struct anchor){ name, dynamic, node, node->resource->anchors };
     node->resource->anchors = a;
-}
-
-static struct resource *resource_at(struct compiling *c, struct span uri)
-{
-    for (size_t i = 0; i < c->schema->resources.n; i++)
-        if (span_equal(c->schema->resources.items[i].uri, uri))
-            return c->schema->resources.items[i].resource;
-    return NULL;
 }
 
 static void add_address(struct compiling *c, struct span uri, struct resource *r)
 {
     struct address a = { uri, r };
+    r->index = ARENA_NEW(&c->scratch, struct resource_index);
+    *r->index = (struct resource_index){ uri_split(uri), { .type = &by_name } };
+    if (index_add(c, &c->resources, uri, r))
+        schema_wrong(c, r->root, "two schemas have the same $id");
     VEC_PUSH(&c->schema->resources, &c->schema->memory.alloc, a);
 }
 
@@ -162,7 +198,7 @@ static bool take_meta(struct compiling *c, struct span uri, struct resource *r)
     given = jdoc_is(of, JDOC_STRING) ? of->text : SPAN_NONE;
     if (!meta_draft(given, &r->draft))
         return false;
-    r->vocabularies = vocabularies_of(meta);
+    r->vocabularies = (uint8_t)vocabularies_of(meta);
     return true;
 }
 
@@ -187,10 +223,14 @@ static struct resource *add_resource(struct compiling *c, struct jdoc *v, struct
                             .draft = around ? around->draft : c->options->draft,
                             .vocabularies = around ? around->vocabularies : VOCABULARY_USUAL };
     take_draft(c, v, r);
-    if (resource_at(c, uri))
-        schema_wrong(c, v, "two schemas have the same $id");
     add_address(c, uri, r);
     return r;
+}
+
+/* RFC 3986 4.4. Such a reference needs no comparison of URIs, which can be long. */
+static bool is_same_document(struct span reference)
+{
+    return !reference.len || reference.data[0] == '#';
 }
 
 /* $id (of draft 04: id): another base, or an anchor. */
@@ -207,8 +247,8 @@ static void take_id(struct compiling *c, struct jdoc *v, struct node *node)
     const struct jdoc *id = text_member(c, v, own.draft == DRAFT_04 ? "id" : "$id");
     if (!id)
         return;
-    struct uri uri = uri_resolve(r->uri, id->text, &c->schema->arena);
-    bool alone = id->text.len && id->text.data[0] == '#';
+    struct uri uri = uri_resolve(&r->index->base, id->text, &c->schema->arena);
+    bool alone = is_same_document(id->text);
     if (uri.fragment.len && !old)
         schema_wrong(c, id, "$id may not have a fragment: $anchor is for that");
     if (!alone && !span_equal(uri.whole, r->uri))
@@ -323,28 +363,19 @@ static struct resource *resource_around(struct compiling *c, const struct jdoc *
     return otherwise;
 }
 
-static struct anchor *anchor_of(const struct resource *r, struct span name)
-{
-    struct anchor *found = NULL;
-    for (struct anchor *a = r->anchors; a; a = a->next)
-        if (span_equal(a->name, name) && (!found || a->dynamic))
-            found = a;
-    return found;
-}
-
-struct node *schema_follow(struct compiling *c, const struct resource *from, struct span reference,
+struct node *schema_follow(struct compiling *c, struct resource *from, struct span reference,
                            struct span *anchor)
 {
     struct arena *arena = &c->schema->arena;
-    struct uri uri = uri_resolve(from->uri, reference, arena);
-    struct resource *r = resource_at(c, uri.whole);
+    struct uri uri = uri_resolve(&from->index->base, reference, arena);
+    struct resource *r = is_same_document(reference) ? from : index_get(&c->resources, uri.whole);
     *anchor = SPAN_NONE;
     if (!r)
         r = load(c, uri.whole);
     if (!r)
         return NULL;
     if (uri.fragment.len && uri.fragment.data[0] != '/') {
-        const struct anchor *a = anchor_of(r, uri.fragment);
+        const struct anchor *a = index_get(&r->index->anchors, uri.fragment);
         *anchor = a && a->dynamic ? a->name : SPAN_NONE;
         return a ? a->node : NULL;
     }
@@ -381,7 +412,10 @@ enum err schema_compile(struct span text, const struct schema_options *options, 
     struct compiling c = {
         .schema = s, .options = options, .report = report, .patterns = pattern_context(&memory)
     };
+    c.resources.type = &by_name;
+    arena_open(&c.scratch, alloc);
     enum err e = compile(&c, text);
+    arena_close(&c.scratch);
     if (e != ERR_OK) {
         schema_free(s);
         s = NULL;

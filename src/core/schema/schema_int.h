@@ -2,6 +2,7 @@
 #pragma once
 #define PCRE2_CODE_UNIT_WIDTH 8
 #include <pcre2.h>
+#include "base/tree.h"
 #include "base/vec.h"
 #include "core/schema/schema.h"
 
@@ -63,9 +64,10 @@ struct resource {
     struct span uri; /* absolute, without a fragment; may be empty for the first */
     struct jdoc *root;
     enum schema_draft draft;
-    unsigned vocabularies;
+    uint8_t vocabularies;
     bool recursive; /* $recursiveAnchor (2019-09) */
     struct anchor *anchors;
+    struct resource_index *index; /* Valid only during compilation. */
 };
 
 struct rule {
@@ -121,6 +123,8 @@ struct compiling {
     const struct schema_options *options;
     struct schema_report *report;
     pcre2_general_context *patterns;
+    struct arena scratch;  /* Holds the indexes, which do not count toward SCHEMA_MEMORY_MAX. */
+    struct tree resources; /* by URI */
     enum err err;
 };
 
@@ -129,7 +133,7 @@ __attribute__((format(printf, 3, 4))) void schema_wrong(struct compiling *c, con
                                                         const char *format, ...);
 /* The schema that a reference leads to; NULL: nowhere. *anchor: by that dynamic anchor, or
  * empty. */
-struct node *schema_follow(struct compiling *c, const struct resource *from, struct span reference,
+struct node *schema_follow(struct compiling *c, struct resource *from, struct span reference,
                            struct span *anchor);
 /* KEYWORD_COUNT: it is none of this resource's draft and vocabularies. */
 enum keyword schema_keyword(struct span name, const struct resource *r);
@@ -148,7 +152,13 @@ struct uri {
     struct span whole;    /* without the fragment */
     struct span fragment; /* decoded of percent signs */
 };
-struct uri uri_resolve(struct span base, struct span reference, struct arena *arena);
+struct uri_parts {
+    struct span whole, scheme, authority, path, query;
+    bool has_authority, has_query;
+};
+struct uri_parts uri_split(struct span s);
+/* The base must be empty or the result of an earlier call, which has removed its dot segments. */
+struct uri uri_resolve(const struct uri_parts *base, struct span reference, struct arena *arena);
 
 /* ---- patterns ---- */
 struct pattern_memory {

@@ -1,4 +1,5 @@
 #include "core/schema/schema.h"
+#include "base/format.h"
 #include "base/test.h"
 
 /* What the JSON Schema Test Suite (tests/schema) does not ask: errors, bounds, exact numbers. */
@@ -281,5 +282,52 @@ TEST(schema_formats_when_asked)
     v.text = SPAN("1.2.3.4");
     EXPECT(schema_validate(s, &v, &report) == ERR_OK);
     schema_free(s);
+    EXPECT(all_back());
+}
+
+/* Returns `times` copies of a text, in which each @ is replaced by the number of the copy. */
+static const char *repeat(const char *text, int times)
+{
+    struct buf b;
+    buf_open(&b, &heap);
+    for (int i = 0; i < times; i++)
+        for (const char *c = text; *c; c++)
+            if (*c == '@')
+                buf_format(&b, "%d", i);
+            else
+                buf_u8(&b, (uint8_t)*c);
+    return arena_take_text(&arena, &b);
+}
+
+/* This test would take minutes if each reference parsed or compared its whole base URI. */
+TEST(schema_references_with_a_long_base)
+{
+    static const char *const references[] = { "#", "#a", "/x", "../x", "//h/x", "s://h/x" };
+    open_arena();
+    for (size_t i = 0; i < sizeof(references) / sizeof(references[0]); i++) {
+        const char *item = arena_format(&arena, "{\"$ref\":\"%s\"},", references[i]);
+        const char *schema = arena_format(
+            &arena,
+            "{\"$id\":\"s://h/%s/\",\"allOf\":[%s{\"$id\":\"/x\",\"type\":\"array\"},"
+            "{\"$id\":\"99\",\"$anchor\":\"a\",\"type\":\"array\",\"prefixItems\":[%strue]}]}",
+            repeat("a", 100000), repeat("{\"$id\":\"@\"},", 30), repeat(item, 7000));
+        EXPECT(ask(schema, "[[]]") == ERR_OK);
+        EXPECT(ask(schema, "[1]") == ERR_SCHEMA_VIOLATED);
+    }
+    EXPECT(all_back());
+}
+
+TEST(schema_duplicates_among_many_anchors_and_ids)
+{
+    open_arena();
+    const char *anchors = repeat("{\"$anchor\":\"a@\",\"$ref\":\"#z\"},", 7000);
+    const char *ids = repeat("{\"$id\":\"a@\",\"$ref\":\"z\"},", 7000);
+    EXPECT(ask(arena_format(&arena, "{\"allOf\":[%s{\"$anchor\":\"z\"},{\"$anchor\":\"a7\"}]}",
+                            anchors),
+               "1") == ERR_SCHEMA_INVALID);
+    EXPECT(report.n == 1 && error_is(0, "/allOf/7001", ""));
+    EXPECT(ask(arena_format(&arena, "{\"allOf\":[%s{\"$id\":\"z\"},{\"$id\":\"a7\"}]}", ids),
+               "1") == ERR_SCHEMA_INVALID);
+    EXPECT(report.n == 1 && error_is(0, "/allOf/7001", ""));
     EXPECT(all_back());
 }

@@ -3,11 +3,6 @@
 #include "base/check.h"
 #include "base/text.h"
 
-struct parts {
-    struct span scheme, authority, path, query;
-    bool has_authority, has_query;
-};
-
 static struct span until(struct span *s, const char *ends)
 {
     size_t n = 0;
@@ -24,9 +19,9 @@ static bool is_letter(uint8_t c)
 }
 
 /* Without the fragment. NUL ends nothing here: strchr finds it, so it ends every part. */
-static struct parts split(struct span s)
+struct uri_parts uri_split(struct span s)
 {
-    struct parts p = { 0 };
+    struct uri_parts p = { .whole = s };
     size_t n = 0;
     while (n < s.len && (is_letter(s.data[n]) ||
                          (n && (s.data[n] == '+' || s.data[n] == '-' || s.data[n] == '.' ||
@@ -48,10 +43,17 @@ static struct parts split(struct span s)
     return p;
 }
 
-/* RFC 3986 5.2.4, into out. */
-static void remove_dots(struct span path, struct buf *out)
+/* Returns the part of a path before its last slash, which is empty if there is no slash. */
+static struct span parent_of(struct span path)
 {
-    size_t start = out->len;
+    const uint8_t *slash = path.len ? memrchr(path.data, '/', path.len) : NULL;
+    return span_of(path.data, slash ? (size_t)(slash - path.data) : 0);
+}
+
+/* Applies RFC 3986 5.2.4 to *prefix followed by path. The result is *prefix followed by out. The
+ * prefix is shortened in place, so that a long base is not copied for a short result. */
+static void remove_dots(struct span *prefix, struct span path, struct buf *out)
+{
     while (path.len) {
         bool rooted = path.data[0] == '/';
         struct span rest = rooted ? span_from(path, 1) : path;
@@ -59,12 +61,10 @@ static void remove_dots(struct span path, struct buf *out)
         bool last = rest.len == 0;
         path = rest;
         if (span_is(segment, ".") || span_is(segment, "..")) {
-            if (segment.len == 2) {
-                while (out->len > start && out->data[out->len - 1] != '/')
-                    out->len--;
-                if (out->len > start)
-                    out->len--;
-            }
+            if (segment.len == 2 && out->len)
+                out->len = parent_of(buf_all(out)).len;
+            else if (segment.len == 2)
+                *prefix = parent_of(*prefix);
             if (last)
                 buf_u8(out, '/');
             continue;
@@ -75,18 +75,18 @@ static void remove_dots(struct span path, struct buf *out)
     }
 }
 
-static void merge_paths(const struct parts *base, struct span path, struct buf *out)
+/* RFC 3986 5.2.3. The merged path is the returned prefix of the base, followed by out. */
+static struct span merge_paths(const struct uri_parts *base, struct span path, struct buf *out)
 {
-    size_t n = base->path.len;
-    if (base->has_authority && !n)
+    struct span prefix = parent_of(base->path);
+    if (base->has_authority || prefix.len || span_starts(base->path, SPAN("/")))
         buf_u8(out, '/');
-    while (n && base->path.data[n - 1] != '/')
-        n--;
-    buf_span(out, span_of(base->path.data, n));
     buf_span(out, path);
+    return prefix;
 }
 
-static void put_whole(const struct parts *p, struct span path, struct buf *out)
+static void put_whole(const struct uri_parts *p, struct span prefix, struct span path,
+                      struct buf *out)
 {
     if (p->scheme.len) {
         buf_span(out, p->scheme);
@@ -96,6 +96,7 @@ static void put_whole(const struct parts *p, struct span path, struct buf *out)
         buf_text(out, "//");
         buf_span(out, p->authority);
     }
+    buf_span(out, prefix);
     buf_span(out, path);
     if (p->has_query) {
         buf_u8(out, '?');
@@ -103,38 +104,40 @@ static void put_whole(const struct parts *p, struct span path, struct buf *out)
     }
 }
 
-static struct span resolve(struct span base_text, struct span text, struct arena *arena)
+static struct span resolve(const struct uri_parts *base, struct span text, struct arena *arena)
 {
-    struct parts base = split(base_text), r = split(text);
+    struct uri_parts r = uri_split(text);
+    struct span prefix = SPAN_NONE;
     struct buf merged, path, out;
     if (!text.len)
-        return base_text;
+        return base->whole;
     buf_open(&merged, arena->alloc);
     buf_open(&path, arena->alloc);
     buf_open(&out, arena->alloc);
     if (r.scheme.len || r.has_authority) {
         buf_span(&merged, r.path);
     } else {
-        r.authority = base.authority;
-        r.has_authority = base.has_authority;
+        r.authority = base->authority;
+        r.has_authority = base->has_authority;
         if (!r.path.len && !r.has_query) {
-            r.query = base.query;
-            r.has_query = base.has_query;
+            r.query = base->query;
+            r.has_query = base->has_query;
         }
         if (!r.path.len)
-            buf_span(&merged, base.path);
+            buf_span(&merged, base->path);
         else if (r.path.data[0] == '/')
             buf_span(&merged, r.path);
         else
-            merge_paths(&base, r.path, &merged);
+            prefix = merge_paths(base, r.path, &merged);
     }
     if (!r.scheme.len)
-        r.scheme = base.scheme;
-    if (r.has_authority || !r.scheme.len || (merged.len && merged.data[0] == '/'))
-        remove_dots(buf_all(&merged), &path);
+        r.scheme = base->scheme;
+    if (r.has_authority || !r.scheme.len ||
+        span_starts(prefix.len ? prefix : buf_all(&merged), SPAN("/")))
+        remove_dots(&prefix, buf_all(&merged), &path);
     else
         buf_span(&path, buf_all(&merged)); /* urn: and the like have no segments */
-    put_whole(&r, buf_all(&path), &out);
+    put_whole(&r, prefix, buf_all(&path), &out);
     struct span whole = arena_copy(arena, buf_all(&out));
     buf_close(&merged);
     buf_close(&path);
@@ -149,7 +152,7 @@ static struct span decode(struct span s, struct arena *arena)
     return span_of(out, percent_decode(s, out));
 }
 
-struct uri uri_resolve(struct span base, struct span reference, struct arena *arena)
+struct uri uri_resolve(const struct uri_parts *base, struct span reference, struct arena *arena)
 {
     const uint8_t *hash = reference.len ? memchr(reference.data, '#', reference.len) : NULL;
     size_t n = hash ? (size_t)(hash - reference.data) : reference.len;
