@@ -331,3 +331,30 @@ TEST(schema_duplicates_among_many_anchors_and_ids)
     EXPECT(report.n == 1 && error_is(0, "/allOf/7001", ""));
     EXPECT(all_back());
 }
+
+/* Visiting every pattern for each object would take billions of iterations. */
+TEST(schema_skips_patterns_that_cannot_change_the_result)
+{
+    open_arena();
+    const char *rule = arena_format(&arena, "{\"patternProperties\":{%s\"x\":false}}",
+                                    repeat("\"@\":false,", 12000));
+    EXPECT(ask(arena_format(&arena, "{\"items\":%s}", rule),
+               arena_format(&arena, "[%s{}]", repeat("{},", 250000))) == ERR_OK);
+    EXPECT(ask(arena_format(&arena, "{\"items\":{\"not\":%s}}", rule),
+               arena_format(&arena, "[%s{\"0\":1}]", repeat("{\"0\":1},", 100000))) == ERR_OK);
+    EXPECT(all_back());
+}
+
+TEST(schema_steps_count_skipping_evaluated_children)
+{
+    open_arena();
+    const char *schema = arena_format(
+        &arena, "%strue%s",
+        repeat("{\"unevaluatedItems\":true,\"unevaluatedProperties\":true,\"if\":", 32),
+        repeat("}", 32));
+    EXPECT(ask(schema, arena_format(&arena, "[%s1]", repeat("1,", 6400))) == ERR_OK);
+    EXPECT(report.steps > 6400 + 32 * 100);
+    EXPECT(ask(schema, arena_format(&arena, "{%s\"x\":1}", repeat("\"@\":1,", 6400))) == ERR_OK);
+    EXPECT(report.steps > 6400 + 32 * 100);
+    EXPECT(all_back());
+}

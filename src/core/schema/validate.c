@@ -5,6 +5,8 @@
 #include "core/schema/schema_int.h"
 
 enum { SEEN_NONE = -1 };
+/* One step pays for skipping this many items or fields that are already evaluated. */
+enum { SEEN_STEP_BITS = 64 };
 /* The bytes that one step pays for, by how fast they are read. */
 enum { NUMBER_STEP_BYTES = 16, TEXT_STEP_BYTES = 64, NAME_STEP_BYTES = 1024 };
 
@@ -240,7 +242,7 @@ static bool same(struct asking *a, const struct jdoc *x, const struct jdoc *y)
 
 static void check_enum(struct asking *a, struct frame *f, const struct rule *rule)
 {
-    for (uint32_t i = 0; i < rule->value->n; i++)
+    for (uint32_t i = 0; i < rule->value->n && !a->stopped; i++)
         if (same(a, f->value, &rule->value->items[i]))
             return;
     wrong(a, f, f->value, rule->value, "it is none of the %u values allowed",
@@ -517,6 +519,7 @@ static void check_unevaluated_items(struct asking *a, struct frame *f, const str
 {
     if (f->value->type != JDOC_ARRAY || !f->ok)
         return;
+    a->steps += f->value->n / SEEN_STEP_BITS;
     for (uint32_t i = 0; i < f->value->n && !enough(a, f); i++) {
         if (seen_has(a, f, i))
             continue;
@@ -588,7 +591,8 @@ static void check_pattern_properties(struct asking *a, struct frame *f, const st
 {
     if (f->value->type != JDOC_OBJECT)
         return;
-    for (uint32_t i = 0; i < rule->value->n; i++)
+    /* Only matches are charged, so the outer loop must not run without them. */
+    for (uint32_t i = 0; i < rule->value->n && f->value->n && !enough(a, f); i++)
         for (uint32_t k = 0; k < f->value->n && !enough(a, f); k++)
             if (matches(a, rule->patterns[i], f->value->items[k].name))
                 ask_member(a, f, rule->nodes[i], &f->value->items[k]);
@@ -600,7 +604,7 @@ static bool is_named(struct asking *a, const struct node *node, struct span name
     const struct rule *patterns = rule_of(node, KEYWORD_PATTERN_PROPERTIES);
     if (properties && find_member(a, properties->value, name))
         return true;
-    for (uint32_t i = 0; patterns && i < patterns->value->n; i++)
+    for (uint32_t i = 0; patterns && i < patterns->value->n && !a->stopped; i++)
         if (matches(a, patterns->patterns[i], name))
             return true;
     return false;
@@ -634,6 +638,7 @@ static void check_unevaluated(struct asking *a, struct frame *f, const struct ru
 {
     if (f->value->type != JDOC_OBJECT || !f->ok)
         return;
+    a->steps += f->value->n / SEEN_STEP_BITS;
     for (uint32_t i = 0; i < f->value->n && !enough(a, f); i++)
         if (!seen_has(a, f, i))
             ask_member(a, f, rule->node, &f->value->items[i]);
