@@ -7,8 +7,7 @@
 enum {
     MATCH_STEPS_FIRST = 1000, /* of pcre2's match limit, then four times as many, ... */
     MATCH_STEPS_MAX = 256000,
-    MATCH_DEPTH_MAX = 10000,
-    MATCH_HEAP_KIB = 2048,
+    MATCH_HEAP_KIB = 8192, /* for backtracking; this also limits the depth */
     PARENTHESES_MAX = 100,
     /* Work is counted in bytes of the text that are read. */
     STEP_BYTES = 128,
@@ -407,7 +406,6 @@ static int match_counted(const struct pattern *pattern, struct span text, uint32
 bool pattern_match(const struct pattern *pattern, struct span text, pcre2_match_data *data,
                    pcre2_match_context *context, uint64_t *steps, bool *stopped)
 {
-    pcre2_set_depth_limit(context, MATCH_DEPTH_MAX);
     pcre2_set_heap_limit(context, MATCH_HEAP_KIB);
     for (uint32_t limit = MATCH_STEPS_FIRST;; limit *= 4) {
         int n = match_counted(pattern, text, limit, data, context, steps);

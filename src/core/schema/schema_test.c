@@ -358,3 +358,14 @@ TEST(schema_steps_count_skipping_evaluated_children)
     EXPECT(report.steps > 6400 + 32 * 100);
     EXPECT(all_back());
 }
+
+TEST(schema_repeated_groups_are_limited_by_memory)
+{
+    open_arena();
+    EXPECT(match_repeated("^", "(.|\\\\n)*", 1, "$", "a", 29000) == ERR_OK);
+    EXPECT(match_repeated("^", "(.|\\\\n)*", 1, "$", "a", 30000) == ERR_SCHEMA_STEPS);
+    EXPECT(match_repeated("^", "(?:[A-Za-z0-9+/]{4})*", 1, "$", "abcd", 65000) == ERR_OK);
+    EXPECT(match_repeated("^", "(?:[A-Za-z0-9+/]{4})*", 1, "$", "abcd", 66000) == ERR_SCHEMA_STEPS);
+    EXPECT(match_repeated("^", "[\\\\s\\\\S]*", 1, "$", "a", 1000000) == ERR_OK);
+    EXPECT(all_back());
+}
