@@ -2,6 +2,7 @@
  * rewritten, what only pcre2 knows is refused; matching is bounded in steps, depth and memory. */
 #include "base/buf.h"
 #include "base/check.h"
+#include "base/text.h"
 #include "core/schema/schema_int.h"
 
 enum {
@@ -9,6 +10,7 @@ enum {
     MATCH_STEPS_MAX = 256000,
     MATCH_HEAP_KIB = 8192, /* for backtracking; this also limits the depth */
     PARENTHESES_MAX = 100,
+    COMPILE_BYTE_STEPS = 4, /* for each byte of a pattern that is compiled during validation */
     /* Work is counted in bytes of the text that are read. */
     STEP_BYTES = 128,
     ITEM_BYTES = 16,      /* the cost of trying one item of a pattern */
@@ -19,17 +21,27 @@ enum {
  * reads. So patterns are compiled with a callout before each item, which counts the work. */
 struct pattern {
     pcre2_code *code;
+    struct span source;
+    uint32_t repeats_max;    /* The largest n of an x{n}, which may read n bytes and then fail. */
+    uint32_t item_bytes;     /* ITEM_BYTES, plus the cost of copying the captures for each item. */
+    size_t byte_weight;      /* The cost of reading one byte with the pattern's slowest class. */
     bool has_callouts;       /* False if the pattern is too large for pcre2 with them. */
-    size_t repeats_max;      /* The largest n of an x{n}, which may read n bytes and then fail. */
     bool has_backreferences; /* These may read the rest of the text and then fail. */
     bool is_anchored;        /* True if a match can start only at the start of the text. */
-    size_t item_bytes;       /* ITEM_BYTES, plus the cost of copying the captures for each item. */
-    size_t byte_weight;      /* The cost of reading one byte with the pattern's slowest class. */
+    uint8_t inexact;         /* The INEXACT_ items that the code contains. */
 };
 
 /* White space and line ends of ECMA-262; \s of pcre2 without Unicode properties has the ASCII ones
  * alone. */
 #define SPACES "\\t-\\r\\x20\\u00a0\\u1680\\u2000-\\u200a\\u2028\\u2029\\u202f\\u205f\\u3000\\ufeff"
+#define NON_SPACES                                                                                 \
+    "\\x00-\\x08\\x0e-\\x1f!-\\x9f\\xa1-\\u167f\\u1681-\\u1fff\\u200b-\\u2027\\u202a-\\u202e"      \
+    "\\u2030-\\u205e\\u2060-\\u2fff\\u3001-\\ufefe\\uff00-\\u{10ffff}"
+
+/* In pcre2, a dot also matches U+2028 and U+2029, and [\S] also matches non-ASCII spaces. Exact
+ * classes are much larger, so a stored schema might not compile with them, and they disable pcre2's
+ * optimization of a leading ".*". They are therefore compiled only for a text that needs them. */
+enum { INEXACT_DOT = 1, INEXACT_NON_SPACE = 2 };
 
 /* Properties by their long names, which pcre2 10.42 does not know. */
 static const struct {
@@ -86,6 +98,8 @@ struct rewriting {
     struct buf *out;
     const char *why;
     bool in_class;
+    bool bare_scripts;       /* Writes \p{Script=X} as \p{X}. */
+    uint8_t expand, inexact; /* The INEXACT_ items to write as exact classes, and those found. */
 };
 
 static bool refuse(struct rewriting *r, const char *why)
@@ -103,21 +117,19 @@ static int peek(const struct rewriting *r, size_t ahead)
 static bool rewrite_property(struct rewriting *r, uint8_t letter)
 {
     size_t end = r->at;
-    if (peek(r, 0) != '{')
-        return refuse(r, "\\p wants a property in braces");
     while (end < r->in.len && r->in.data[end] != '}')
         end++;
-    if (end == r->in.len)
+    if (peek(r, 0) != '{' || end == r->in.len)
         return refuse(r, "\\p wants a property in braces");
     struct span name = span_of(r->in.data + r->at + 1, end - r->at - 1);
     const uint8_t *equals = name.len ? memchr(name.data, '=', name.len) : NULL;
-    bool script = false;
+    bool script = false, primary = false;
     if (equals) {
         struct span kind = span_of(name.data, (size_t)(equals - name.data));
         name = span_from(name, kind.len + 1);
         script = !span_is(kind, "General_Category") && !span_is(kind, "gc");
-        if (script && !span_is(kind, "Script") && !span_is(kind, "sc") &&
-            !span_is(kind, "Script_Extensions") && !span_is(kind, "scx"))
+        primary = span_is(kind, "Script") || span_is(kind, "sc");
+        if (script && !primary && !span_is(kind, "Script_Extensions") && !span_is(kind, "scx"))
             return refuse(r, "there is no such property");
     }
     for (size_t i = 0; !script && i < sizeof(properties) / sizeof(properties[0]); i++)
@@ -125,13 +137,56 @@ static bool rewrite_property(struct rewriting *r, uint8_t letter)
             name = span_text(properties[i].brief);
     if (!name.len || name.data[0] == '^')
         return refuse(r, "there is no such property");
-    buf_u8(r->out, '\\');
-    buf_u8(r->out, letter);
-    buf_u8(r->out, '{');
+    /* pcre2 reads a script's name without a prefix as Script_Extensions. */
+    buf_format(r->out, "\\%c{%s", letter, primary && !r->bare_scripts ? "sc:" : "");
     buf_span(r->out, name);
     buf_u8(r->out, '}');
     r->at = end + 1;
     return true;
+}
+
+static void rewrite_inexact(struct rewriting *r, uint8_t item, const char *brief, const char *exact)
+{
+    r->inexact |= item;
+    buf_text(r->out, r->expand & item ? exact : brief);
+}
+
+/* Rewrites what follows \u. A surrogate pair becomes one code point. Braces are consumed here, so
+ * that they are not mistaken for a quantifier. */
+static void rewrite_code_point(struct rewriting *r)
+{
+    const uint8_t *at = r->in.data + r->at;
+    uint64_t high, low;
+    size_t end = 1;
+    while (hex_digit_value(peek(r, end)) >= 0)
+        end++;
+    buf_text(r->out, "\\u");
+    if (peek(r, 0) == '{' && peek(r, end) == '}') {
+        buf_span(r->out, span_of(at, end + 1));
+        r->at += end + 1;
+    } else if (peek(r, 9) >= 0 && at[4] == '\\' && at[5] == 'u' &&
+               hex_parse_u64(span_of(at, 4), &high) && (high & 0xfc00) == 0xd800 &&
+               hex_parse_u64(span_of(at + 6, 4), &low) && (low & 0xfc00) == 0xdc00) {
+        buf_format(r->out, "{%x}", (unsigned)(0x10000 + ((high & 0x3ff) << 10) + (low & 0x3ff)));
+        r->at += 10;
+    }
+}
+
+/* Writes the escape with the character c in pcre2's syntax. */
+static void write_escape(struct rewriting *r, int c)
+{
+    if (c == 's')
+        buf_text(r->out, r->in_class ? SPACES : "[" SPACES "]");
+    else if (c == 'S' && r->in_class)
+        rewrite_inexact(r, INEXACT_NON_SPACE, "\\S", NON_SPACES);
+    else if (c == 'S')
+        buf_text(r->out, "[^" SPACES "]");
+    else if (c == 'v')
+        buf_text(r->out, "\\x0b");
+    else if (c == 'u')
+        rewrite_code_point(r);
+    else
+        buf_span(r->out, span_of(r->in.data + r->at - 2, 2));
 }
 
 /* Behind a backslash. */
@@ -143,26 +198,17 @@ static bool rewrite_escape(struct rewriting *r)
     r->at++;
     if (c == 'p' || c == 'P')
         return rewrite_property(r, (uint8_t)c);
-    if (c == 's') {
-        buf_text(r->out, r->in_class ? SPACES : "[" SPACES "]");
-        return true;
-    }
-    if (c == 'S' && !r->in_class) {
-        buf_text(r->out, "[^" SPACES "]");
-        return true;
-    }
     bool letter = (c | 0x20) >= 'a' && (c | 0x20) <= 'z';
     if (c == 'A' || c == 'Z' || c == 'z')
         return refuse(r, "ECMA-262 has no \\A, \\Z and \\z: write ^ and $");
-    if (letter && !strchr("dDwWSbBfnrtvcxuk", c))
+    if (letter && !strchr("dDwWsSbBfnrtvcxuk", c))
         return refuse(r, "ECMA-262 has no such escape: write the letter without its backslash, or "
                          "the characters meant in brackets");
     if (c == 'c' && !((peek(r, 0) | 0x20) >= 'a' && (peek(r, 0) | 0x20) <= 'z'))
         return refuse(r, "\\c wants a letter");
     if (c >= 0x80)
         return refuse(r, "ECMA-262 has no such escape: write the character without its backslash");
-    buf_u8(r->out, '\\');
-    buf_u8(r->out, (uint8_t)c);
+    write_escape(r, c);
     return true;
 }
 
@@ -191,6 +237,10 @@ static bool rewrite(struct rewriting *r)
         }
         if (r->in_class && c == '[') { /* no POSIX classes */
             buf_text(r->out, "\\[");
+            continue;
+        }
+        if (!r->in_class && c == '.') {
+            rewrite_inexact(r, INEXACT_DOT, ".", "[^\\n\\r\\u2028\\u2029]");
             continue;
         }
         if (c == '[')
@@ -263,6 +313,10 @@ static size_t largest_repeat(struct span pattern)
     size_t largest = 0;
     for (size_t i = 0; i < pattern.len; i++) {
         size_t n = 0;
+        if (pattern.data[i] == '\\') {
+            i += span_starts(span_from(pattern, i), SPAN("\\u{")) ? 2 : 1;
+            continue;
+        }
         for (size_t k = i + 1; pattern.data[i] == '{' && k < pattern.len && n <= UINT16_MAX &&
                                pattern.data[k] >= '0' && pattern.data[k] <= '9';
              k++)
@@ -282,7 +336,7 @@ static size_t longest_class_search(struct span pattern)
         uint8_t c = pattern.data[i];
         if (escaped && (c == 'p' || c == 'P'))
             entries += PROPERTY_ENTRIES;
-        else if (in_class && (escaped ? strchr("uvDSW", c) != NULL : c >= 0xc0))
+        else if (in_class && (escaped ? strchr("uDSW", c) != NULL : c >= 0xc0))
             entries++;
         else if (!escaped && (c == '[' || c == ']'))
             in_class = c == '[';
@@ -293,16 +347,19 @@ static size_t longest_class_search(struct span pattern)
     return longest;
 }
 
-static struct pattern *pattern_new(pcre2_code *code, struct span text, struct arena *arena)
+static struct pattern *pattern_new(pcre2_code *code, const struct rewriting *r, struct arena *arena)
 {
+    struct span text = buf_all(r->out);
     struct pattern *p = ARENA_NEW(arena, struct pattern);
     uint32_t options = 0, backreferences = 0, captures = 0;
     pcre2_pattern_info(code, PCRE2_INFO_ALLOPTIONS, &options);
     pcre2_pattern_info(code, PCRE2_INFO_BACKREFMAX, &backreferences);
     pcre2_pattern_info(code, PCRE2_INFO_CAPTURECOUNT, &captures);
     *p = (struct pattern){ .code = code,
+                           .source = r->in,
+                           .inexact = r->inexact,
                            .has_callouts = options & PCRE2_AUTO_CALLOUT,
-                           .repeats_max = largest_repeat(text),
+                           .repeats_max = (uint32_t)largest_repeat(text),
                            .has_backreferences = backreferences > 0,
                            .is_anchored = options & PCRE2_ANCHORED,
                            .item_bytes = ITEM_BYTES + captures / 2,
@@ -310,17 +367,30 @@ static struct pattern *pattern_new(pcre2_code *code, struct span text, struct ar
     return p;
 }
 
-struct pattern *pattern_compile(struct span pattern, pcre2_general_context *context,
-                                struct arena *arena, struct alloc *scratch, const char **why,
-                                bool *too_large)
+/* Returns NULL on failure, and sets either r->why or pcre2's error code. */
+static pcre2_code *rewrite_and_compile(struct rewriting *r, pcre2_compile_context *c, int *code)
 {
     uint32_t options = PCRE2_UTF | PCRE2_NO_UTF_CHECK | PCRE2_DOLLAR_ENDONLY | PCRE2_ALT_BSUX |
                        PCRE2_MATCH_UNSET_BACKREF | PCRE2_ALLOW_EMPTY_CLASS |
                        PCRE2_NEVER_BACKSLASH_C | PCRE2_NO_AUTO_POSSESS;
-    int code = 0;
     size_t place;
+    struct buf *out = r->out;
+    buf_reset(out);
+    if (!rewrite(r))
+        return NULL;
+    buf_u8(out, 0);
+    pcre2_code *compiled =
+        pcre2_compile(out->data, out->len - 1, options | PCRE2_AUTO_CALLOUT, code, &place, c);
+    return compiled ? compiled : pcre2_compile(out->data, out->len - 1, options, code, &place, c);
+}
+
+static struct pattern *compile(struct span pattern, uint8_t expand, pcre2_general_context *context,
+                               struct arena *arena, struct alloc *scratch, const char **why,
+                               bool *too_large)
+{
+    int code = 0;
     struct buf out;
-    struct rewriting r = { .in = pattern, .out = &out };
+    struct rewriting r = { .in = pattern, .out = &out, .expand = expand };
     *too_large = false;
     *why = "it is longer than 4096 bytes";
     if (pattern.len > SCHEMA_PATTERN_BYTES_MAX)
@@ -329,25 +399,30 @@ struct pattern *pattern_compile(struct span pattern, pcre2_general_context *cont
     *too_large = !c;
     if (!c)
         return NULL;
-    pcre2_set_compile_extra_options(c, PCRE2_EXTRA_ALT_BSUX);
+    pcre2_set_compile_extra_options(c, PCRE2_EXTRA_ALT_BSUX | PCRE2_EXTRA_ALLOW_SURROGATE_ESCAPES);
     pcre2_set_newline(c, PCRE2_NEWLINE_ANYCRLF);
     pcre2_set_parens_nest_limit(c, PARENTHESES_MAX);
     buf_open(&out, scratch);
-    pcre2_code *compiled = NULL;
-    if (rewrite(&r)) {
-        buf_u8(&out, 0);
-        compiled =
-            pcre2_compile(out.data, out.len - 1, options | PCRE2_AUTO_CALLOUT, &code, &place, c);
-        if (!compiled)
-            compiled = pcre2_compile(out.data, out.len - 1, options, &code, &place, c);
-        *why = reason(code);
-        *too_large = !compiled && code == PCRE2_ERROR_HEAP_FAILED;
-    } else {
-        *why = r.why;
+    pcre2_code *compiled = rewrite_and_compile(&r, c, &code);
+    if (!compiled && code == PCRE2_ERROR_UNKNOWN_UNICODE_PROPERTY) {
+        /* A stored schema may name another property as a script, as in \p{Script=Lu}. */
+        r = (struct rewriting){
+            .in = pattern, .out = &out, .expand = expand, .bare_scripts = true
+        };
+        compiled = rewrite_and_compile(&r, c, &code);
     }
-    struct pattern *p = compiled ? pattern_new(compiled, buf_all(&out), arena) : NULL;
+    *why = r.why ? r.why : reason(code);
+    *too_large = !compiled && code == PCRE2_ERROR_HEAP_FAILED;
+    struct pattern *p = compiled ? pattern_new(compiled, &r, arena) : NULL;
     buf_close(&out);
     return p;
+}
+
+struct pattern *pattern_compile(struct span pattern, pcre2_general_context *context,
+                                struct arena *arena, struct alloc *scratch, const char **why,
+                                bool *too_large)
+{
+    return compile(pattern, 0, context, arena, scratch, why, too_large);
 }
 
 struct match_work {
@@ -403,8 +478,8 @@ static int match_counted(const struct pattern *pattern, struct span text, uint32
 
 /* A match does not tell how many steps it took; so it gets few first, and more when those were not
  * enough: what it took is known to a factor of four. */
-bool pattern_match(const struct pattern *pattern, struct span text, pcre2_match_data *data,
-                   pcre2_match_context *context, uint64_t *steps, bool *stopped)
+static bool match(const struct pattern *pattern, struct span text, pcre2_match_data *data,
+                  pcre2_match_context *context, uint64_t *steps, bool *stopped)
 {
     pcre2_set_heap_limit(context, MATCH_HEAP_KIB);
     for (uint32_t limit = MATCH_STEPS_FIRST;; limit *= 4) {
@@ -418,4 +493,49 @@ bool pattern_match(const struct pattern *pattern, struct span text, pcre2_match_
             return false;
         }
     }
+}
+
+/* Returns the INEXACT_ items that would wrongly match a character of the text. */
+static uint8_t inexact_items_for(struct span text)
+{
+    uint8_t items = 0;
+    for (size_t i = 0; i < text.len; i++) {
+        uint32_t c;
+        if (text.data[i] < 0xc2 || !utf8_decode(span_from(text, i), &c))
+            continue;
+        if (c == 0x2028 || c == 0x2029)
+            return INEXACT_DOT | INEXACT_NON_SPACE;
+        if (c == 0xa0 || c == 0x1680 || (c >= 0x2000 && c <= 0x200a) || c == 0x202f ||
+            c == 0x205f || c == 0x3000 || c == 0xfeff)
+            items = INEXACT_NON_SPACE;
+    }
+    return items;
+}
+
+bool pattern_match(const struct pattern *pattern, struct span text, pcre2_match_data *data,
+                   pcre2_match_context *context, struct alloc *scratch, uint64_t *steps,
+                   bool *stopped)
+{
+    uint8_t expand = pattern->inexact ? pattern->inexact & inexact_items_for(text) : 0;
+    if (!expand)
+        return match(pattern, text, data, context, steps, stopped);
+    struct arena arena;
+    const size_t used = 0;
+    struct pattern_memory memory = { &arena, &used, SCHEMA_MEMORY_MAX };
+    const char *why;
+    bool too_large, found = false;
+    arena_open(&arena, scratch);
+    const struct pattern *exact = compile(pattern->source, expand, pattern_context(&memory), &arena,
+                                          scratch, &why, &too_large);
+    *steps += pattern->source.len * COMPILE_BYTE_STEPS;
+    if (exact) {
+        size_t code_bytes = 0;
+        pcre2_pattern_info(exact->code, PCRE2_INFO_SIZE, &code_bytes);
+        *steps += code_bytes / ITEM_BYTES;
+        found = match(exact, text, data, context, steps, stopped);
+    } else {
+        *stopped = true;
+    }
+    arena_close(&arena);
+    return found;
 }

@@ -168,13 +168,14 @@ struct pattern_memory {
 };
 /* The context lives in the arena, as does what is compiled with it: nothing is given back. */
 pcre2_general_context *pattern_context(struct pattern_memory *m);
-/* NULL: *why says so; *too_large: it is not the pattern's fault. */
+/* NULL: *why says so; *too_large: it is not the pattern's fault. The text is not copied. */
 struct pattern *pattern_compile(struct span pattern, pcre2_general_context *context,
                                 struct arena *arena, struct alloc *scratch, const char **why,
                                 bool *too_large);
 /* Takes from *steps; false and *stopped: none are left. */
 bool pattern_match(const struct pattern *pattern, struct span text, pcre2_match_data *data,
-                   pcre2_match_context *context, uint64_t *steps, bool *stopped);
+                   pcre2_match_context *context, struct alloc *scratch, uint64_t *steps,
+                   bool *stopped);
 
 /* ---- formats ---- */
 typedef bool format_check(struct span text);

@@ -369,3 +369,33 @@ TEST(schema_repeated_groups_are_limited_by_memory)
     EXPECT(match_repeated("^", "[\\\\s\\\\S]*", 1, "$", "a", 1000000) == ERR_OK);
     EXPECT(all_back());
 }
+
+TEST(schema_pattern_escapes_and_classes_follow_ecma_262)
+{
+    static const struct {
+        const char *pattern, *good, *bad;
+    } cases[] = {
+        { "^\\\\v$", "\\u000b", "\\n" },
+        { "^[\\\\t-\\\\v]$", "\\u000b", "\\f" },
+        { "^[\\\\S]$", "\\u00a1", "\\u00a0" },
+        { "^[^\\\\S\\\\n]$", "\\u3000", "\\n" },
+        { "^.$", "\\u0085", "\\u2028" },
+        { "^.\\\\s[.]$", "a\\u2029.", "\\u2029 ." },
+        { "\\\\p{Script=Han}", "\\u4e2d", "\\u3001" },
+        { "\\\\p{scx=Han}", "\\u3001", "a" },
+        { "\\\\p{Script=Lu}", "A", "a" },
+        { "^\\\\u{1F600}+$", "\\ud83d\\ude00\\ud83d\\ude00", "a" },
+        { "^\\\\uD83D\\\\uDE00{2}$", "\\ud83d\\ude00\\ud83d\\ude00", "\\ud83d\\ude00" },
+        { "^[^\\\\uD800-\\\\uDFFF]$", "\\ud83d\\ude00", "" },
+    };
+    open_arena();
+    for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
+        EXPECT(match_repeated(cases[i].pattern, "", 0, "", cases[i].good, 1) == ERR_OK);
+        EXPECT(match_repeated(cases[i].pattern, "", 0, "", cases[i].bad, 1) == ERR_SCHEMA_VIOLATED);
+    }
+    /* Exact classes must not make a pattern too large or too slow for ordinary text. */
+    EXPECT(match_repeated("^", ".", 4000, "$", "a", 4000) == ERR_OK);
+    EXPECT(match_repeated("^", ".", 4000, "$", "\\u2028", 1) == ERR_SCHEMA_STEPS);
+    EXPECT(match_repeated(".*[0-9]", "", 0, "", "a", 50000) == ERR_SCHEMA_VIOLATED);
+    EXPECT(all_back());
+}

@@ -376,8 +376,8 @@ static void check_count(struct asking *a, struct frame *f, const struct rule *ru
 
 static bool matches(struct asking *a, const struct pattern *pattern, struct span text)
 {
-    return step(a) &&
-           pattern_match(pattern, text, a->match, a->match_context, &a->steps, &a->stopped);
+    return step(a) && pattern_match(pattern, text, a->match, a->match_context,
+                                    a->report->arena->alloc, &a->steps, &a->stopped);
 }
 
 static void check_pattern(struct asking *a, struct frame *f, const struct rule *rule)
