@@ -176,29 +176,34 @@ static bool is_ipv6(struct span s)
     }
 }
 
-static bool is_hostname(struct span s)
+/* RFC 1123 2.1. In an international name, each non-ASCII character counts as one letter. */
+static bool domain_name(struct span s, bool international)
 {
-    size_t label = 0;
-    if (!s.len || s.len > 253)
-        return false;
+    size_t label = 0, total = 0;
     for (size_t i = 0; i < s.len; i++) {
         uint8_t c = s.data[i];
         bool ends = i + 1 == s.len || s.data[i + 1] == '.';
+        bool wide = international && c >= 0x80;
+        if (wide && c < 0xc0)
+            continue;
+        total++;
         if (c == '.') {
             if (!label || ends)
                 return false;
             label = 0;
             continue;
         }
-        if (c == '-' ? label == 0 || ends : !letter(c) && !digit(c))
-            return false;
-        /* "--" in the third and fourth place is for those of IDNA (RFC 5891 4.2.3.1). */
-        if (label == 3 && c == '-' && s.data[i - 1] == '-' && (s.data[i - 3] | 0x20) != 'x')
+        if (c == '-' ? label == 0 || ends : !letter(c) && !digit(c) && !wide)
             return false;
         if (++label > 63)
             return false;
     }
-    return true;
+    return total && total <= 253;
+}
+
+static bool is_hostname(struct span s)
+{
+    return domain_name(s, false);
 }
 
 /* Inside of the quotes. */
@@ -208,6 +213,7 @@ static bool quoted_part(struct span s, bool international)
         uint8_t c = s.data[i];
         if (c == '"' || (c == '\\' && ++i == s.len))
             return false;
+        c = s.data[i]; /* An escaped character must be printable too (RFC 5321 4.1.2). */
         if (c < 0x20 || c == 0x7f || (c >= 0x80 && !international))
             return false;
     }
@@ -251,10 +257,7 @@ static bool mailbox(struct span s, bool international)
             return is_ipv6(span_from(domain, 5));
         return is_ipv4(domain);
     }
-    for (size_t i = 0; international && i < domain.len; i++)
-        if (domain.data[i] >= 0x80)
-            return true;
-    return is_hostname(domain);
+    return domain_name(domain, international);
 }
 
 static bool is_email(struct span s)
@@ -295,6 +298,16 @@ static struct span until(struct span *s, const char *ends)
     return out;
 }
 
+/* IPvFuture, RFC 3986 3.2.2. */
+static bool is_ip_future(struct span s)
+{
+    if (!literal(&s, "vV") || !s.len || !hex(s.data[0]))
+        return false;
+    while (s.len && hex(s.data[0]))
+        s = span_from(s, 1);
+    return literal(&s, ".") && s.len && !memchr(s.data, '%', s.len) && uri_chars(s, ":", false);
+}
+
 static bool authority(struct span s, bool iri)
 {
     const uint8_t *at = s.len ? memchr(s.data, '@', s.len) : NULL;
@@ -309,8 +322,7 @@ static bool authority(struct span s, bool iri)
         struct span inside = until(&s, "]");
         if (!literal(&s, "]"))
             return false;
-        bool future = inside.len > 3 && (inside.data[0] | 0x20) == 'v' && hex(inside.data[1]);
-        if (!future && !is_ipv6(inside))
+        if (!is_ip_future(inside) && !is_ipv6(inside))
             return false;
     } else if (!uri_chars(until(&s, ":"), "", iri)) {
         return false;
@@ -410,7 +422,8 @@ static bool is_uri_template(struct span s)
     while (s.len) {
         struct span plain = until(&s, "{}");
         for (size_t i = 0; i < plain.len; i++)
-            if (plain.data[i] <= 0x20 || strchr("\"'<>\\^`|", plain.data[i]))
+            if (plain.data[i] <= 0x20 || plain.data[i] == 0x7f ||
+                strchr("\"'<>\\^`|", plain.data[i]))
                 return false;
         if (!s.len)
             return true;

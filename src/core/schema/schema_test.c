@@ -1,6 +1,7 @@
 #include "core/schema/schema.h"
 #include "base/format.h"
 #include "base/test.h"
+#include "core/schema/schema_int.h"
 
 /* What the JSON Schema Test Suite (tests/schema) does not ask: errors, bounds, exact numbers. */
 static struct alloc heap;
@@ -398,4 +399,26 @@ TEST(schema_pattern_escapes_and_classes_follow_ecma_262)
     EXPECT(match_repeated("^", ".", 4000, "$", "\\u2028", 1) == ERR_SCHEMA_STEPS);
     EXPECT(match_repeated(".*[0-9]", "", 0, "", "a", 50000) == ERR_SCHEMA_VIOLATED);
     EXPECT(all_back());
+}
+
+TEST(schema_formats_check_every_part_of_an_address)
+{
+    static const struct {
+        const char *format, *good, *bad;
+    } cases[] = {
+        { "uri", "http://[v1f.a:b]/", "http://[v1 <b>\n]/" },
+        { "uri", "http://[V1.a]/", "http://[v1.%41]/" },
+        { "iri", "http://[v1.a]/\u00e9", "http://[v1.\u00e9]/" },
+        { "uri-template", "a{b}", "\x7f{b}" },
+        { "idn-email", "a@\u00e9-b.\u00e9", "a@\u00e9 b\r\n<>" },
+        { "idn-email", "a@\u00e9.b", "a@\u00e9..b" },
+        { "email", "\"a\\\"\"@b", "\"a\\\n\"@b" },
+        { "email", "a@db--prod.example.com", "a@\u00e9" },
+        { "hostname", "db--prod.example.com", "db--.example.com" },
+    };
+    for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
+        format_check *check = format_of(span_text(cases[i].format));
+        EXPECT(check(span_text(cases[i].good)));
+        EXPECT(!check(span_text(cases[i].bad)));
+    }
 }
