@@ -102,6 +102,18 @@ class SourcesTest(SpringCase):
         self.put("default", {"slash/a": "C:\\", "slash/b": "D:\\\\"})
         self.assertEqual(self.get("slash-default.properties"), "a: C:\\\\\nb: D:\\\\")
 
+    def test_a_name_does_not_become_another_property(self):
+        self.put("default", {"odd/m": {"admin=true #": 1, "a:b\tc": 2, "\\u0061\\": "\\\n"},
+                             "odd/!x": " a\\b"})
+        self.assertCountEqual(self.get("odd-default.properties").split("\n"), [
+            r"m.admin\=true\ #: 1", "m.a\\:b\\\tc: 2", r"m.\\u0061\\: \\\n", r"\!x:  a\b"])
+
+    def test_a_map_key_in_brackets_and_a_scalar_are_both_kept(self):
+        self.put("default", {"maps/x": {"m[a.b]": 1, "n": 2}})
+        self.put("brackets", {"maps/x/m": 3, "maps/x/n[a]": 4})
+        self.assertCountEqual(self.get("maps-brackets.properties").split("\n"),
+                              ["x.m[a.b]: 1", "x.n: 2", "x.m: 3", "x.n[a]: 4"])
+
     @pytest.mark.check
     def test_merged_files_are_limited(self):
         doubling = {"k%d" % i: "$${k%d}" % (i + 1) * 2 for i in range(50)}

@@ -94,9 +94,20 @@ static bool take_index(struct span *rest, int64_t *index)
     return true;
 }
 
+/* True if a group of properties starts with a list item, "x[0]", rather than a map key, "x[a]". */
+static bool is_list(json_t *group)
+{
+    int64_t index;
+    if (!group)
+        return false;
+    struct span name = name_at(json_object_iter(group));
+    struct span rest = span_from(name, index_of(name, '['));
+    return take_index(&rest, &index);
+}
+
 /* Merges all property sources into one flat object, in which later sources override earlier ones. A
  * list is replaced as a whole: a source that sets "x[0]" also removes an earlier source's
- * "x[1]". */
+ * "x[1]". Spring's server replaces map keys in brackets in the same way. */
 static json_t *merge(struct merging *m)
 {
     json_t *merged = json_object(), *lists = json_object();
@@ -111,7 +122,7 @@ static json_t *merge(struct merging *m)
             set(m->lookup, name, json_incref(json_object_iter_value(at)));
             /* A scalar property "x" removes the items "x[0]", "x[1]", ... of earlier sources,
              * because Spring reads a scalar such as "" or "a,b" as a whole list. */
-            if (to == merged)
+            if (to == merged && is_list(get(lists, name)))
                 json_object_deln(lists, (const char *)name.data, name.len);
         }
         for (void *at = json_object_iter(own); at; at = json_object_iter_next(own, at))
@@ -120,7 +131,8 @@ static json_t *merge(struct merging *m)
     }
     for (void *at = json_object_iter(lists); at; at = json_object_iter_next(lists, at)) {
         json_t *list = json_object_iter_value(at);
-        json_object_deln(merged, json_object_iter_key(at), json_object_iter_key_len(at));
+        if (is_list(list))
+            json_object_deln(merged, json_object_iter_key(at), json_object_iter_key_len(at));
         for (void *item = json_object_iter(list); item; item = json_object_iter_next(list, item))
             set(merged, name_at(item), json_incref(json_object_iter_value(item)));
     }
@@ -436,18 +448,28 @@ static void write_yaml(struct merging *m, json_t *v, int indent)
     }
 }
 
-/* Writes a name or value of a properties file. Spring's server escapes nothing, but two things are
- * escaped here: a line break, which would start a new property, and an unpaired final backslash,
- * which would join the next line. */
-static void write_line_part(struct buf *out, struct span text)
+/* True if this byte of a name would end the name, or start an escape or a comment. */
+static bool is_special_in_name(uint8_t c, bool first)
+{
+    return c && (strchr("\\=: \t\f", c) || (first && strchr("#!", c)));
+}
+
+/* Writes a name or value of a properties file. Spring's server escapes nothing, but whatever could
+ * create or hide a property is escaped here: a special character in a name, a line break, and an
+ * unpaired final backslash, which would join the next line. */
+static void write_line_part(struct buf *out, struct span text, bool is_name)
 {
     bool unpaired = false;
     for (size_t i = 0; i < text.len; i++) {
-        unpaired = text.data[i] == '\\' && !unpaired;
-        if (text.data[i] == '\n' || text.data[i] == '\r')
-            buf_text(out, text.data[i] == '\n' ? "\\n" : "\\r");
+        uint8_t c = text.data[i];
+        bool line_break = c == '\n' || c == '\r';
+        if (is_name ? is_special_in_name(c, i == 0) : line_break && unpaired)
+            buf_u8(out, '\\');
+        unpaired = !is_name && c == '\\' && !unpaired;
+        if (line_break)
+            buf_text(out, c == '\n' ? "\\n" : "\\r");
         else
-            buf_u8(out, text.data[i]);
+            buf_u8(out, c);
     }
     if (unpaired)
         buf_u8(out, '\\');
@@ -457,9 +479,9 @@ static void write_lines(struct buf *out, json_t *merged)
 {
     for (void *at = json_object_iter(merged); at; at = json_object_iter_next(merged, at)) {
         buf_text(out, out->len ? "\n" : "");
-        write_line_part(out, name_at(at));
+        write_line_part(out, name_at(at), true);
         buf_text(out, ": ");
-        write_line_part(out, text_of(json_object_iter_value(at)));
+        write_line_part(out, text_of(json_object_iter_value(at)), false);
     }
 }
 
