@@ -235,8 +235,8 @@ static bool rewrite(struct rewriting *r)
                 return false;
             continue;
         }
-        if (r->in_class && c == '[') { /* no POSIX classes */
-            buf_text(r->out, "\\[");
+        if (r->in_class && memchr("[.:=", c, 4)) { /* no POSIX classes or collating elements */
+            buf_format(r->out, "\\%c", c);
             continue;
         }
         if (!r->in_class && c == '.') {
