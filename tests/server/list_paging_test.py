@@ -171,11 +171,11 @@ class PagesOfServices(DiscoveryTest):
 
     def test_a_page_or_a_refusal_does_not_build_the_whole_list(self):
         """The whole list has 100 MB, because it repeats the host's checks for each instance."""
+        for i in range(1000):
+            self.register("big", "web", "i%d" % i)
         self.register("big", "web", "first", Checks=[
             dict(CheckID="c%d" % i, Name="c", Status="passing", Output="x" * 4000)
             for i in range(25)])
-        for i in range(1000):
-            self.register("big", "web", "i%d" % i)
         before = self.peak_memory_kib()
 
         def explain(**arguments):
