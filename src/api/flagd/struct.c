@@ -47,7 +47,7 @@ static enum err read_struct(struct reading *r, const struct pb_struct *m, struct
         members[i].name = m->fields[i].key;
         e = read_value(r, m->fields[i].value, &members[i].value);
     }
-    *out = (struct fval){ .type = FVAL_OBJECT, .n = (uint32_t)m->n_fields, .members = members };
+    *out = fval_make_object(members, (uint32_t)m->n_fields, r->arena);
     return e;
 }
 

@@ -253,6 +253,7 @@ struct dangling_refs_search {
     void *context;
     struct parsed_flagset *flagsets; /* parsed shared flag rules, cached in flagsets_arena */
     struct arena *flagsets_arena;
+    int64_t rule_checks; /* work so far for all shared rules that the write removes */
     size_t looked; /* number of referring keys examined so far */
     /* The config, flag or shared rule that is being deleted. The search looks for references to
      * it. */

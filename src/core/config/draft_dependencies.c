@@ -39,6 +39,7 @@ struct closure {
     enum impact_side side;
     bool any_guard; /* true to consider all guards, not only those that require approvals */
     struct map by_name;
+    struct map flag_targets; /* lists of struct flag_target, by the address of the definition */
     struct dependency *first, *last, *current;
     struct arena *scratch;
 };
@@ -105,38 +106,68 @@ static void on_reference(void *context, const struct reference *r)
         add_target(c, LINK_CONFIG, SPAN("default"), r->key);
 }
 
-static void add_rules(struct closure *c, const struct fval *v)
+/* A prerequisite or shared rule that a flag or another shared rule refers to. */
+struct flag_target {
+    enum reference_kind kind;
+    struct span name;
+    struct flag_target *next;
+};
+
+static void push_target(struct closure *c, struct flag_target **list, enum reference_kind kind,
+                        const struct fval *name)
+{
+    struct flag_target *t = ARENA_NEW(c->impact->arena, struct flag_target);
+    *t = (struct flag_target){ kind, arena_copy(c->impact->arena, fval_span(name)), *list };
+    *list = t;
+}
+
+static void push_rules(struct closure *c, struct flag_target **list, const struct fval *v)
 {
     for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++)
-        add_rules(c, &v->items[i]);
+        push_rules(c, list, &v->items[i]);
     for (uint32_t i = 0; v->type == FVAL_OBJECT && i < v->n; i++) {
         const struct fval *x = &v->members[i].value;
         if (span_is(v->members[i].name, "$ref") && x->type == FVAL_TEXT)
-            add_target(c, LINK_RULE, SPAN_NONE, fval_span(x));
+            push_target(c, list, LINK_RULE, x);
         else
-            add_rules(c, x);
+            push_rules(c, list, x);
     }
+}
+
+/* Parses each definition once, however many environments and guarded values depend on it. */
+static const struct flag_target *targets_of_flag(struct closure *c, struct span text)
+{
+    struct fval definition;
+    char why[FLAG_WHY_MAX];
+    struct flag_target **list = map_get(&c->flag_targets, (uintptr_t)text.data);
+    if (list)
+        return *list;
+    list = ARENA_NEW(c->impact->arena, struct flag_target *);
+    map_set(&c->flag_targets, (uintptr_t)text.data, list);
+    if (!link_flag_may_refer(text))
+        return NULL;
+    impact_analysis_consume_cpu_budget(c->impact, IMPACT_FLAG_PARSE_COST * text.len);
+    if (fval_read(text, c->scratch, &definition, why) != ERR_OK)
+        return NULL;
+    push_rules(c, list, &definition);
+    struct fval prerequisites = flag_parse_prerequisites(text, c->scratch);
+    for (uint32_t i = 0; i < prerequisites.n; i++) {
+        const struct fval *flag = fval_find(&prerequisites.items[i], SPAN("flag"));
+        if (flag && flag->type == FVAL_TEXT)
+            push_target(c, list, LINK_FLAG, flag);
+    }
+    return *list;
 }
 
 static void add_targets(struct closure *c, const struct dependency *d)
 {
     struct span text = d->value.value;
-    struct fval definition;
-    char why[FLAG_WHY_MAX];
     impact_analysis_consume_cpu_budget(c->impact, 2 * text.len);
-    if (d->kind == LINK_CONFIG) {
+    if (d->kind == LINK_CONFIG)
         config_for_each_reference(text, d->value.type, c->scratch, on_reference, c);
-        return;
-    }
-    if (!link_flag_may_refer(text) || fval_read(text, c->scratch, &definition, why) != ERR_OK)
-        return;
-    add_rules(c, &definition);
-    struct fval list = flag_parse_prerequisites(text, c->scratch);
-    for (uint32_t i = 0; i < list.n; i++) {
-        const struct fval *flag = fval_find(&list.items[i], SPAN("flag"));
-        if (flag && flag->type == FVAL_TEXT)
-            add_target(c, LINK_FLAG, SPAN_NONE, fval_span(flag));
-    }
+    else if (text.len)
+        for (const struct flag_target *t = targets_of_flag(c, text); t; t = t->next)
+            add_target(c, t->kind, SPAN_NONE, t->name);
 }
 
 static void look_up(struct closure *c, struct dependency *d)
@@ -202,6 +233,7 @@ static void build_closure(struct closure *c)
     arena_open(&scratch, m->arena->alloc);
     c->scratch = &scratch;
     map_open(&c->by_name, m->arena->alloc);
+    map_open(&c->flag_targets, m->arena->alloc);
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
         if (is_guarded(c, v))
             add_reader(c, v);
@@ -212,6 +244,7 @@ static void build_closure(struct closure *c)
         add_targets(c, c->current);
         arena_reset(c->scratch);
     }
+    map_close(&c->flag_targets);
     c->scratch = NULL;
     arena_close(&scratch);
 }

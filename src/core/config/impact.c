@@ -206,6 +206,22 @@ static bool config_differs(struct impact *m, struct impact_value *v)
     return edited || (resolved && !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]));
 }
 
+/* Classifies the change of a flag once for all the environments that inherit it. */
+static enum impact_change compare_flags(struct impact *m, struct span before, struct span after)
+{
+    const struct span pair[] = { before, after };
+    uint64_t hash = hash_bytes(span_of(pair, sizeof(pair)), 0);
+    enum impact_change *change = map_get(&m->compared_flags, hash);
+    if (change)
+        return *change;
+    impact_analysis_consume_cpu_budget(m, IMPACT_FLAG_PARSE_COST * (before.len + after.len));
+    change = ARENA_NEW(m->arena, enum impact_change);
+    *change =
+        flagset_change_only_switches_off(before, after, &m->scratch) ? IMPACT_KILL : IMPACT_CHANGED;
+    map_set(&m->compared_flags, hash, change);
+    return *change;
+}
+
 static enum impact_change compare_sides(struct impact *m, struct impact_value *v)
 {
     struct typed_value before = v->stored[IMPACT_BEFORE], after = v->stored[IMPACT_AFTER];
@@ -217,13 +233,10 @@ static enum impact_change compare_sides(struct impact *m, struct impact_value *v
                                                                              : IMPACT_CHANGED;
     if (v->kind == LINK_CONFIG)
         return config_differs(m, v) ? IMPACT_CHANGED : IMPACT_NONE;
+    impact_analysis_consume_cpu_budget(m, before.value.len / 64);
     if (span_equal(before.value, after.value))
         return IMPACT_NONE;
-    impact_analysis_consume_cpu_budget(m, before.value.len + after.value.len);
-    return v->kind == LINK_FLAG &&
-                   flagset_change_only_switches_off(before.value, after.value, &m->scratch)
-               ? IMPACT_KILL
-               : IMPACT_CHANGED;
+    return v->kind == LINK_FLAG ? compare_flags(m, before.value, after.value) : IMPACT_CHANGED;
 }
 
 static void raise_change(struct impact *m, struct impact_value *v, enum impact_change change,
@@ -562,6 +575,7 @@ void impact_find_values_affected_by_txn(struct impact *m, size_t first_op, size_
 {
     CHECK(!m->values && end_op <= m->txn->n_success);
     map_open(&m->by_name, m->arena->alloc);
+    map_open(&m->compared_flags, m->arena->alloc);
     map_open(&m->environments_by_name, m->arena->alloc);
     arena_open(&m->scratch, m->arena->alloc);
     load_environments(m);
@@ -586,6 +600,7 @@ void impact_find_values_affected_by_txn(struct impact *m, size_t first_op, size_
     impact_add_values_affected_for_spring_clients(m);
     arena_close(&m->scratch);
     map_close(&m->by_name);
+    map_close(&m->compared_flags);
     map_close(&m->environments_by_name);
 }
 

@@ -19,6 +19,7 @@ enum {
     IMPACT_LOOKUP_COST = 256, /* cost of looking up one key, charged to the work budget */
     /* cost of compiling one byte of a schema, charged to the work budget */
     IMPACT_COMPILE_COST = 32,
+    IMPACT_FLAG_PARSE_COST = 16, /* cost of parsing one byte of a flag */
     /* Limit on the environments examined. It is higher than ENVIRONMENTS_MAX, because raw writes
      * can create more environments than that. */
     IMPACT_ENVIRONMENTS_MAX = 5 * ENVIRONMENTS_MAX,
@@ -122,6 +123,7 @@ struct impact {
 
     struct impact_value *last, *queue;
     struct map by_name, environments_by_name;
+    struct map compared_flags; /* by the addresses of the old and the new definition */
     struct arena scratch;
     /* A cache of parsed guards. It is NULL until the guards of some value are first looked up. */
     struct guard_cache *guard_cache;

@@ -60,6 +60,7 @@ static const struct parsed_flagset *parse_flagset(struct dangling_refs_search *m
         p = p->next;
     if (p)
         return p;
+    m->rule_checks += (int64_t)(text.len >> 10); /* Parsing 1 KiB counts as one check. */
     struct fval *all = ARENA_NEW(m->flagsets_arena, struct fval);
     p = ARENA_NEW(m->flagsets_arena, struct parsed_flagset);
     *p = (struct parsed_flagset){ .text = text, .next = m->flagsets };
@@ -151,16 +152,17 @@ static void check_environment(struct deleted_target *t, struct span environment)
     struct span chain[ENVIRONMENT_LEVELS_MAX];
     size_t n = environment_load_ancestry(m->kv, environment, 0, m->scratch, chain);
     bool concerned = false, before = false, after = false;
-    for (size_t i = 0; i < n; i++) {
+    for (size_t i = 0; i < n; i++)
         concerned = concerned || span_equal(chain[i], m->environment);
+    for (size_t i = 0; i < n && concerned; i++)
         before = before || presence_in(t, chain[i])->before;
-    }
+    if (!before)
+        return;
     /* The write can also give the environment other ancestors. */
-    if (concerned && before)
-        n = environment_ancestry_after_txn(m->kv, m->txn, environment, 0, m->scratch, chain);
+    n = environment_ancestry_after_txn(m->kv, m->txn, environment, 0, m->scratch, chain);
     for (size_t i = 0; i < n; i++)
         after = after || presence_in(t, chain[i])->after;
-    if (!concerned || !before || after)
+    if (after)
         return;
     t->chain = chain;
     for (t->at = 0; t->at < n; t->at++)
@@ -204,8 +206,7 @@ bool dangling_check_removed_rules(struct dangling_refs_search *m, struct span en
 {
     if (!m->world->links || !links_count(m->world->links))
         return true;
-    int64_t environments = 1 + kv_count(m->kv, keys_prefix(KEYS_ENV), keys_prefix_end(KEYS_ENV)),
-            checks = 0;
+    int64_t environments = 1 + kv_count(m->kv, keys_prefix(KEYS_ENV), keys_prefix_end(KEYS_ENV));
     struct arena scratch;
     arena_open(&scratch, m->scratch->alloc);
     m->flagsets = NULL;
@@ -213,16 +214,16 @@ bool dangling_check_removed_rules(struct dangling_refs_search *m, struct span en
     m->scratch = &scratch;
     const struct fval *rules = parse_flagset(m, before)->named;
     uint32_t n = rules && rules->type == FVAL_OBJECT ? rules->n : 0;
-    for (uint32_t i = 0; i < n && checks <= RULE_CHECKS_MAX; i++) {
+    for (uint32_t i = 0; i < n && m->rule_checks <= RULE_CHECKS_MAX; i++) {
         if (rule_in(m, after, rules->members[i].name))
             continue;
-        checks += environments;
+        m->rule_checks += environments;
         dangling_find_references(m, LINK_RULE, environment, rules->members[i].name);
         arena_reset(&scratch);
     }
     m->scratch = m->flagsets_arena;
     arena_close(&scratch);
-    return checks <= RULE_CHECKS_MAX;
+    return m->rule_checks <= RULE_CHECKS_MAX;
 }
 
 /* ---- references to a secret that is about to be deleted ---- */

@@ -272,6 +272,8 @@ bool op_fractional(struct run *r, const struct rule *rule, const struct frame *f
     }
     if (!value.data || total <= 0 || total > 2147483647)
         return true;
+    if (!run_charge(r, value.len))
+        return false;
     r->split = true;
     bool floats = r->bucketing == BUCKET_LAUNCHDARKLY;
     double bucket = flag_bucket(r->bucketing, seed, r->salt, value, floats ? 1 : total);

@@ -581,6 +581,12 @@ static void by_shorthand(const struct flag *f, const struct flag_context *c,
         fail(f, FLAG_NO_TARGETING_KEY, "a percentage needs a targetingKey", out);
         return;
     }
+    int64_t hashing_steps = (int64_t)(user.len / STEP_BYTES);
+    if (hashing_steps > *c->steps) {
+        fail(f, FLAG_GENERAL, RESPONSE_STEPS_EXCEEDED, out);
+        return;
+    }
+    *c->steps -= hashing_steps;
     /* In hundredths of a percent: flagd's hash needs a whole total. */
     double at = flag_bucket(f->bucketing, f->seed, f->salt, user, 10000);
     bool in = f->percentage > 0 && at < f->percentage * 100;

@@ -35,6 +35,7 @@ enum fval_type { FVAL_NULL, FVAL_FALSE, FVAL_TRUE, FVAL_NUMBER, FVAL_TEXT, FVAL_
 struct fval_member;
 struct fval {
     uint8_t type;
+    bool indexed; /* an index by name follows the members; see fval_make_object */
     uint32_t n; /* bytes of a text, items, members */
     union {
         double number;
@@ -54,6 +55,11 @@ enum err fval_read(struct span text, struct arena *arena, struct fval *out, char
 void fval_write(const struct fval *v, struct buf *out);
 const struct fval *fval_find(const struct fval *object, struct span name); /* NULL: none */
 bool fval_same(const struct fval *a, const struct fval *b);                /* deep */
+/* Returns the last member with this name, or NULL. `object` may be NULL or of any type. */
+const struct fval_member *fval_find_member(const struct fval *object, struct span name);
+/* Returns an object with these members. A large one is copied into the arena with an index, so that
+ * a lookup takes logarithmic time. Do not change `n` or `members` of the result. */
+struct fval fval_make_object(const struct fval_member *members, uint32_t n, struct arena *arena);
 
 static inline struct span fval_span(const struct fval *v)
 {

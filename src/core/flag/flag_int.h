@@ -22,6 +22,7 @@ struct run {
     uint8_t *scratch;
     size_t used;
     int64_t steps;
+    unsigned lookups; /* of a name or index; STEP_LOOKUPS of them cost one step */
     int depth;
     struct fval error; /* when something returned false */
     int trying;        /* levels of "try" around */
@@ -68,7 +69,7 @@ void *run_alloc(struct run *r, size_t size); /* NULL: the scratch is full, the e
 bool run_fail(struct run *r, const char *type);
 
 /* Scanning STEP_BYTES of text costs one step; an item of a list counts as STEP_ITEM_BYTES. */
-enum { STEP_BYTES = 256, STEP_ITEM_BYTES = 4 };
+enum { STEP_BYTES = 256, STEP_ITEM_BYTES = 4, STEP_LOOKUPS = 4 };
 bool run_charge(struct run *r, size_t bytes); /* Returns false if no steps are left. */
 /* Whether values that do not fit an operation are errors. In a flag's rule they are not, as with
  * flagd: what cannot be compared differs, and what is no list is empty. */

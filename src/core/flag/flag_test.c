@@ -471,3 +471,21 @@ TEST(flag_numbers_are_read_as_by_strtod)
         EXPECT(read_json(&t, span_text(texts[i])).number == strtod(texts[i], NULL));
     EXPECT(close_all(&t));
 }
+
+TEST(flag_objects_of_any_size_find_the_last_member_with_a_name)
+{
+    static const char letters[] =
+        "the quick brown fox jumps over the lazy dog and the quick brown cat";
+    struct fval_member members[sizeof(letters) - 1] = { 0 };
+    struct bench t;
+    open_all(&t);
+    for (uint32_t n = 1; n < sizeof(letters); n++) {
+        members[n - 1].name = span_of(letters + n - 1, 1);
+        struct fval object = fval_make_object(members, n, &t.arena);
+        for (char c = 1; c < 127; c++) {
+            const struct fval_member *found = fval_find_member(&object, span_of(&c, 1));
+            EXPECT((found ? found->name.data : NULL) == memrchr(letters, c, n));
+        }
+    }
+    EXPECT(close_all(&t));
+}

@@ -56,7 +56,12 @@ struct span run_text(struct run *r, const struct fval *v)
     if (v->type != FVAL_NUMBER)
         return v->type == FVAL_TRUE ? SPAN("true") : SPAN("false");
     char *text = run_alloc(r, NUMBER_TEXT_MAX);
-    return text ? span_of(text, number_text(v->number, text)) : SPAN_NONE;
+    if (!text)
+        return SPAN_NONE;
+    size_t len = number_text(v->number, text);
+    /* An integer is formatted once, and any other number once for each digit. */
+    r->steps -= strpbrk(text, ".e") ? 4 * (int64_t)len : 1;
+    return span_of(text, len);
 }
 
 static bool put_number(struct run *r, double v, struct fval *out)
@@ -319,7 +324,7 @@ static const struct fval *inside(struct run *r, const struct frame *f, const str
     r->needs_key |= v == &r->own_object && span_is(name, "needsTargetingKey");
     if (!v)
         return NULL;
-    r->steps -= v->n / 64;
+    r->steps -= v->n / 64 + (++r->lookups % STEP_LOOKUPS == 0);
     if (v->type == FVAL_OBJECT)
         return fval_find(v, name);
     if (v->type != FVAL_LIST || name.len > 9 || !number_read(name, &index))

@@ -173,7 +173,7 @@ static bool read_object(struct reader *r, struct fval *out)
     if (r->at >= r->end)
         return fail(r, "an object has no end");
     r->at++;
-    *out = (struct fval){ .type = FVAL_OBJECT, .n = n, .members = list };
+    *out = fval_make_object(list, n, r->arena);
     return true;
 }
 
@@ -268,16 +268,6 @@ enum err fval_read(struct span text, struct arena *arena, struct fval *out, char
         return ERR_OK;
     why_put(why, r.why, (int64_t)(r.at - r.start));
     return ERR_BODY_NOT_JSON;
-}
-
-const struct fval *fval_find(const struct fval *object, struct span name)
-{
-    if (!object || object->type != FVAL_OBJECT)
-        return NULL;
-    for (uint32_t i = object->n; i-- > 0;)
-        if (span_equal(object->members[i].name, name))
-            return &object->members[i].value;
-    return NULL;
 }
 
 bool fval_same(const struct fval *a, const struct fval *b)

@@ -2,7 +2,6 @@
  * third-party evaluators agree on whether a user gets the old or the new one. */
 #include "core/flagset/flagset_int.h"
 #include "base/format.h"
-#include "wire/jdoc/jdoc.h"
 #include <float.h>
 
 struct side {
@@ -100,10 +99,7 @@ static bool has_same_long_integers(struct span a, struct span b)
  * written. */
 static bool has_same_field(const struct fval *object, const struct fval_member *m)
 {
-    const struct fval_member *old = NULL;
-    for (uint32_t i = object->n; !old && i-- > 0;)
-        if (span_equal(object->members[i].name, m->name))
-            old = &object->members[i];
+    const struct fval_member *old = fval_find_member(object, m->name);
     if (!old)
         return false;
     if (m->value.type != FVAL_OBJECT)
@@ -148,17 +144,11 @@ static void skip_repeated_fields(const struct fval *v, const uint8_t **from, str
 
 struct span flagset_drop_repeated_fields(struct span definition, struct arena *arena)
 {
-    struct jdoc *strict;
-    struct jdoc_fault fault;
     struct fval def;
     char why[FLAG_WHY_MAX];
     const uint8_t *from = definition.data;
     struct buf out;
-    /* Try the strict parser first. It rejects repeated fields, so if it accepts the text, the
-     * quadratic search for them is unnecessary. */
-    if (definition.len > FLAG_BYTES_MAX ||
-        jdoc_read(definition, arena, &strict, &fault) == ERR_OK ||
-        fval_read(definition, arena, &def, why) != ERR_OK)
+    if (fval_read(definition, arena, &def, why) != ERR_OK)
         return definition;
     buf_open(&out, arena->alloc);
     skip_repeated_fields(&def, &from, &out);

@@ -22,10 +22,7 @@ static void name_write(struct writing *w, struct span name)
 
 const struct fval_member *flagset_member(const struct fval *def, const char *name)
 {
-    for (uint32_t i = def->n; i-- > 0;)
-        if (span_is(def->members[i].name, name))
-            return &def->members[i];
-    return NULL;
+    return fval_find_member(def, span_text(name));
 }
 
 /* Whether a rule may split by a hash; what a shared one does is not looked at. */

@@ -234,7 +234,7 @@ static void take_shared(struct flagset *s)
         for (uint32_t k = 0; k < rules->n; k++)
             if (shared_rules_find(nearer, rules->members[k].name) < 0)
                 both[merged.n++] = rules->members[k];
-        s->shared = merged;
+        s->shared = fval_make_object(both, merged.n, &s->arena);
     }
 }
 
