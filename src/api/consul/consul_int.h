@@ -25,6 +25,10 @@ struct consul_request_parser {
     bool has_cas, has_flags, has_acquire, has_release;
     /* True if `confman agent` is parsing a definition whose checks it will run itself. */
     bool for_agent;
+    struct {
+        bool parsed, given;
+        struct span value;
+    } query_token;            /* ?token=, parsed once for all Token fields of the body */
     const struct jdoc *field; /* the field that could not be decoded, or NULL */
 };
 

@@ -83,13 +83,16 @@ bool consul_decode_string_map(struct consul_request_parser *r, const struct jdoc
 }
 
 /* True if the request carries this token, or carries no token at all. */
-static bool is_request_token(const struct consul_request_parser *r, struct span token)
+static bool is_request_token(struct consul_request_parser *r, struct span token)
 {
-    struct span given, bearer = ARENA_JOIN(r->arena, SPAN("Bearer "), token);
-    bool any;
-    if (http_query(r->http->query, "token", r->arena, &given, &any) != ERR_OK)
+    struct span bearer = ARENA_JOIN(r->arena, SPAN("Bearer "), token);
+    if (!r->query_token.parsed &&
+        http_query(r->http->query, "token", r->arena, &r->query_token.value,
+                   &r->query_token.given) != ERR_OK)
         return false;
-    if (any && span_equal(given, token))
+    r->query_token.parsed = true;
+    bool any = r->query_token.given;
+    if (any && span_equal(r->query_token.value, token))
         return true;
     for (size_t i = 0; i < r->http->header_count; i++) {
         const struct http_header *h = &r->http->headers[i];

@@ -1,12 +1,21 @@
 /* What a transaction would write, before it does: for whoever bounds that. */
 #include "core/kv/kv_int.h"
 
+/* Consecutive keys that the plan has counted as deleted. Runs do not overlap. */
+struct deleted_run {
+    struct tree_node node;
+    struct span first, last;
+};
+
 struct kv_plan {
     const struct kv *kv;
     const struct kv_op **ops; /* of the branches taken, in order */
     size_t n, at;
-    struct kv_bounds *deleted; /* by the ops before: deletions may overlap, puts may not */
-    size_t n_deleted;
+    struct tree deleted; /* Deletions may overlap, and a key must count only once. */
+    /* A run starts at the start of a deletion or after the end of one, so there are at most 2n. */
+    struct deleted_run *runs;
+    size_t n_runs;
+    bool in_run;         /* the previous key of the walk ends the last run */
     struct kv_walk walk; /* of the deletion at hand */
     bool walking;
 };
@@ -32,12 +41,30 @@ static bool within(const struct kv_bounds *b, const struct kv_key *key)
     return b->single ? order == 0 : order >= 0 && !kv_bounds_past(b, key);
 }
 
-static bool gone(const struct kv_plan *p, const struct kv_key *key)
+static int compare_run(const void *key, const struct tree_node *node)
 {
-    for (size_t i = 0; i < p->n_deleted; i++)
-        if (within(&p->deleted[i], key))
-            return true;
-    return false;
+    const struct deleted_run *run = (const struct deleted_run *)node;
+    const struct span *k = key;
+    return span_compare(*k, run->first) < 0 ? -1 : span_compare(*k, run->last) > 0;
+}
+
+static const struct tree_type RUNS = { .compare = compare_run };
+
+/* Returns false if an earlier operation deletes the key too. */
+static bool mark_deleted(struct kv_plan *p, struct span key)
+{
+    if (tree_find(&p->deleted, &key)) {
+        p->in_run = false;
+        return false;
+    }
+    if (!p->in_run) {
+        CHECK(p->n_runs < 2 * p->n);
+        p->runs[p->n_runs].first = key;
+        tree_insert(&p->deleted, &key, &p->runs[p->n_runs++].node);
+    }
+    p->runs[p->n_runs - 1].last = key;
+    p->in_run = true;
+    return true;
 }
 
 /* True: there is more to do. */
@@ -53,11 +80,10 @@ static bool plan_delete(struct kv_plan *p, const struct kv_delete *del, kv_plan_
         if (*budget == 0)
             return true;
         --*budget;
-        if (!gone(p, key))
+        if (mark_deleted(p, key_span(key)))
             visit(context, key_span(key), -1, -size_of(kv_now(p->kv, key)));
     }
-    p->walking = false;
-    p->deleted[p->n_deleted++] = b;
+    p->walking = p->in_run = false;
     return false;
 }
 
@@ -91,7 +117,8 @@ struct kv_plan *kv_plan_open(const struct kv *kv, const struct kv_txn *txn, stru
     p->kv = kv;
     p->ops = ARENA_ARRAY(arena, const struct kv_op *, most(txn));
     list(p, txn);
-    p->deleted = ARENA_ARRAY(arena, struct kv_bounds, p->n);
+    p->deleted.type = &RUNS;
+    p->runs = ARENA_ARRAY(arena, struct deleted_run, 2 * p->n);
     return p;
 }
 

@@ -65,6 +65,9 @@ struct mesh_config_parser {
     /* True if the cluster version is below 9, so that some members would ignore the settings "tls"
      * and "connection_ms". */
     bool before_9;
+    struct {
+        bool checked, registered;
+    } subsets[MESH_SUBSETS_MAX]; /* the results of `registered` for the subsets of this config */
     struct span first; /* the first error with its JSON Pointer; empty if there is none */
 };
 

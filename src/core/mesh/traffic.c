@@ -23,6 +23,7 @@ int mesh_subset_index(const struct mesh_traffic *t, struct span name)
 static void read_subsets(struct mesh_config_parser *r, const struct jdoc *v, struct mesh_traffic *t)
 {
     t->n_subsets = mesh_validate_and_count_json_items(r, v, JDOC_OBJECT, 0, MESH_SUBSETS_MAX);
+    memset(r->subsets, 0, sizeof(r->subsets));
     t->subsets = ARENA_ARRAY(r->arena, struct mesh_pair, t->n_subsets + 1);
     for (size_t i = 0; i < t->n_subsets; i++) {
         const struct jdoc *one = &v->items[i], *tag = jdoc_get(one, "tag");
@@ -35,11 +36,23 @@ static void read_subsets(struct mesh_config_parser *r, const struct jdoc *v, str
     }
 }
 
+/* Looks each subset up once, because that reads every tag of every instance. */
+static bool is_registered(struct mesh_config_parser *r, const struct mesh_weighted_target *s,
+                          struct span tag)
+{
+    if (s->subset < 0)
+        return r->registered(r->context, s->to, tag);
+    if (!r->subsets[s->subset].checked)
+        r->subsets[s->subset].registered = r->registered(r->context, s->to, tag);
+    r->subsets[s->subset].checked = true;
+    return r->subsets[s->subset].registered;
+}
+
 static void check_target(struct mesh_config_parser *r, const struct jdoc *at,
                          const struct mesh_traffic *t, const struct mesh_weighted_target *s)
 {
     struct span tag = s->subset < 0 ? SPAN_NONE : t->subsets[s->subset].value;
-    if (!s->percent || !r->registered || r->registered(r->context, s->to, tag))
+    if (!s->percent || !r->registered || is_registered(r, s, tag))
         return;
     struct span name = mesh_format_name("", s->to, r->arena);
     mesh_report_error(

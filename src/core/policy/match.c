@@ -11,18 +11,22 @@ struct policy_rule {
 
 bool policy_glob_matches(const char *pattern, const char *text)
 {
-    const char *star = NULL, *retry = NULL;
-    while (*text) {
-        if (*pattern == '*')
-            star = ++pattern, retry = text;
-        else if (*pattern == *text)
-            pattern++, text++;
-        else if (star)
-            pattern = star, text = ++retry;
-        else
+    size_t n = strcspn(pattern, "*");
+    struct span rest = span_text(text);
+    if (!pattern[n] || !span_starts(rest, span_of(pattern, n)))
+        return span_is(rest, pattern);
+    /* Each part between two stars takes its first occurrence, and the last part must end the text. */
+    for (;;) {
+        rest = span_from(rest, n);
+        pattern += n + 1;
+        n = strcspn(pattern, "*");
+        if (!pattern[n])
+            return rest.len >= n && span_is(span_from(rest, rest.len - n), pattern);
+        const uint8_t *found = memmem(rest.data, rest.len, pattern, n);
+        if (!found)
             return false;
+        rest = span_from(rest, (size_t)(found - rest.data));
     }
-    return !pattern[strspn(pattern, "*")];
 }
 
 /* ---- patterns ---- */
@@ -316,6 +320,31 @@ static bool is_listed_as_one_value(const struct policy_match *m, const char *nam
         }
     }
     return false;
+}
+
+/* Counts the names, values and list items of a set of parameters. Long strings count extra. */
+static uint64_t parameters_weight(json_t *parameters)
+{
+    enum { UNIT_BYTES = 64 };
+    const char *name;
+    json_t *value;
+    uint64_t weight = 0;
+    json_object_foreach(parameters, name, value)
+    {
+        weight += 1 + (strlen(name) + json_string_length(value)) / UNIT_BYTES;
+        for (size_t i = 0; i < json_array_size(value); i++)
+            weight += 1 + json_string_length(json_array_get(value, i)) / UNIT_BYTES;
+    }
+    return weight;
+}
+
+bool policy_parameters_fit_budget(const struct policy_match *m, json_t *parameters)
+{
+    uint64_t weight = 0;
+    for (const struct policy_rule *r = m->rules; r; r = r->next)
+        weight += 1 + parameters_weight(json_object_get(r->body, "allowed_parameters")) +
+                  parameters_weight(json_object_get(r->body, "denied_parameters"));
+    return weight <= 1 || weight * parameters_weight(parameters) <= POLICY_COMPARISONS_MAX;
 }
 
 bool policy_explicitly_denies_parameter_value(const struct policy_match *m, json_t *parameters)

@@ -11,6 +11,8 @@
 enum { POLICY_BYTES_MAX = 256 << 10, POLICY_WHY_MAX = 300, POLICY_PASSWORD_MAX = 100 };
 /* A list parameter with more items than this fails every constraint on its values. */
 enum { POLICY_LIST_MAX = 1000 };
+/* Limit on a request's parameters times the parameter constraints of the matching rules. */
+enum { POLICY_COMPARISONS_MAX = 5000000 };
 
 /* Capability bits. The name of bit i is policy_capabilities[i]. */
 enum {
@@ -78,3 +80,11 @@ bool policy_parse_duration(struct span text, int64_t *seconds);
 json_t *policy_parse_password_policy(struct span text, char *why);
 void policy_generate_password(json_t *policy, const uint64_t random[2 * POLICY_PASSWORD_MAX],
                               struct buf *out);
+
+/* ---- limits on work ---- */
+
+/* False if checking these parameters against the matching rules would exceed POLICY_COMPARISONS_MAX. */
+bool policy_parameters_fit_budget(const struct policy_match *m, json_t *parameters);
+/* Checks a policy that is about to be written. In JSON, one label can have a list of bodies, and
+ * parsing copies the label for each. Returns false if the copies exceed POLICY_BYTES_MAX. */
+bool policy_labels_fit_budget(struct span text, char *why);

@@ -98,6 +98,28 @@ bool policy_collect_hcl_blocks(json_t *blocks, json_t *out, char *why)
     return true;
 }
 
+bool policy_labels_fit_budget(struct span text, char *why)
+{
+    json_t *root = text.len <= POLICY_BYTES_MAX ? hcl_parse_to_json(text, why) : NULL;
+    json_t *blocks, *block, *bodies;
+    const char *type, *label;
+    size_t bytes = 0;
+    json_object_foreach(root, type, blocks)
+    {
+        for (size_t i = 0; (block = item(blocks, i)); i++)
+            json_object_foreach(block, label, bodies)
+            {
+                bytes += strlen(label) * json_array_size(bodies);
+            }
+    }
+    json_decref(root);
+    return bytes <= POLICY_BYTES_MAX ||
+           policy_set_error(why,
+                            "the labels take more than %d bytes when each block has its own; use "
+                            "fewer blocks for one label",
+                            POLICY_BYTES_MAX);
+}
+
 static bool read_capabilities(json_t *body, unsigned *out, char *why)
 {
     enum { READS = POLICY_READ | POLICY_LIST };

@@ -464,6 +464,14 @@ static const unsigned capability_of[VAULT_OTHER] = {
     [VAULT_POST] = POLICY_UPDATE, [VAULT_PATCH] = POLICY_PATCH, [VAULT_DEL] = POLICY_DELETE,
 };
 
+static bool parameters_fit(struct vault_work *w, const struct policy_match *rule, json_t *given)
+{
+    return (policy_parameters_fit_budget(rule, given) &&
+            policy_parameters_fit_budget(rule, w->in)) ||
+           VAULT_BAD(
+               w, "the parameters are too many or too long to check against this token's policies");
+}
+
 bool vault_rule_allows(struct vault_work *w, const struct policy_match *rule, json_t *given)
 {
     enum vault_method method = w->request.method;
@@ -476,7 +484,7 @@ bool vault_rule_allows(struct vault_work *w, const struct policy_match *rule, js
     return (rule->capabilities & needed) == needed &&
            policy_allows_response_wrapping_ttl(rule, w->request.wrap_ttl_s) &&
            (method == VAULT_LIST || method == VAULT_DEL ||
-            (policy_allows_parameters(rule, given) &&
+            (parameters_fit(w, rule, given) && policy_allows_parameters(rule, given) &&
              !policy_explicitly_denies_parameter_value(rule, w->in)));
 }
 
@@ -495,8 +503,8 @@ bool vault_is_allowed(struct vault_work *w, json_t *given)
     w->sudo = granted & POLICY_SUDO;
     if (w->by_policy || t->chosen)
         w->call->caller.granted = true;
-    return w->by_policy ||
-           (granted != POLICY_DENY && roles_allow_route(w, t, w->route->access, w->key, method));
+    return w->by_policy || (granted != POLICY_DENY && w->err == ERR_OK &&
+                            roles_allow_route(w, t, w->route->access, w->key, method));
 }
 
 /* True if rate limits apply to the route. Renewing or revoking the caller's own token is exempt,
@@ -626,4 +634,13 @@ bool vault_handle_capabilities_request(struct vault_work *w)
             json_object_set(w->out.data, "capabilities", found);
     }
     return true;
+}
+
+bool vault_check_mount_listing_budget(struct vault_work *w, size_t mounts)
+{
+    enum { LISTING_BYTES_MAX = 256 << 20 };
+    return w->unproven != ERR_OK || vault_is_root(w, &w->caller.token) ||
+           mounts * match_cost_bytes(w, &w->caller.token) <= LISTING_BYTES_MAX ||
+           VAULT_BAD(w, "too many mounts to check against the policies of this token: read "
+                        "sys/internal/ui/mounts/PATH for each mount that you need");
 }

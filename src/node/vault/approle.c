@@ -234,8 +234,9 @@ static bool id_put(struct vault_work *w, const struct role *r, const char *hash,
     return save_role(w, &changed);
 }
 
-/* Returns an object that maps the accessor of each of the role's secret IDs to its hash. */
-static json_t *id_list(struct vault_work *w, const struct role *r)
+/* Returns an object that maps the accessor of each of the role's secret IDs to its hash. To save
+ * parsing, it may omit the IDs whose record does not contain the text `wanted`. */
+static json_t *id_list(struct vault_work *w, const struct role *r, const char *wanted)
 {
     json_t *hashes = vault_list_key_names(w, id_key(w, r, ""), true),
            *out = vault_copy_json(w, NULL), *id;
@@ -244,10 +245,15 @@ static json_t *id_list(struct vault_work *w, const struct role *r)
     {
         json_array_append_new(hashes, json_string(hash));
     }
-    for (size_t i = 0; i < json_array_size(hashes); i++)
-        if ((id = id_get(w, r, vault_get_string_from_array(hashes, i))))
-            vault_set_string(out, jsonr_get_string(id, "secret_id_accessor"),
-                             vault_get_string_from_array(hashes, i));
+    struct span text = span_text(wanted);
+    for (size_t i = 0; i < json_array_size(hashes); i++) {
+        hash = vault_get_string_from_array(hashes, i);
+        const struct kv_version *v = vault_store_get(w, id_key(w, r, hash));
+        if (v && !memmem(kv_value(v).data, kv_value(v).len, text.data, text.len))
+            continue;
+        if ((id = id_get(w, r, hash)))
+            vault_set_string(out, jsonr_get_string(id, "secret_id_accessor"), hash);
+    }
     return out;
 }
 
@@ -278,15 +284,16 @@ static const char *find_by_accessor(struct vault_work *w, const struct role *r,
                                     const char *accessor)
 {
     const char *hash = find_by_hash_prefix(w, r, accessor);
-    return hash ? hash : jsonr_get_string(id_list(w, r), accessor);
+    return hash ? hash
+                : jsonr_get_string(id_list(w, r, VAULT_TEXT(w, "\"%s\"", accessor)), accessor);
 }
 
 static bool any_role_has_accessor(struct vault_work *w, const char *accessor)
 {
     json_t *names = vault_list_key_names(w, vault_mount_store_key_prefix(w, &w->mount), true);
     for (size_t i = 0; i < json_array_size(names); i++) {
-        struct role r = load_role(w, vault_get_string_from_array(names, i));
-        if (r.record && find_by_hash_prefix(w, &r, accessor))
+        struct role r = { .name = vault_get_string_from_array(names, i) };
+        if (find_by_hash_prefix(w, &r, accessor))
             return true;
     }
     return false;
@@ -521,7 +528,7 @@ static bool narrow_networks(struct vault_work *w, json_t *role, const char *own,
 
 static bool list_accessors(struct vault_work *w, const struct role *r)
 {
-    json_t *all = id_list(w, r), *names = vault_autorelease(w, json_array()), *hash;
+    json_t *all = id_list(w, r, ""), *names = vault_autorelease(w, json_array()), *hash;
     const char *accessor;
     json_object_foreach(all, accessor, hash)
     {

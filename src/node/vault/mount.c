@@ -329,6 +329,8 @@ static json_t *describe_all(struct vault_work *w, bool auth, bool visible)
             json_array_append_new(paths, vault_json_string_from_span(span_text(m->path)));
     for (const struct kind *k = kinds; k->path[0]; k++)
         json_array_append_new(paths, json_string(k->path));
+    if (visible && !vault_check_mount_listing_budget(w, json_array_size(paths)))
+        return out;
     for (size_t i = 0; i < json_array_size(paths); i++) {
         struct vault_mount m;
         if (mount_is_auth_path(vault_get_string_from_array(paths, i)) != auth ||

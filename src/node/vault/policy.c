@@ -165,7 +165,8 @@ static bool write_policy(struct vault_work *w, const char *key, const char *prob
         text = span_text(given);
     if (!text.len)
         return VAULT_BAD(w, "'policy' parameter not supplied or empty");
-    json_t *parsed = vault_autorelease(w, read(text, why));
+    json_t *parsed =
+        policy_labels_fit_budget(text, why) ? vault_autorelease(w, read(text, why)) : NULL;
     if (!parsed)
         return VAULT_BAD(w, "%s: %s", problem, why);
     if (read == policy_parse_acl)

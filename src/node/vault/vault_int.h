@@ -302,6 +302,8 @@ json_t *vault_list_roles_removed_from_token_user(struct vault_work *w,
 bool vault_roles_allow(struct vault_work *w, const struct bearer_token *t, const char *key,
                        bool writes);
 bool vault_mount_is_visible(struct vault_work *w, const struct vault_mount *m);
+/* Fails the request if calling vault_mount_is_visible for this many mounts would take too long. */
+bool vault_check_mount_listing_budget(struct vault_work *w, size_t mounts);
 const char *vault_client_address(struct vault_work *w); /* the caller's IP address */
 const char *vault_entity_id(struct vault_work *w, const struct bearer_token *t);
 
