@@ -309,6 +309,19 @@ class CliTest(ServerTest):
             told = self.cli("txn", stdin=(compare % k) + "\n\n\n")
             self.assertEqual(told, "SUCCESS\n" if holds else "FAILURE\n")
 
+    def test_txn_escapes(self):
+        k = self.name("k")
+        word = r'"\a\b\f\n\r\t\v\x411\1011\u00e9\xc3\xa9\U0001F600\\t\"\$"'
+        self.cli("txn", stdin=f"\nput {k} {word}\n")
+        self.assertEqual(self.json("get", k)["kvs"][0]["value"],
+                         '\a\b\f\n\r\t\vA1A1\u00e9\u00e9\U0001F600\\t"$')
+        self.assertEqual(self.cli("txn", stdin=f'value("{k}") = {word}\n'), "SUCCESS\n")
+        for escape in r"\q \x4 \x00 \0 \000 \400 \108 \u12 \ud800 \U00110000".split():
+            for script in '\nput k "%s"\n', 'value("k") = "%s"\n', 'mod("%s") = 0\n':
+                done = self.run_cli("txn", stdin=script % escape)
+                self.assertEqual(done.returncode, 2, escape)
+                self.assertIn("escape sequence", done.stderr)
+
     def test_txn_mistakes(self):
         for script, line in (("mod k = 0\n\n", 1), ('mod("k") ~ "0"\n\n', 1),
                              ('size("k") = "0"\n\n', 1), ('mod("k") = "x"\n\n', 1),

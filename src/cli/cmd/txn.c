@@ -1,8 +1,10 @@
 /* Transactions as text: compares, an empty line, operations, an empty line, operations. */
+#include <ctype.h>
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 #include "base/check.h"
+#include "base/text.h"
 #include "base/vec.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
@@ -18,6 +20,7 @@ struct text_txn {
     struct arena *arena;
     VEC(struct pb_compare) compares;
     VEC(struct pb_request_op) ops[2];
+    bool invalid_escape; /* next_word has failed because of an escape sequence */
 };
 
 static int bad(int line, const char *what)
@@ -25,8 +28,44 @@ static int bad(int line, const char *what)
     return cli_error(EXIT_USAGE, "txn: line %d: %s", line, what);
 }
 
-/* The next word off the line: bare, or in double quotes with \" \\ \n. NULL: none, or no end. */
-static const char *next_word(char **line)
+static int bad_escape(int line)
+{
+    return bad(line,
+               "an escape sequence is invalid or gives a zero byte; write \\\\ for a backslash");
+}
+
+/* Decodes the escape sequence after a backslash, and appends the result to *out. Returns the length
+ * of the sequence, or 0 if it is invalid. The sequences are those of Go strings, as in etcdctl, but
+ * a word cannot hold a zero byte. Escaped punctuation stands for itself, as in earlier releases. */
+static size_t decode_escape(const char *in, char **out)
+{
+    static const char letters[] = "abfnrtv", controls[] = "\a\b\f\n\r\t\v";
+    const char *letter = strchr(letters, *in);
+    if (letter || !isalnum((unsigned char)*in)) {
+        *(*out)++ = *(letter ? &controls[letter - letters] : in);
+        return 1;
+    }
+    size_t len = *in == 'U' ? 9 : *in == 'u' ? 5 : 3;
+    bool unicode = len > 3, hex = unicode || *in == 'x';
+    uint32_t base = hex ? 16 : 8, code = 0;
+    for (size_t i = hex; i < len; i++) {
+        uint32_t digit = (uint32_t)hex_digit_value(in[i]);
+        if (digit >= base)
+            return 0;
+        code = code * base + digit;
+    }
+    if (!code || code > (unicode ? 0x10ffff : 0xff) || (code >= 0xd800 && code <= 0xdfff))
+        return 0;
+    if (unicode)
+        *out += utf8_encode(code, (uint8_t *)*out);
+    else
+        *(*out)++ = (char)code;
+    return len;
+}
+
+/* Removes the next word from the line. It is bare, or in double quotes with escape sequences.
+ * Returns NULL if there is none, or if it is malformed. */
+static const char *next_word(struct text_txn *t, char **line)
 {
     char *in = *line + strspn(*line, " \t"), *out = in, *word = in;
     if (!*in)
@@ -40,8 +79,12 @@ static const char *next_word(char **line)
     word = out = ++in;
     for (; *in && *in != '"'; in++) {
         if (*in == '\\' && in[1]) {
-            in++;
-            *out++ = *in == 'n' ? '\n' : *in;
+            size_t len = decode_escape(in + 1, &out);
+            if (!len) {
+                t->invalid_escape = true;
+                return NULL;
+            }
+            in += len;
         } else {
             *out++ = *in;
         }
@@ -75,12 +118,14 @@ static int read_compare(struct text_txn *t, char *line, int number)
         if (close)
             *close = ' ';
     }
-    const char *key = next_word(&rest);
+    const char *key = next_word(t, &rest);
     rest += strspn(rest, ") \t");
-    const char *sign = next_word(&rest), *value = next_word(&rest);
+    const char *sign = next_word(t, &rest), *value = next_word(t, &rest);
     for (int i = 0; i < 4; i++)
         if (sign && strcmp(sign, results[i]) == 0)
             result = i;
+    if (t->invalid_escape)
+        return bad_escape(number);
     if (target < 0)
         return bad(number, "compares are of version, create, mod, value or lease");
     if (!key || result < 0 || !value || rest[strspn(rest, " \t")])
@@ -89,11 +134,10 @@ static int read_compare(struct text_txn *t, char *line, int number)
     c.target = target;
     c.result = result;
     c.which_target_union = fields[target];
+    int64_t n = 0;
     if (target == 3)
         c.value = span_text(value);
-    int64_t n = 0;
-    if (target == 4 ? !option_parse(OPTION_HEX, value, &n)
-                    : target != 3 && !options_number(value, &n))
+    else if (target == 4 ? !option_parse(OPTION_HEX, value, &n) : !options_number(value, &n))
         return bad(number, "this compare wants a number");
     int64_t *numbers[] = { &c.version, &c.create_revision, &c.mod_revision, NULL, &c.lease };
     if (numbers[target])
@@ -166,9 +210,11 @@ static int read_op(struct text_txn *t, char *line, int branch, int number)
     };
     char *words[WORDS_MAX];
     int n = 0;
-    const char *verb = next_word(&line);
-    for (const char *word; n < WORDS_MAX && (word = next_word(&line)) != NULL;)
+    const char *verb = next_word(t, &line);
+    for (const char *word; n < WORDS_MAX && (word = next_word(t, &line)) != NULL;)
         words[n++] = (char *)(uintptr_t)word;
+    if (t->invalid_escape)
+        return bad_escape(number);
     if (line[strspn(line, " \t")])
         return bad(number, "a quotation mark is not closed, or the operation has too many words");
     for (size_t i = 0; verb && i < 3; i++) {
