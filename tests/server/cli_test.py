@@ -3,6 +3,9 @@ import json
 import os
 import subprocess
 import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
 
 from lib.node import ServerTest, confman_bin, target, wait_until
 
@@ -321,6 +324,18 @@ class CliTest(ServerTest):
                 done = self.run_cli("txn", stdin=script % escape)
                 self.assertEqual(done.returncode, 2, escape)
                 self.assertIn("escape sequence", done.stderr)
+
+    def test_txn_reports_a_malformed_response(self):
+        methods = {"Txn": grpc.unary_unary_rpc_method_handler(lambda *_: b"\xff")}
+        server = grpc.server(ThreadPoolExecutor(1),
+                             [grpc.method_handlers_generic_handler("etcdserverpb.KV", methods)])
+        endpoint = "127.0.0.1:%d" % server.add_insecure_port("127.0.0.1:0")
+        server.start()
+        self.addCleanup(server.stop, None)
+        done = subprocess.run([confman_bin(), "txn", "--endpoint", endpoint], input="\nget k\n",
+                              capture_output=True, text=True, timeout=60, check=False)
+        self.assertEqual(done.returncode, 3)
+        self.assertIn("cannot be decoded", done.stderr)
 
     def test_txn_mistakes(self):
         for script, line in (("mod k = 0\n\n", 1), ('mod("k") ~ "0"\n\n', 1),

@@ -279,6 +279,7 @@ static void write_response(struct jsonw *w, const struct pb_response_op *r)
 {
     jsonw_object(w);
     if (r->which_response == 1) {
+        /* With --keys-only the empty "value" field stays, because scripts may read it. */
         write_range_json(w, r->response_range, false);
     } else if (r->which_response == 2) {
         jsonw_put_bool(w, "put", true);
@@ -338,9 +339,12 @@ static int send_txn(const struct options *o, struct text_txn *t)
     pb_txn_request_encode(&m, &request);
     int status = grpc_once(o, "/etcdserverpb.KV/Txn", &request, t->arena, &answer);
     buf_close(&request);
-    if (status == EXIT_DONE && pb_txn_response_decode(answer, t->arena, &r) == ERR_OK)
-        show(t, &r);
-    return status;
+    if (status != EXIT_DONE)
+        return status;
+    if (pb_txn_response_decode(answer, t->arena, &r) != ERR_OK)
+        return cli_report_malformed_response();
+    show(t, &r);
+    return EXIT_DONE;
 }
 
 /* Asks as `del` does if either branch deletes a range. */
