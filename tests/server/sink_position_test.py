@@ -286,13 +286,30 @@ def read_status(node):
     return json.loads(base64.b64decode(found["kvs"][0]["value"]))
 
 
-class WebhookTest(AnyTarget, PositionCase):
+class AnyReceiver:
+    """Tests for webhook receivers, whether or not they store the position."""
+
+    def test_change_to_an_empty_scope_needs_overwrite(self):
+        put(self.node, "a", 1)
+        put(self.node, "b", 2, "stage")
+        self.sync()
+        typo = ("--set", "environments=defualt")
+        for words in typo, (*typo, "--resync"), ("--set", "prefix=none"):
+            self.assertIn("match nothing", self.sync(*words, status=1))
+        self.assertEqual(values(self.target), dict(a=1, b=2))
+        self.sync(*STAGE)
+        self.assertEqual(values(self.target), dict(b=2))
+        self.sync(*typo, "--overwrite")
+        self.assertEqual(values(self.target), {})
+
+
+class WebhookTest(AnyReceiver, AnyTarget, PositionCase):
     def setUp(self):
         super().setUp()
         self.target = self.enterContext(Receiver())
 
 
-class WebhookWithoutPositionTest(PositionCase):
+class WebhookWithoutPositionTest(AnyReceiver, PositionCase):
     def setUp(self):
         super().setUp()
         self.target = self.enterContext(Receiver(keeps_position=False))

@@ -559,11 +559,14 @@ static int start_copying(struct runner *r)
  *
  * Unless `overwrite` or --resync is set, a new sink sends no empty snapshot to a webhook receiver
  * that stores no feed position. Such a receiver may hold another cluster's data, and an empty
- * snapshot would delete all of it. */
+ * snapshot would delete all of it. For the same reason, changing any webhook's scope to one that
+ * matches nothing needs `overwrite`. */
 static int begin_snapshot(struct runner *r)
 {
     struct sink_target *t = &r->target;
-    bool wanted = !t->forgets || t->position[0] || t->settings->overwrite || r->resync;
+    bool new_scope = !r->ops->list && position_read(r, t->position) == OTHER_SCOPE;
+    bool wanted =
+        t->settings->overwrite || (!new_scope && (!t->forgets || t->position[0] || r->resync));
     int status = list_target(r);
     if (status == EXIT_DONE)
         status = check_ownership(r);
@@ -575,6 +578,9 @@ static int begin_snapshot(struct runner *r)
         return status;
     if (wanted)
         return start_copying(r);
+    if (new_scope)
+        return fail_permanently(r, "the new environments, prefix and flags match nothing; correct "
+                                   "them, or set overwrite to delete all of the receiver's data");
     r->stage = FOLLOWS;
     return write_batch(r, PHASE_CHANGES, NULL, 0);
 }
