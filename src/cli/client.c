@@ -450,12 +450,13 @@ static bool can_renew_login(const struct client *c)
     return o->context && o->context->login_is_renewable && o->of && strcmp(o->of->name, "logout");
 }
 
-/* Replaces c's token by logging in at the same member with the context's password file. */
+/* Replaces c's token by logging in at the same member, as --user or the context's user. */
 static bool renew_login(struct client *c)
 {
     struct options user = *c->options;
     user.endpoint = c->endpoint;
-    user.user = user.context->user;
+    if (!user.user)
+        user.user = user.context->user;
     struct client *login = client_open(&user);
     if (!login)
         return false;
@@ -464,6 +465,7 @@ static bool renew_login(struct client *c)
         buf_reset(&c->token);
         buf_span(&c->token, buf_all(&login->token));
         c->uses_login = false;
+        c->uses_password = true;
     }
     client_close(login);
     return renewed;
@@ -479,6 +481,18 @@ bool client_try_next_member(struct client *c)
     if (!next && can_renew_login(c) && renew_login(c))
         next = open_at(c->options, c->endpoint);
     cli_mute_errors(hushed);
+    if (!next)
+        return false;
+    take_connection(c, next);
+    return true;
+}
+
+bool client_renew_token(struct client *c)
+{
+    bool muted = cli_mute_errors(true);
+    struct client *next = c->may_renew && renew_login(c) ? open_at(c->options, c->endpoint) : NULL;
+    cli_mute_errors(muted);
+    c->may_renew = false;
     if (!next)
         return false;
     take_connection(c, next);
@@ -528,6 +542,7 @@ static int take_token(struct client *c)
               got && pb_authenticate_response_decode(message, &arena, &r) == ERR_OK;
     if (ok)
         buf_span(&c->token, r.token);
+    c->uses_password = ok;
     arena_close(&arena);
     return ok ? EXIT_DONE
               : cli_error(
@@ -685,7 +700,7 @@ static int begin_unchecked(struct client *c, const char *path)
         return status;
     client_clear_response(c);
     forget_sent(c);
-    c->sent.kept = *c->untried || (c->uses_login && can_renew_login(c));
+    c->sent.kept = *c->untried || c->may_renew || (c->uses_login && can_renew_login(c));
     snprintf(c->sent.path, sizeof(c->sent.path), "%s", path);
     c->stream = begin_grpc(c, path);
     return c->stream
@@ -721,7 +736,7 @@ static bool repeat_at_next_member(struct client *c)
         return false;
     bool moved =
         client_try_healthy_member(c, grpc_get_retry_reason(c->sent.path, buf_all(&c->text))) ||
-        (c->code == GRPC_UNAUTHENTICATED && client_try_next_member(c));
+        (c->code == GRPC_UNAUTHENTICATED && (client_try_next_member(c) || client_renew_token(c)));
     if (moved)
         resend_grpc(c);
     return moved;
@@ -760,6 +775,7 @@ int client_next(struct client *c, bool for_ever, struct span *message)
                 c->endpoint);
         if (got) {
             c->was_accepted = true;
+            c->may_renew = c->uses_password;
             forget_sent(c);
             buf_reset(&c->given); /* the reader may point into in */
             buf_span(&c->given, *message);
@@ -830,6 +846,7 @@ int client_call(struct client *c, const char *path, const struct buf *request,
     bool got;
     enum err e = grpc_reader_next(&c->reader, &c->rest, MESSAGE_MAX, response, &got);
     c->was_accepted = true;
+    c->may_renew = c->uses_password;
     if (e == ERR_OK && got && dry_run)
         return dry_run_print_server_response(*response);
     return e == ERR_OK && got

@@ -98,11 +98,14 @@ static bool refuses_token(const struct client *c)
            (c->http == 403 && c->in.len && memmem(c->in.data, c->in.len, invalid, strlen(invalid)));
 }
 
-/* Moves to another member if the REST request that has ended may be repeated there. */
+/* Moves to another member, or logs in again, if the REST request that has ended may then be
+ * repeated. */
 static bool move_after_refusal(struct client *c, const char *method)
 {
+    if (c->http < 500 && !refuses_token(c))
+        c->may_renew = c->uses_password;
     return client_try_healthy_member(c, http_get_retry_reason(method, c->http, buf_all(&c->in))) ||
-           (refuses_token(c) && client_try_next_member(c));
+           (refuses_token(c) && (client_try_next_member(c) || client_renew_token(c)));
 }
 
 int client_http(struct client *c, const char *method, const char *path, struct span body,

@@ -35,6 +35,8 @@ struct client {
     char request_id[64]; /* of the HTTP response; empty if it has none */
     const char *untried; /* the endpoints that follow this one */
     bool uses_login;     /* the token is that of a stored login */
+    bool uses_password;  /* this client has obtained the token with a password */
+    bool may_renew;      /* uses_password, and the server has accepted the current token */
     /* The gRPC call, kept until its first response so that another member can be asked. */
     struct {
         char path[PATH_BYTES];
@@ -48,4 +50,7 @@ void client_clear_response(struct client *c);
 size_t client_add_header(struct http_header *headers, size_t n, const char *name,
                          struct span value);
 bool client_leave_silent_member(struct client *c);
+/* Logs in again and reconnects, after the server has rejected a token that it accepted earlier.
+ * Returns true if the request should be repeated, which happens at most once per request. */
+bool client_renew_token(struct client *c);
 int client_report_missing_dry_run(void);
