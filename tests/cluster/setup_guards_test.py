@@ -60,6 +60,22 @@ class SetupGuards(unittest.TestCase):
             self.assertIn("in use", second.run(*words, *second.options(), status=1).stderr)
         self.assertEqual(second.read("data/identity"), identity)
 
+    def test_a_repeated_init_does_not_delete_its_inputs(self):
+        machine = self.enterContext(Site()).machine("first")
+        names = ("unfinished", "confman.yaml.new", "seal.key", "seal.key.backup", "data/backup",
+                 "tls/ca.pem", "tls/member.pem", "tls/own.pem", "audit.log")
+        for name in names:
+            os.makedirs(os.path.dirname(machine.path(name)), exist_ok=True)
+            open(machine.path(name), "wb").close()
+        os.symlink(machine.dir, os.path.join(machine.home, "link"))
+        for words in ("--seal-key member/seal.key", "--seal-key link/seal.key.backup",
+                      "--set seal-key-file=member/seal.key", "--restore member/data/backup",
+                      "--set trusted-ca-file=member/tls/own.pem"):
+            done = machine.run("init", *machine.options(*words.split()), status=2)
+            self.assertIn("would be deleted", done.stderr)
+        self.assertTrue(all(os.path.exists(machine.path(name)) for name in names))
+        self.assertTrue(machine.init("--set", "trusted-ca-file=member/tls/ca.pem"))
+
     def test_an_interrupted_init_can_be_repeated(self):
         machine = self.enterContext(Site()).machine("first")
         os.makedirs(machine.path("data"))

@@ -219,6 +219,12 @@ static bool names_path(const char *name)
                name);
 }
 
+static bool names_input(const char *name)
+{
+    return names_path(name) &&
+           !space_separated_list_contains("data-dir managed-tls-dir backup-dir audit-log", name);
+}
+
 /* True for a file that need not exist yet: either the server reads it at each use, or systemd
  * provides it only while the service runs. */
 static bool may_appear_later(const char *name, const char *path)
@@ -574,29 +580,69 @@ static int remove_entry(const char *path, const struct stat *s, int type, struct
     return remove(path);
 }
 
-/* Removes a temporary file FILE.XXXXXX, which may hold the seal key. Such a file is left if the
+/* True for a temporary file FILE.XXXXXX, which may hold the seal key. Such a file is left if the
  * command is killed in setup_write_file. */
+static bool is_temporary(const struct setup *s, const char *name)
+{
+    const char *dot = strrchr(name, '.');
+    return dot && strlen(dot) == strlen(".XXXXXX") &&
+           space_separated_list_contains("seal.key " SETTINGS_FILE ".new",
+                                         arena_text(s->arena, span_of(name, (size_t)(dot - name))));
+}
+
 static void remove_if_temporary(void *context, const char *name)
 {
-    const struct setup *s = context;
-    const char *dot = strrchr(name, '.');
-    if (dot && strlen(dot) == strlen(".XXXXXX") &&
-        space_separated_list_contains("seal.key " SETTINGS_FILE ".new",
-                                      arena_text(s->arena, span_of(name, (size_t)(dot - name)))))
-        (void)unlink(setup_file_path(s, name));
+    if (is_temporary(context, name))
+        (void)unlink(setup_file_path(context, name));
 }
+
+static const char *const own_files[] = {
+    "data", "data.restore", "tls", "seal.key", "audit.log", "setup.log", (SETTINGS_FILE ".new")
+};
 
 static bool remove_own_files(struct setup *s)
 {
-    static const char *const own[] = {
-        "data", "data.restore", "tls", "seal.key", "audit.log", "setup.log", (SETTINGS_FILE ".new")
-    };
     bool good = file_list(s->dir, remove_if_temporary, s) == ERR_OK;
-    for (size_t i = 0; i < sizeof(own) / sizeof(*own); i++)
-        if (nftw(setup_file_path(s, own[i]), remove_entry, 8, FTW_DEPTH | FTW_PHYS) &&
+    for (size_t i = 0; i < sizeof(own_files) / sizeof(*own_files); i++)
+        if (nftw(setup_file_path(s, own_files[i]), remove_entry, 8, FTW_DEPTH | FTW_PHYS) &&
             errno != ENOENT)
             good = false;
     return good;
+}
+
+/* Fails if remove_own_files would delete `path`, which may be NULL. `exempt` lists paths, relative
+ * to the member's directory, that may be deleted. */
+static int check_is_kept(const struct setup *s, const char *path, const char *exempt)
+{
+    char dir[PATH_MAX], real[PATH_MAX];
+    if (!path || !realpath(path, real) || !realpath(s->dir, dir) ||
+        !span_starts(span_text(real), arena_format_span(s->arena, "%s/", dir)))
+        return EXIT_DONE;
+    const char *name = real + strlen(dir) + 1;
+    bool removed = is_temporary(s, name);
+    for (size_t i = 0; i < sizeof(own_files) / sizeof(*own_files); i++)
+        removed = removed || span_is(span_of(name, strcspn(name, "/")), own_files[i]);
+    if (!removed || space_separated_list_contains(exempt, name))
+        return EXIT_DONE;
+    return cli_error(EXIT_USAGE,
+                     "%s would be deleted with the files of an earlier attempt; move it out of %s "
+                     "and run the command again",
+                     path, s->dir);
+}
+
+static int check_inputs_are_kept(const struct setup *s)
+{
+    static const char *const options[] = { "seal-key",           "restore", "share-file",
+                                           "root-password-file", "ca-cert", "ca-key",
+                                           "token-file",         "cert",    "key" };
+    static const char recreated[] = "tls/" ENROLL_MEMBER_FILE " tls/" ENROLL_TRUST_FILE;
+    int status = EXIT_DONE;
+    for (size_t i = 0; i < sizeof(options) / sizeof(*options) && status == EXIT_DONE; i++)
+        status = check_is_kept(s, option_text_if_declared(s->o, options[i]), "");
+    for (size_t i = 0; i < s->n_settings && status == EXIT_DONE; i++)
+        if (names_input(s->settings[i].name))
+            status = check_is_kept(s, s->settings[i].value, recreated);
+    return status;
 }
 
 struct contents {
@@ -698,6 +744,8 @@ int setup_validate_options_and_lock_dir(struct setup *s, const struct options *o
     status = read_own_settings(s);
     if (status == EXIT_DONE)
         status = check_unused(s);
+    if (status == EXIT_DONE)
+        status = check_inputs_are_kept(s);
     for (int i = 0; i < 3 && status == EXIT_DONE; i++)
         status = check_can_listen(s, option_text_or(o, "bind", s->host), ports[i]);
     if (status == EXIT_DONE && option_given(o, "set"))
