@@ -76,6 +76,17 @@ class SetupGuards(unittest.TestCase):
         self.assertTrue(all(os.path.exists(machine.path(name)) for name in names))
         self.assertTrue(machine.init("--set", "trusted-ca-file=member/tls/ca.pem"))
 
+    def test_a_missing_input_in_the_directory_gets_a_warning(self):
+        site = self.enterContext(Site())
+        first = site.machine("first")
+        token = first.init()
+        first.start()
+        for words in (["init"], ["join", token]):
+            machine = site.machine(words[0])
+            done = machine.run(*words, *machine.options("--set", "trusted-ca-file=member/no.pem"))
+            self.assertIn("no.pem does not exist", done.stderr)
+            self.assertEqual(done.stderr.count("does not exist"), 1)
+
     def test_an_interrupted_init_can_be_repeated(self):
         machine = self.enterContext(Site()).machine("first")
         os.makedirs(machine.path("data"))

@@ -766,8 +766,22 @@ int setup_validate_options_and_lock_dir(struct setup *s, const struct options *o
     return status;
 }
 
+/* Covers the inputs that check_value skips. A missing one is not an error, because the user can
+ * add files to the member's directory only after the setup. */
+static void warn_of_missing_inputs(const struct setup *s)
+{
+    for (const struct setting *one = s->settings; one < s->settings + s->n_settings; one++)
+        if (names_input(one->name) && !may_appear_later(one->name, one->value) &&
+            span_starts(span_text(one->value), span_text(setup_file_path(s, ""))) &&
+            access(one->value, F_OK) != 0)
+            cli_error(EXIT_DONE,
+                      "warning: --set %s: %s does not exist; create it before you start the member",
+                      one->name, one->value);
+}
+
 int setup_write_settings_file(struct setup *s)
 {
+    warn_of_missing_inputs(s);
     int status = write_settings(s);
     if (status == EXIT_DONE &&
         (file_sync_dir(setup_file_path(s, "tls")) != ERR_OK || file_sync_dir(s->dir) != ERR_OK ||
