@@ -23,6 +23,13 @@ pytestmark = pytest.mark.check
 FORCE = "--force-new-cluster"
 
 
+def init_in_shell(machine, script, stdout=subprocess.DEVNULL):
+    """Runs a shell script in which "$@" is the machine's init command."""
+    command = ["sh", "-c", script, "sh", confman_bin(), "init", *map(str, machine.options())]
+    return subprocess.run(command, cwd=machine.home, env=machine.env(), stdout=stdout,
+                          stderr=subprocess.PIPE, text=True, timeout=SECONDS, check=False)
+
+
 @confman_only
 class SetupGuards(unittest.TestCase):
     def test_a_forgotten_force_drops_no_members(self):
@@ -86,6 +93,16 @@ class SetupGuards(unittest.TestCase):
             done = machine.run(*words, *machine.options("--set", "trusted-ca-file=member/no.pem"))
             self.assertIn("no.pem does not exist", done.stderr)
             self.assertEqual(done.stderr.count("does not exist"), 1)
+
+    def test_the_context_gets_only_a_reusable_password_file(self):
+        site = self.enterContext(Site())
+        for file, stored in (("/proc/self/fd/3", False), ("pw.fifo", False), ("pw.txt", True)):
+            machine = site.machine("first")
+            writer = "mkfifo pw.fifo; echo p >pw.fifo &" if file == "pw.fifo" else ""
+            done = init_in_shell(machine, f'{writer} echo p >pw.txt; CONFMAN_CONTEXTS=contexts '
+                                          f'"$@" --root-password-file {file} 3<pw.txt')
+            self.assertEqual(done.returncode, 0, done.stderr)
+            self.assertEqual(file.encode() in machine.read("../contexts"), stored, file)
 
     def test_an_interrupted_init_can_be_repeated(self):
         machine = self.enterContext(Site()).machine("first")

@@ -3,6 +3,7 @@
  * `confman join` prepares the first member of a region in the same way. */
 #include <errno.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
 #include "base/format.h"
@@ -533,6 +534,16 @@ static void print_result(const struct init *x, bool generated)
            jsonr_get_string(x->token, "token"));
 }
 
+/* Returns the absolute path of `file` if later commands can read it too, and otherwise NULL. */
+static const char *reusable_path(const char *file, struct arena *arena)
+{
+    struct stat st;
+    if (!file || strcmp(file, "-") == 0 || strncmp(file, "/dev/", 5) == 0 ||
+        strncmp(file, "/proc/", 6) == 0 || stat(file, &st) != 0 || !S_ISREG(st.st_mode))
+        return NULL;
+    return setup_absolute_path(file, arena);
+}
+
 static int run_init(const struct options *o, struct arena *arena)
 {
     struct init x = { .arena = arena, .backup = option_text(o, "restore") };
@@ -561,9 +572,7 @@ static int run_init(const struct options *o, struct arena *arena)
         status = setup_write_settings_file(&x.setup);
     setup_unlock_dir_and_clean_up_on_error(&x.setup, status, false);
     if (status == EXIT_DONE) {
-        bool lasts = file && strcmp(file, "-") != 0 && strncmp(file, "/dev/", 5) != 0;
-        setup_store_cli_context(&x.setup, NULL, NULL,
-                                lasts ? setup_absolute_path(file, arena) : NULL);
+        setup_store_cli_context(&x.setup, NULL, NULL, reusable_path(file, arena));
         (option_flag(o, "json") ? print_json_result : print_result)(&x, !file && !x.backup);
     }
     buf_close_wiped(&x.shares);
