@@ -104,6 +104,16 @@ class SetupGuards(unittest.TestCase):
             self.assertEqual(done.returncode, 0, done.stderr)
             self.assertEqual(file.encode() in machine.read("../contexts"), stored, file)
 
+    def test_init_reports_a_password_that_it_cannot_print(self):
+        site = self.enterContext(Site())
+        reader, broken_pipe = os.pipe()
+        os.close(reader)
+        self.addCleanup(os.close, broken_pipe)
+        for rest in (">/dev/full", "--json >/dev/full", ">&-", ""):
+            done = init_in_shell(site.machine("first"), '"$@" ' + rest, broken_pipe)
+            self.assertEqual(done.returncode, 1, rest)
+            self.assertIn("root password is lost", done.stderr)
+
     def test_an_interrupted_init_can_be_repeated(self):
         machine = self.enterContext(Site()).machine("first")
         os.makedirs(machine.path("data"))

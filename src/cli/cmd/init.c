@@ -2,6 +2,7 @@
  * listens only on Unix sockets in a private directory, and sets it up through the usual API.
  * `confman join` prepares the first member of a region in the same way. */
 #include <errno.h>
+#include <signal.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <time.h>
@@ -534,6 +535,20 @@ static void print_result(const struct init *x, bool generated)
            jsonr_get_string(x->token, "token"));
 }
 
+static int report_result(const struct init *x, bool generated)
+{
+    if (generated)
+        signal(SIGPIPE, SIG_IGN);
+    (option_flag(x->setup.o, "json") ? print_json_result : print_result)(x, generated);
+    if (!generated || (fflush(stdout) == 0 && !ferror(stdout)))
+        return EXIT_DONE;
+    clearerr(stdout);
+    return cli_error(EXIT_REFUSED,
+                     "init: the member was created, but its root password is lost because standard "
+                     "output cannot be written; empty %s and run confman init again",
+                     x->setup.dir);
+}
+
 /* Returns the absolute path of `file` if later commands can read it too, and otherwise NULL. */
 static const char *reusable_path(const char *file, struct arena *arena)
 {
@@ -573,7 +588,7 @@ static int run_init(const struct options *o, struct arena *arena)
     setup_unlock_dir_and_clean_up_on_error(&x.setup, status, false);
     if (status == EXIT_DONE) {
         setup_store_cli_context(&x.setup, NULL, NULL, reusable_path(file, arena));
-        (option_flag(o, "json") ? print_json_result : print_result)(&x, !file && !x.backup);
+        status = report_result(&x, !file && !x.backup);
     }
     buf_close_wiped(&x.shares);
     json_decref(x.token);
