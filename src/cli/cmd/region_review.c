@@ -136,8 +136,9 @@ int cli_print_conflicts_lost_if_region_fails(const struct options *o,
     return status;
 }
 
-/* Sends a request about a conflict to all regions, and closes `path`. Sets *incomplete if a region did not
- * respond, because that region may still list the conflict. Returns the answer, or NULL on failure. */
+/* Sends a request about a conflict to all regions, and closes `path`. Sets *incomplete if a region
+ * did not respond, because that region may still list the conflict. Returns the answer, or NULL on
+ * failure. */
 static json_t *resolve_conflict(const struct options *o, const char *method, struct buf *path,
                                 bool *incomplete)
 {

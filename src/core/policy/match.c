@@ -15,7 +15,8 @@ bool policy_glob_matches(const char *pattern, const char *text)
     struct span rest = span_text(text);
     if (!pattern[n] || !span_starts(rest, span_of(pattern, n)))
         return span_is(rest, pattern);
-    /* Each part between two stars takes its first occurrence, and the last part must end the text. */
+    /* Each part between two stars takes its first occurrence, and the last part must end the
+     * text. */
     for (;;) {
         rest = span_from(rest, n);
         pattern += n + 1;

@@ -83,7 +83,8 @@ void policy_generate_password(json_t *policy, const uint64_t random[2 * POLICY_P
 
 /* ---- limits on work ---- */
 
-/* False if checking these parameters against the matching rules would exceed POLICY_COMPARISONS_MAX. */
+/* False if checking these parameters against the matching rules would exceed
+ * POLICY_COMPARISONS_MAX. */
 bool policy_parameters_fit_budget(const struct policy_match *m, json_t *parameters);
 /* Checks a policy that is about to be written. In JSON, one label can have a list of bodies, and
  * parsing copies the label for each. Returns false if the copies exceed POLICY_BYTES_MAX. */

@@ -7,7 +7,6 @@
  * since the probe. */
 #include "base/check.h"
 #include "node/health/health_int.h"
-#include "node/replica/on_commit.h"
 
 enum {
     PROBERS_US = 2000,         /* time budget per loop iteration */
