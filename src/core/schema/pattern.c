@@ -98,6 +98,7 @@ struct rewriting {
     struct buf *out;
     const char *why;
     bool in_class;
+    bool class_has_spaces;   /* The current class contains \s. */
     bool bare_scripts;       /* Writes \p{Script=X} as \p{X}. */
     uint8_t expand, inexact; /* The INEXACT_ items to write as exact classes, and those found. */
 };
@@ -177,6 +178,8 @@ static void write_escape(struct rewriting *r, int c)
 {
     if (c == 's')
         buf_text(r->out, r->in_class ? SPACES : "[" SPACES "]");
+    else if (c == 'S' && r->in_class && r->class_has_spaces)
+        buf_text(r->out, "\\S"); /* The class covers every character, so this is exact. */
     else if (c == 'S' && r->in_class)
         rewrite_inexact(r, INEXACT_NON_SPACE, "\\S", NON_SPACES);
     else if (c == 'S')
@@ -187,6 +190,15 @@ static void write_escape(struct rewriting *r, int c)
         rewrite_code_point(r);
     else
         buf_span(r->out, span_of(r->in.data + r->at - 2, 2));
+}
+
+/* True if the class whose items start at r->at contains \s. */
+static bool class_has_spaces(const struct rewriting *r)
+{
+    for (size_t i = 0; peek(r, i) >= 0 && peek(r, i) != ']'; i++)
+        if (peek(r, i) == '\\' && peek(r, ++i) == 's')
+            return true;
+    return false;
 }
 
 /* Behind a backslash. */
@@ -243,10 +255,12 @@ static bool rewrite(struct rewriting *r)
             rewrite_inexact(r, INEXACT_DOT, ".", "[^\\n\\r\\u2028\\u2029]");
             continue;
         }
-        if (c == '[')
+        if (c == '[') {
             r->in_class = true;
-        else if (c == ']')
+            r->class_has_spaces = class_has_spaces(r);
+        } else if (c == ']') {
             r->in_class = false;
+        }
         buf_u8(r->out, c);
         if (c == '[' && peek(r, 0) == '^') {
             buf_u8(r->out, '^');
