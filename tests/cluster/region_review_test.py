@@ -1,6 +1,8 @@
 """Recovery after two homes have written must not undo what either of them revoked or destroyed."""
 import base64
 import contextlib
+import fcntl
+import os
 import shutil
 import subprocess
 
@@ -74,6 +76,26 @@ class TwoHomes(Readable):
             for region in self.eu, self.us:
                 refused = region.ask("POST", f"{third}&force=true&unchanged_since={stamp}")
                 self.assertEqual(refused.status, 412)
+
+    def test_restore_all_keeps_a_write_that_arrives_while_it_runs(self):
+        with self.two_homes():
+            for value, key in enumerate(("busy", "superseded", "busy")):
+                self.eu.do("PUT", "config/" + key, {"value": value})
+            for key in "busy", "superseded":
+                self.us.do("PUT", "config/" + key, {"value": "won"})
+        self.us.do("PUT", "config/superseded", {"value": "later"})
+        self.all.settle()
+        # A full pipe pauses the command when it reports the superseded key.
+        reader, writer = os.pipe()
+        os.write(writer, b" " * fcntl.fcntl(writer, fcntl.F_GETPIPE_SZ))
+        with subprocess.Popen([confman_bin(), "region", "restore-all", "eu", "--endpoint",
+                               f"127.0.0.1:{self.us.door.port}"], stderr=writer), \
+                open(reader, "rb") as errors:
+            os.close(writer)
+            eventually(lambda: self.us.get("config/busy")["value"] == 0)
+            self.us.do("PUT", "config/busy", {"value": "live"})
+            self.assertIn(b"left for review: confman/config/default/busy", errors.read().strip())
+        self.assertEqual(self.us.get("config/busy")["value"], "live")
 
     def test_a_page_of_conflicts_ends_at_one_that_matches(self):
         with self.two_homes():

@@ -313,18 +313,6 @@ static void refuse_superseded(struct call *call)
     call_refuse_http(call, ERR_PRECONDITION, why);
 }
 
-/* True if a client has replaced or deleted the value since the stamp in ?unchanged_since=. The
- * server's own writes, such as a re-encryption, do not count. */
-static bool changed_since_earlier_restore(const struct call *call, struct span key)
-{
-    const struct machine *m = &call->node->machine;
-    uint64_t since = (uint64_t)call->rest->regions->unchanged_since;
-    struct region_key_metadata now = region_get_key_replication_metadata(m->region, key);
-    struct span author = now.version ? kv_author(m->kv, now.version) : SPAN_NONE;
-    return since && now.hlc > since && !takes_operations(m->regions, key) &&
-           !span_is(author, "server") && !span_starts(author, SPAN("server for "));
-}
-
 static void on_restored(struct call *call, const struct reply *reply)
 {
     struct conflict *c = (struct conflict *)call->work;
@@ -610,6 +598,22 @@ static void write_loser_when_decryptable(struct routing_call_state *x)
         routing_wait_until(x, has_encryption_keys, KEYS_WAIT_MS, on_keys_awaited);
 }
 
+/* True if the value was replaced or deleted after the stamp in ?unchanged_since=. The server's
+ * re-encryption of a secret does not count, unless it hides a change that the restore would
+ * undo. */
+static bool changed_since_earlier_restore(struct call *call, const struct region_conflict *c)
+{
+    const struct machine *m = &call->node->machine;
+    uint64_t since = (uint64_t)call->rest->regions->unchanged_since;
+    struct region_key_metadata now = region_get_key_replication_metadata(m->region, c->key);
+    if (!since || now.hlc <= since || takes_operations(m->regions, c->key))
+        return false;
+    struct span author = now.version ? kv_author(m->kv, now.version) : SPAN_NONE;
+    bool reencrypted = span_starts(c->key, keys_prefix(KEYS_SECRET)) &&
+                       (span_is(author, "server") || span_starts(author, SPAN("server for ")));
+    return !reencrypted || secret_restore_objection(call, c);
+}
+
 static void restore(struct call *call, const struct region_conflict *c)
 {
     const struct machine *m = &call->node->machine;
@@ -651,7 +655,7 @@ static void restore(struct call *call, const struct region_conflict *c)
         call_refuse_http(call, ERR_PRECONDITION, refusal);
     } else if (!call->rest->regions->force && !winner_is_current(m, c)) {
         refuse_superseded(call);
-    } else if (changed_since_earlier_restore(call, c->key)) {
+    } else if (changed_since_earlier_restore(call, c)) {
         call_refuse_http(call, ERR_PRECONDITION,
                          "the key has changed since its earlier conflict was restored");
     } else if (objection) {
