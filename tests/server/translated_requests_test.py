@@ -11,6 +11,16 @@ from lib.web import curl
 
 
 class TranslatedRequestsTest(DiscoveryTest):
+    def test_eurekas_status_up_fails_if_a_check_keeps_the_instance_down(self):
+        for health, status in ("critical", 409), ("passing", 200):
+            self.must("PUT", "catalog/register", {
+                "Node": "ext", "Address": "127.0.0.1", "Service": {"Service": "pay", "Port": 1},
+                "Check": {"Name": "c", "ServiceID": "pay", "Status": health}})
+            path = "/eureka/apps/PAY/ext:pay/status?value="
+            self.must("PUT", path + "OUT_OF_SERVICE")
+            self.assertEqual(self.call("PUT", path + "UP")[0], status)
+            self.must("DELETE", path + "UP")
+
     def test_a_dry_run_header_deletes_nothing(self):
         self.must("PUT", "kv/a", 1)
         agent = Agent("127.0.0.1:%d" % self.node.consul_port)

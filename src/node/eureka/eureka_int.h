@@ -78,6 +78,7 @@ struct eureka_query {
     bool changing_copies, next_copy_due;
     /* The previously unused VIP addresses that this registration claims, separated by commas. */
     struct span claimed;
+    bool stays_down; /* the status UP was requested, but a check or node maintenance prevents it */
     const char *why; /* why the record is refused, or NULL */
 };
 

@@ -77,6 +77,10 @@ static void finish(struct call *call, enum err e)
         e = ERR_OK; /* The instance was removed from this host after the lookup. */
     if (e == ERR_OK && eureka_of(call)->n_copies)
         change_copies(eureka_of(call));
+    else if (e == ERR_OK && eureka_of(call)->stays_down)
+        eureka_refuse(eureka_of(call), ERR_CONFLICT,
+                      "no override keeps the instance down, but it is not UP: a health check "
+                      "fails, or its node is in maintenance");
     else if (e == ERR_OK)
         call_answer_http(call, &a);
     else
@@ -412,6 +416,14 @@ static bool changes_override_up(struct eureka_query *q, const struct catalog_ins
     return eureka_stored_status_override_is_up(i, &q->owner->arena);
 }
 
+static bool is_down_without_override(const struct catalog_instance *i, struct arena *arena)
+{
+    enum eureka_status status;
+    struct span reason;
+    return !catalog_instance_is_in_maintenance(i, arena, &reason) &&
+           eureka_get_effective_status(i, arena, &status) && status != EUREKA_UP;
+}
+
 /* Stores or removes Eureka's status override UP, with which an operator forces an instance to count
  * as up. The override is stored if the request asks for UP while the instance reports another
  * status. It is removed if the request asks for anything other than UP. */
@@ -421,10 +433,13 @@ static void override_up(struct call *call, enum err e)
     if (e == ERR_OK && !registry_get_catalog_if_ready(call->node))
         e = ERR_UNHEALTHY;
     const struct catalog_instance *i = e == ERR_OK ? find_instance(q) : NULL;
-    if (i && changes_override_up(q, i))
+    if (i && changes_override_up(q, i)) {
         modify(q, i, true, set_override);
-    else
-        finish(call, e);
+        return;
+    }
+    q->stays_down |=
+        i && q->call.op == EUREKA_OVERRIDE && is_down_without_override(i, &call->arena);
+    finish(call, e);
 }
 
 static void override(struct eureka_query *q, const struct catalog_instance *i)
