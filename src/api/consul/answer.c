@@ -292,16 +292,19 @@ static void write_query_instances(struct consul_response_writer *t,
     struct consul_parsed_instance s;
     for (uint32_t i = 0; i < left; i++)
         order[i] = i;
+    struct map nodes;
+    map_open(&nodes, t->arena->alloc);
     while (left && wanted && consul_response_is_within_limits(t)) {
         uint32_t *pick = &order[prng_below(&prng, left)];
         const struct catalog_instance *i = service->instances.items[*pick];
         *pick = order[--left];
-        if (!prepared_query_matches_instance(t->call->query, i, &t->parse))
+        if (!prepared_query_matches_instance(t->call->query, i, &nodes, &t->parse))
             continue;
         consul_parse_instance_record(t, i, &s);
         write_health_entry(t, &s);
         wanted--;
     }
+    map_close(&nodes);
 }
 
 static void answer_query_execute(struct consul_response_writer *t)

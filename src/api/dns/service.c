@@ -18,6 +18,7 @@ struct walk {
     const struct prepared_query
         *query; /* visit only the instances that this prepared query selects; may be NULL */
     struct arena *scratch; /* for evaluating the prepared query */
+    struct map nodes;      /* see prepared_query_matches_instance */
     const struct catalog_tags *last_miss; /* see matches_tag */
 };
 
@@ -58,7 +59,7 @@ static const struct catalog_instance *walk_next(struct walk *w)
         w->at += w->step;
         w->at -= w->at >= w->list->n ? w->list->n : 0;
         if (matches_tag(i, w->tag, &w->last_miss) && catalog_instance_status(i) <= w->worst &&
-            (!w->query || prepared_query_matches_instance(w->query, i, w->scratch)))
+            (!w->query || prepared_query_matches_instance(w->query, i, &w->nodes, w->scratch)))
             return i;
     }
     return NULL;
@@ -472,7 +473,9 @@ static enum dns_code execute_query(struct dns_lookup *l, const struct prepared_q
     w.query = q;
     w.scratch = scratch;
     l->answer->ttl_s = q->ttl.len ? q->ttl_s : v->settings.service_ttl_s;
+    map_open(&w.nodes, scratch->alloc);
     put_walked_records(l, &w);
+    map_close(&w.nodes);
     l->answer->ttl_s = 0;
     return DNS_OK;
 }

@@ -205,10 +205,26 @@ static bool has_pairs(const struct catalog_record *r, struct prepared_pairs want
     return true;
 }
 
-bool prepared_query_matches_instance(const struct prepared_query *q,
-                                     const struct catalog_instance *i, struct arena *scratch)
+static bool matches_node(const struct prepared_query *q, const struct catalog_agent *a,
+                         struct map *nodes, struct arena *scratch)
 {
-    struct catalog_record own = { .n_meta = 0 }, host = { .n_meta = 0 };
+    static const bool results[] = { false, true };
+    const bool *known = map_get(nodes, (uintptr_t)a);
+    struct catalog_record r;
+    if (known)
+        return *known;
+    catalog_read_agent_record(a, scratch, &r);
+    bool matches = has_pairs(&r, q->node_meta);
+    if (a->itself && a->instances.n != 1)
+        map_set(nodes, (uintptr_t)a, (void *)(uintptr_t)&results[matches]);
+    return matches;
+}
+
+bool prepared_query_matches_instance(const struct prepared_query *q,
+                                     const struct catalog_instance *i, struct map *nodes,
+                                     struct arena *scratch)
+{
+    struct catalog_record own = { .n_meta = 0 };
     if (catalog_instance_status(i) > (q->only_passing ? CATALOG_PASSING : CATALOG_WARNING))
         return false;
     for (size_t k = 0; k < q->tags.n; k++) {
@@ -219,18 +235,20 @@ bool prepared_query_matches_instance(const struct prepared_query *q,
     arena_reset(scratch);
     if (q->service_meta.n)
         catalog_read_instance_record(i, scratch, &own);
-    if (q->node_meta.n)
-        catalog_read_agent_record(i->agent, scratch, &host);
-    return has_pairs(&own, q->service_meta) && has_pairs(&host, q->node_meta);
+    return has_pairs(&own, q->service_meta) &&
+           (!q->node_meta.n || matches_node(q, i->agent, nodes, scratch));
 }
 
 static void try_catalog(const struct prepared_query *q, const struct catalog *c,
                         struct arena *scratch, struct prepared_result *out)
 {
     const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->service);
+    struct map nodes;
+    map_open(&nodes, scratch->alloc);
     for (uint32_t i = 0; s && i < s->instances.n && !out->service; i++, out->scanned++)
-        if (prepared_query_matches_instance(q, s->instances.items[i], scratch))
+        if (prepared_query_matches_instance(q, s->instances.items[i], &nodes, scratch))
             out->service = s;
+    map_close(&nodes);
 }
 
 /* Returns the region at this position of the failover list. Returns NULL if the region is unknown

@@ -6,6 +6,7 @@
  * query is ignored if the name in its JSON does not match its key. The behavior follows Consul's
  * API documentation. This module does no I/O. */
 #pragma once
+#include "base/map.h"
 #include "core/catalog/regions.h"
 
 #define PREPARED_KEYS "confman/query/"
@@ -60,9 +61,11 @@ bool prepared_query_resolve(const struct kv *kv, struct span name, struct arena 
 /* True if the only variables in the text are ${name.full}, ${name.prefix} and ${name.suffix}. */
 bool prepared_query_has_only_known_variables(struct span text);
 
-/* True if the instance is healthy enough, and has the query's tags and metadata. Resets scratch. */
+/* True if the instance is healthy enough, and has the query's tags and metadata. Resets scratch.
+ * `nodes` caches the result for each node, and is valid for one query until the catalog changes. */
 bool prepared_query_matches_instance(const struct prepared_query *q,
-                                     const struct catalog_instance *i, struct arena *scratch);
+                                     const struct catalog_instance *i, struct map *nodes,
+                                     struct arena *scratch);
 
 struct prepared_result {
     const struct catalog_region *region;   /* the last region tried; NULL for the local region */
