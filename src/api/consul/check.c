@@ -13,11 +13,16 @@ enum { ALIAS_INTERVAL_MS = 1000 };
 static bool read_headers(struct consul_request_parser *r, const struct jdoc *v, void *into)
 {
     struct texts *out = &((struct parsed_check *)into)->headers;
-    size_t n = 0;
+    size_t n = 0, name_bytes = 0;
     if (v->type != JDOC_OBJECT)
         return consul_reject_wrong_json_type(r, v, "Header", "map[string][]string");
-    for (uint32_t i = 0; i < v->n; i++)
+    for (uint32_t i = 0; i < v->n; i++) {
         n += v->items[i].n;
+        name_bytes += v->items[i].n * v->items[i].name.len;
+    }
+    if (name_bytes > CATALOG_RECORD_MAX)
+        return consul_reject_request(
+            r, 400, "Invalid check: the header names exceed 64 KiB, counted once per value");
     struct span *lines = ARENA_ARRAY(r->arena, struct span, n + 1);
     n = 0;
     for (uint32_t i = 0; i < v->n; i++)
