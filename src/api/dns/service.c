@@ -168,13 +168,27 @@ static bool put_new_address(struct dns_lookup *l, uint32_t slots, const struct c
     return *place != 0;
 }
 
+/* Returns false if the node's tagged addresses have already been searched. Only large records are
+ * added to `searched`, so that ordinary queries allocate nothing. */
+static bool must_search_node(struct map *searched, const struct catalog_instance *node)
+{
+    enum { LARGE_RECORD_BYTES = 2048 };
+    if (map_get(searched, (uintptr_t)node))
+        return false;
+    if (node->record && node->record->value_size > LARGE_RECORD_BYTES)
+        map_set(searched, (uintptr_t)node, searched);
+    return true;
+}
+
 /* Finds an instance's tagged address. An instance that uses its node's address inherits the node's
  * tagged addresses. */
 static bool find_tagged_address(const struct dns_lookup *l, const struct catalog_instance *i,
-                                const struct catalog_address *primary, struct catalog_address *out)
+                                const struct catalog_address *primary, struct map *searched,
+                                struct catalog_address *out)
 {
     return dns_zone_find_address_of_other_ip_family(l, i, primary, out) ||
            (i->agent->itself && dns_zone_ip_addresses_equal(primary, &i->agent->address) &&
+            must_search_node(searched, i->agent->itself) &&
             dns_zone_find_address_of_other_ip_family(l, i->agent->itself, primary, out));
 }
 
@@ -191,6 +205,8 @@ static void put_addresses(struct dns_lookup *l, struct walk *w,
     uint32_t end = limit ? before + limit : UINT32_MAX;
     size_t len = a->len;
     bool any = false, fits = true;
+    struct map searched;
+    map_open(&searched, l->zone->alloc);
     while (fits && *count < end && (i = walk_next(w)) != NULL) {
         struct target t = find_target(l, i);
         if (t.address->host == CATALOG_HOST_NAME) {
@@ -199,9 +215,10 @@ static void put_addresses(struct dns_lookup *l, struct walk *w,
         }
         any = true;
         fits = put_new_address(l, slots, t.address);
-        if (fits && *count < end && find_tagged_address(l, i, t.address, &tagged))
+        if (fits && *count < end && find_tagged_address(l, i, t.address, &searched, &tagged))
             fits = put_new_address(l, slots, &tagged);
     }
+    map_close(&searched);
     /* In the additional section, send all of a name's addresses or none (RFC 2181 9). */
     if (!fits && a->section == DNS_ADDITIONALS)
         dns_truncate_last_records(a, len, (uint16_t)(*count - before));
