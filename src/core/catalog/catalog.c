@@ -130,9 +130,11 @@ static struct catalog_invalidated_query *touch(struct catalog *c, struct span ns
 /* Returns the namespace's entry in the list of blocking queries to wake, adding it if needed. */
 static struct catalog_invalidated_query *touch_ns(struct catalog *c, struct catalog_ns *ns)
 {
-    for (size_t i = 0; i < c->touched.n; i++)
-        if (!c->touched.items[i].service.len && span_equal(c->touched.items[i].ns, ns->name))
-            return &c->touched.items[i];
+    size_t i = ns->touched_at;
+    if (i < c->touched.n && !c->touched.items[i].service.len &&
+        span_equal(c->touched.items[i].ns, ns->name))
+        return &c->touched.items[i];
+    ns->touched_at = c->touched.n;
     return touch(c, ns->name, SPAN_NONE);
 }
 

@@ -93,6 +93,7 @@ struct catalog_ns {
     uint64_t told;   /* the hash of the service list as last written to the store */
     uint64_t listed; /* the hash of the service list as computed from the index */
     int64_t buried;  /* revision of the newest tombstone */
+    size_t touched_at; /* index of its entry in the catalog's `touched`; may be out of date */
 };
 
 /* The record of a deregistered instance. Tombstones are ordered by revision. */
