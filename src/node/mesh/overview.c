@@ -1,9 +1,25 @@
 /* Serves GET /v1/mesh and /v1/mesh/explain, and builds the mesh information for a service's
  * subscribers. */
 #include "node/mesh/mesh_int.h"
+#include "base/hash.h"
+#include "base/map.h"
 #include "core/region/region.h"
 
-static void write_route(struct mesh_call *c, const struct mesh_traffic *t,
+/* Many routes can have the same target, so `counts` caches the results for one response. */
+static int64_t count_healthy(struct node *n, struct map *counts, struct mesh_name name,
+                             struct span tag)
+{
+    uint64_t key = hash_bytes(tag, hash_bytes(name.service, hash_bytes(name.ns, 0)));
+    int64_t *count = map_get(counts, key);
+    if (!count) {
+        count = ARENA_NEW(&n->turn, int64_t);
+        *count = (int64_t)mesh_count_healthy_instances(n, name, tag);
+        map_set(counts, key, count);
+    }
+    return *count;
+}
+
+static void write_route(struct mesh_call *c, struct map *counts, const struct mesh_traffic *t,
                         const struct mesh_route *route)
 {
     struct jsonw *w = &c->w;
@@ -22,15 +38,14 @@ static void write_route(struct mesh_call *c, const struct mesh_traffic *t,
         jsonw_put_text(w, "subset", subset.name);
         jsonw_put_number(w, "percent", s->percent);
         if (mesh_may_read_service(&c->request, s->to))
-            jsonw_put_number(w, "healthy",
-                             (int64_t)mesh_count_healthy_instances(c->node, s->to, subset.value));
+            jsonw_put_number(w, "healthy", count_healthy(c->node, counts, s->to, subset.value));
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
     jsonw_object_end(w);
 }
 
-static void write_config(struct mesh_call *c, const struct kv_version *v)
+static void write_config(struct mesh_call *c, struct map *counts, const struct kv_version *v)
 {
     struct span key = span_from(kv_key(v), strlen(MESH_CONFIGS));
     struct mesh_name name;
@@ -50,7 +65,7 @@ static void write_config(struct mesh_call *c, const struct kv_version *v)
         jsonw_put_number(&c->w, "version_in_force", source.version);
         jsonw_put_array(&c->w, "routes");
         for (size_t i = 0; i < t.n_routes; i++)
-            write_route(c, &t, &t.routes[i]);
+            write_route(c, counts, &t, &t.routes[i]);
         jsonw_array_end(&c->w);
     }
     jsonw_object_end(&c->w);
@@ -64,8 +79,11 @@ enum err mesh_write_overview_json(struct mesh_call *c)
         mesh_write_ca_status_json(c);
     mesh_list_store_keys(c->node, SPAN(MESH_CONFIGS), &found);
     jsonw_put_array(&c->w, "configs");
+    struct map counts;
+    map_open(&counts, &c->node->alloc);
     for (size_t i = 0; i < found.n; i++)
-        write_config(c, found.items[i]);
+        write_config(c, &counts, found.items[i]);
+    map_close(&counts);
     jsonw_array_end(&c->w);
     mesh_write_xds_client_summary_json(&c->request, &c->w);
     return ERR_OK;
