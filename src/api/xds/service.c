@@ -148,20 +148,32 @@ static void read_record(const struct catalog_instance *i, const struct map *befo
             out->mesh_port = (uint16_t)port;
 }
 
+/* The address of the node that was read last. A node's instances are consecutive in a service. */
+struct node_address {
+    const struct catalog_agent *agent;
+    struct buf text;
+};
+
 /* Gets an instance's IP address, resolving its host name if necessary. xDS clients would reject all
  * endpoints of the service if one of them were a host name. Returns false if the instance has no
  * address. */
 static bool resolve_address(struct xds_service *v, const struct xds_view *world,
                             const struct catalog_instance *i, struct arena *scratch,
-                            struct catalog_address *out)
+                            struct node_address *last, struct catalog_address *out)
 {
     struct catalog_record record;
     *out = i->address;
     if (out->host != CATALOG_HOST_NAME)
         return true;
     catalog_read_instance_record(i, scratch, &record);
-    if (!record.address.len)
+    if (!record.address.len && last->agent == i->agent) {
+        record.address = buf_all(&last->text);
+    } else if (!record.address.len) {
         catalog_read_agent_record(i->agent, scratch, &record);
+        last->agent = i->agent;
+        buf_reset(&last->text);
+        buf_span(&last->text, record.address);
+    }
     if (!record.address.len || !world->resolve)
         return false;
     enum xds_host found = world->resolve(world->context, record.address, out);
@@ -175,6 +187,8 @@ static void collect_instances(struct xds *x, struct xds_service *v, const struct
 {
     struct map before;
     struct arena parsed; /* holds one instance's record */
+    struct node_address last = { .agent = NULL };
+    buf_open(&last.text, x->alloc);
     arena_open(&parsed, x->alloc);
     map_open(&before, x->alloc);
     for (size_t k = 0; k < v->n; k++)
@@ -183,8 +197,9 @@ static void collect_instances(struct xds *x, struct xds_service *v, const struct
         const struct catalog_instance *i = list->items[k];
         enum catalog_status status = catalog_instance_status(i);
         struct catalog_address address;
+        arena_reset(&parsed);
         if (!i->record || status == CATALOG_MAINTENANCE ||
-            !resolve_address(v, world, i, &x->scratch, &address))
+            !resolve_address(v, world, i, &parsed, &last, &address))
             continue;
         struct sorted *one = ARENA_NEW(&x->scratch, struct sorted);
         bool healthy = status <= CATALOG_WARNING && catalog_instance_weight(i);
@@ -195,13 +210,13 @@ static void collect_instances(struct xds *x, struct xds_service *v, const struct
                                                .modified = catalog_instance_mod_revision(i) };
         read_record(i, &before, &parsed, &one->instance);
         one->instance.zone = arena_copy(&x->scratch, one->instance.zone);
-        arena_reset(&parsed);
         for (size_t s = 0; s < v->traffic.n_subsets; s++)
             if (catalog_instance_has_tag(i, v->traffic.subsets[s].value))
                 one->instance.subsets |= (uint16_t)(1U << s);
         if (one->instance.port || one->instance.mesh_port)
             tree_insert(out, &one->instance, &one->node);
     }
+    buf_close(&last.text);
     map_close(&before);
     arena_close(&parsed);
 }
