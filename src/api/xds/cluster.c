@@ -35,24 +35,34 @@ struct span xds_format_cluster_name(struct xds_builder *m, const struct xds_serv
                       WHEN(subset.len, SPAN("#")), subset, WHEN(tls, SPAN("@tls")));
 }
 
+/* Appends `name` unless it is already listed. */
+static void list_cluster(struct xds_builder *m, struct xds_list *out, struct span name)
+{
+    struct xds_session_resource *e = xds_find_or_add_resource(m->session, XDS_CLUSTER, name);
+    if (!e->listed)
+        xds_list_append(m->arena, out, name);
+    e->listed = true;
+    m->session->over_limit |= out->n > XDS_NAMES_MAX;
+}
+
 void xds_list_cluster_names(struct xds_builder *m, struct xds_list *out)
 {
     if (m->client->inbound.len)
         xds_list_append(m->arena, out, SPAN(XDS_APP));
     if (m->client->proxy.len)
         xds_list_append(m->arena, out, SPAN(XDS_OUTSIDE));
-    for (size_t i = 0; i < m->client->n_upstreams; i++) {
+    for (size_t i = 0; i < m->client->n_upstreams && !m->session->over_limit; i++) {
         const struct xds_service *v =
             xds_lookup_service_and_track_dependency(m, m->client->upstreams[i].name, true);
         /* Always list the Envoy cluster for the whole service, even if no route uses it. Otherwise
          * a change of routes could remove it while it has requests in flight. */
-        xds_list_append(m->arena, out, mesh_format_name("", v->name, m->arena));
+        list_cluster(m, out, mesh_format_name("", v->name, m->arena));
         for (size_t r = 0; r < v->traffic.n_routes; r++) {
             const struct mesh_route *route = &v->traffic.routes[r];
             for (size_t k = 0; k < route->n_shares; k++)
-                xds_list_append(m->arena, out, xds_format_cluster_name(m, v, &route->shares[k]));
+                list_cluster(m, out, xds_format_cluster_name(m, v, &route->shares[k]));
             for (size_t k = 0; k < route->n_mirrors; k++)
-                xds_list_append(m->arena, out, xds_format_cluster_name(m, v, &route->mirrors[k]));
+                list_cluster(m, out, xds_format_cluster_name(m, v, &route->mirrors[k]));
         }
     }
 }

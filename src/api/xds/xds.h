@@ -85,7 +85,7 @@ void xds_session_close(struct xds_session *s);
 const char *xds_session_on_request(struct xds_session *s, struct span message,
                                    enum xds_type *rejected);
 /* Sends the updates that the client lacks and can receive now. Cheap when nothing has changed.
- * Returns false if the stream exceeds XDS_SERVICES_MAX, and must be closed. */
+ * Returns false if the stream needs too many services or clusters, and must be closed. */
 bool xds_session_send_updates(struct xds_session *s, const struct xds_view *view);
 
 /* ---- information about a client ---- */

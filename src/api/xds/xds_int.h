@@ -120,7 +120,7 @@ struct xds_session {
     void *context;
     /* lingering is true while the client has obsolete clusters that its routes may still use. */
     bool delta, known, lingering;
-    bool over_limit; /* The client needs over XDS_SERVICES_MAX services, and gets nothing more. */
+    bool over_limit; /* The client needs too many services or clusters, and gets nothing more. */
     uint64_t nonce, touches, epoch;
     struct arena memory;
     struct xds_client client;
@@ -174,7 +174,8 @@ bool xds_parse_cluster_name(struct span text, struct xds_target *out);
 struct span xds_format_cluster_name(struct xds_builder *m, const struct xds_service *service,
                                     const struct mesh_weighted_target *target);
 
-/* Lists the names of the clusters that a wildcard subscription covers. */
+/* Lists the names of the clusters that a wildcard subscription covers. Stops and sets the session's
+ * over_limit if there are more than XDS_NAMES_MAX. */
 void xds_list_cluster_names(struct xds_builder *m, struct xds_list *out);
 void xds_list_listener_names(struct xds_builder *m, struct xds_list *out);
 struct span xds_build_cluster(struct xds_builder *m, struct span name);
