@@ -204,6 +204,8 @@ bool eureka_vip_list_contains(struct span list, struct span vip);
 /* Searches the instance's unparsed record for the VIP address. False means that the instance does
  * not have the address; true means that it may. This avoids parsing most records. */
 bool eureka_instance_might_have_vip(const struct catalog_instance *i, struct span vip);
+/* True if the instance cannot have `vip`, in any letter case. Does not read the record's text. */
+bool eureka_index_rules_out_vip(const struct catalog_instance *i, struct span vip);
 /* True if the instance has `vip` as a plain or secure VIP address, ignoring case.
  * eureka_service_has_vip is true if any instance of the service has it. */
 bool eureka_instance_has_vip(const struct catalog_instance *i, struct span vip,

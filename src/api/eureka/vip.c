@@ -39,12 +39,20 @@ bool eureka_instance_might_have_vip(const struct catalog_instance *i, struct spa
 
 /* ---- VIP lookups for ownership checks; they ignore case, as Java clients do ---- */
 
+bool eureka_index_rules_out_vip(const struct catalog_instance *i, struct span vip)
+{
+    return !i->record ||
+           (i->has_only_service_name ? !eureka_equal_ignoring_case(vip, i->service->key)
+                                     : vip.len > kv_value(i->record).len);
+}
+
 bool eureka_instance_has_vip(const struct catalog_instance *i, struct span vip, struct arena *arena)
 {
     struct eureka_info info;
     struct span record = ascii_lower_copy(kv_value(i->record), arena);
     vip = ascii_lower_copy(vip, arena);
-    if (!json_may_escape(vip) && !memmem(record.data, record.len, vip.data, vip.len))
+    bool escaped = json_may_escape(vip) && memchr(record.data, '\\', record.len);
+    if (!escaped && !memmem(record.data, record.len, vip.data, vip.len))
         return false;
     eureka_info_from_instance(i, arena, &info);
     return eureka_vip_list_contains(ascii_lower_copy(info.texts[EUREKA_VIP_NAME], arena), vip) ||
@@ -58,8 +66,7 @@ bool eureka_service_has_vip(const struct catalog_service *s, struct span vip, st
     arena_open(&scratch, alloc);
     for (uint32_t k = 0; k < s->instances.n && !has; k++) {
         const struct catalog_instance *i = s->instances.items[k];
-        has = i->record && vip.len <= kv_value(i->record).len &&
-              eureka_instance_has_vip(i, vip, &scratch);
+        has = !eureka_index_rules_out_vip(i, vip) && eureka_instance_has_vip(i, vip, &scratch);
         arena_reset(&scratch);
     }
     arena_close(&scratch);

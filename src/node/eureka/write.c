@@ -115,7 +115,7 @@ static int64_t claim_revision(const struct catalog_service *s, struct span vip, 
     arena_open(&scratch, alloc);
     for (uint32_t k = 0; s && k < s->instances.n; k++) {
         const struct catalog_instance *i = s->instances.items[k];
-        if (i->record && i->record->mod_revision < oldest && vip.len <= kv_value(i->record).len &&
+        if (!eureka_index_rules_out_vip(i, vip) && i->record->mod_revision < oldest &&
             eureka_instance_has_vip(i, vip, &scratch))
             oldest = i->record->mod_revision;
         arena_reset(&scratch);
@@ -201,7 +201,8 @@ static bool owns_vip(struct node *n, const struct catalog_service *s, struct spa
     bool owns = false;
     for (uint32_t k = 0; k < s->instances.n && !owns; k++) {
         const struct catalog_instance *i = s->instances.items[k];
-        if (!i->record || span_equal(kv_author(n->machine.kv, i->record), refused))
+        if (eureka_index_rules_out_vip(i, vip) ||
+            span_equal(kv_author(n->machine.kv, i->record), refused))
             continue;
         if (eureka_instance_owner_may_register_service(n, i, escaped))
             owns = eureka_instance_has_vip(i, vip, scratch);
