@@ -266,9 +266,10 @@ static void require_rollout(struct validator *c, const struct guard_iterator *w)
     /* The guard requires a rollout, but a rollout can only change a flag that exists. So allow two
      * harmless ways to create a flag directly: switched off, or as an exact copy of the inherited
      * flag. */
-    if (v->kind == LINK_FLAG && (!v->change || (!v->source[IMPACT_BEFORE].len &&
-                                                flagset_flag_is_off_and_serves_false(
-                                                    v->stored[IMPACT_AFTER].value, c->scratch))))
+    if (v->kind == LINK_FLAG &&
+        (!v->change || (!v->source[IMPACT_BEFORE].len &&
+                        value_memo_test(&c->impact.memo, flagset_flag_is_off_and_serves_false,
+                                        v->stored[IMPACT_AFTER].value, &c->kept))))
         return;
     add_guard_error(c, w, ERR_GUARD_ROLLOUT, rollout_advice(c, v));
 }
@@ -393,7 +394,8 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
         (!v->change && span_equal(source, v->source[IMPACT_BEFORE])))
         return;
     if (span_equal(source, v->cause) &&
-        (v->direct || !resolve_has_references(v->stored[IMPACT_AFTER].value)))
+        (v->direct ||
+         !value_memo_has_references(&c->impact.memo, v->stored[IMPACT_AFTER].value, &c->kept)))
         return; /* check_config has already validated this value as part of the write */
     while (!c->impact.over && config_key_prefix_iterator_next(&walk)) {
         const struct kv_version *rule =

@@ -9,8 +9,8 @@
 /* Computes the values affected by the change set's writes to flags and environment records, or
  * returns NULL if it has no such writes. Only these writes can make an environment use a different
  * definition of a flag. */
-static const struct impact *impact_on_flags(const struct change_set *c, const struct kv *kv,
-                                            struct arena *arena)
+static struct impact *impact_on_flags(const struct change_set *c, const struct kv *kv,
+                                      struct arena *arena)
 {
     struct change_set *some = ARENA_NEW(arena, struct change_set);
     some->world = c->world;
@@ -24,11 +24,12 @@ static const struct impact *impact_on_flags(const struct change_set *c, const st
 /* True if the change replaces the flag `v` with a definition from another environment, and the new
  * definition is not switched off. For example, deleting an environment's own definition makes it
  * inherit its parent's. */
-static bool replaces_flag(const struct impact_value *v, struct arena *arena)
+static bool replaces_flag(struct impact *m, const struct impact_value *v)
 {
     return v->kind == LINK_FLAG && v->source[IMPACT_BEFORE].len && v->source[IMPACT_AFTER].len &&
            !span_equal(v->source[IMPACT_BEFORE], v->source[IMPACT_AFTER]) &&
-           !flagset_is_flag_switched_off(v->stored[IMPACT_AFTER].value, arena);
+           !value_memo_test(&m->memo, flagset_is_flag_switched_off, v->stored[IMPACT_AFTER].value,
+                            m->arena);
 }
 
 static void add_replaced(struct draft_conflicts *all, struct span key, struct arena *arena)
@@ -48,14 +49,14 @@ struct draft_conflicts draft_find_conflicts(const struct change_set *c, const st
         if (draft_base_key_was_modified(d, i, kv, &c->items[i]))
             all.why[i] = "it was changed since this was proposed";
     arena_open(&scratch, arena->alloc);
-    const struct impact *m = impact_on_flags(c, kv, &scratch);
+    struct impact *m = impact_on_flags(c, kv, &scratch);
     for (const struct impact_value *v = m ? m->values : NULL; v; v = v->next) {
-        if (!replaces_flag(v, &scratch))
+        if (!replaces_flag(m, v))
             continue;
         add_replaced(&all, v->source[IMPACT_BEFORE], arena);
         const struct kv_version *old = kv_get(kv, v->source[IMPACT_BEFORE], 0);
         if (!old || !draft_key_is_newer(old, d->record) ||
-            !flagset_is_flag_switched_off(kv_value(old), &scratch))
+            !value_memo_test(&m->memo, flagset_is_flag_switched_off, kv_value(old), m->arena))
             continue;
         for (size_t i = 0; i < c->n; i++)
             if (!all.why[i] && span_equal(c->items[i].key, v->cause))

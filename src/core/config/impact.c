@@ -198,7 +198,8 @@ static bool config_differs(struct impact *m, struct impact_value *v)
         m, (read[IMPACT_BEFORE].value.len + read[IMPACT_AFTER].value.len) / 16);
     bool edited = !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]), resolved = true;
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
-        if (!impact_resolve_config_without_acl_check(m, side, v->source[side], v->environment->name,
+        if (value_memo_has_references(&m->memo, read[side].value, m->arena) &&
+            !impact_resolve_config_without_acl_check(m, side, v->source[side], v->environment->name,
                                                      &read[side], &m->scratch))
             resolved = false;
     /* An edited value counts as changed even if its resolved form is the same, because some clients

@@ -9,6 +9,7 @@
 #pragma once
 #include "base/map.h"
 #include "core/config/config_int.h"
+#include "core/config/memo.h"
 #include "core/rollout/rollout.h"
 
 enum {
@@ -124,6 +125,7 @@ struct impact {
     struct impact_value *last, *queue;
     struct map by_name, environments_by_name;
     struct map compared_flags; /* by the addresses of the old and the new definition */
+    struct value_memo memo;    /* allocated in `arena` */
     struct arena scratch;
     /* A cache of parsed guards. It is NULL until the guards of some value are first looked up. */
     struct guard_cache *guard_cache;

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "core/config/config_int.h"
+#include "core/config/memo.h"
 #include "wire/protobuf/protobuf.h"
 
 enum {
@@ -204,6 +205,7 @@ struct cycles {
     struct arena *arena;
     struct read_set *seen;
     struct chain *chains;
+    struct value_memo memo;
     /* Visited configs, up to WALK_REFERENCES_MAX; the first is the start. */
     struct visited_config *places;
     size_t n;
@@ -271,7 +273,7 @@ static void follow_reference(void *context, const struct reference *ref)
 /* True if following the references of a config leads back to that config. */
 static bool leads_back(struct cycles *r, const struct visited_config *start)
 {
-    if (!resolve_has_references(start->found.value))
+    if (!value_memo_has_references(&r->memo, start->found.value, r->arena))
         return false;
     if (!r->places)
         r->places = ARENA_ARRAY(r->arena, struct visited_config, WALK_REFERENCES_MAX + 1);
@@ -280,7 +282,9 @@ static bool leads_back(struct cycles *r, const struct visited_config *start)
     r->n = 1;
     for (size_t i = 0; i < r->n && !r->back; i++) {
         r->at = &r->places[i];
-        r->bytes += resolve_has_references(r->at->found.value) ? r->at->found.value.len : 0;
+        if (!value_memo_has_references(&r->memo, r->at->found.value, r->arena))
+            continue;
+        r->bytes += r->at->found.value.len;
         if (r->bytes > WALK_BYTES_MAX || r->references > WALK_REFERENCES_MAX)
             return false;
         config_for_each_reference(r->at->found.value, r->at->found.type, r->arena, follow_reference,
