@@ -8,6 +8,8 @@
 
 _Static_assert((int)ROLLOUT_CHANGES_MAX == (int)CHANGES_MAX, "a rollout ends as one transaction");
 enum { PRUNE_MAX = 32, REFERRERS_SCAN_MAX = 10000 };
+/* Limit on the flags and shared rules that one check compiles, summed over all environments. */
+enum { MIX_CHECK_BYTES_MAX = 8 << 20 };
 
 static struct kv_op put_op(struct span key, struct span value, uint8_t type)
 {
@@ -474,28 +476,48 @@ static bool compiles_flag(const struct kv *kv, struct span environment, struct s
     return false;
 }
 
+/* Returns the size of the shared rules that the environment defines or inherits. */
+static size_t shared_rules_bytes(const struct kv *kv, struct span environment, struct arena *arena)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX];
+    size_t bytes = 0, n = environment_load_current_ancestry(kv, environment, arena, chain);
+    for (size_t i = 0; i < n; i++) {
+        const struct kv_version *v = kv_get(kv, flagset_shared_key(arena, chain[i]), 0);
+        bytes += v ? v->value_size : 0;
+    }
+    return bytes;
+}
+
+/* Adds the size of the flags and rules that it compiles to *bytes. */
 static const char *check_mixes_in(const struct rollout_plan *p, const struct span *mixes,
-                                  struct span environment, const struct kv *kv, struct arena *arena)
+                                  struct span environment, const struct kv *kv, size_t *bytes,
+                                  struct arena *arena)
 {
     uint64_t unused = 0;
     struct flagset_counts counts = { &unused, &unused, &unused };
     struct flagsets *sets =
         flagsets_open(arena->alloc, SIZE_MAX, counts, environment_load_current_ancestry);
     const char *error = NULL;
+    struct shared_rules *rules = NULL;
     struct arena scratch;
     arena_open(&scratch, arena->alloc);
     for (size_t i = 0; i < p->n_changes && !error; i++) {
         struct span key = p->changes[i].key;
         const struct flag *flag;
-        char why[FLAG_WHY_MAX] = "";
-        arena_reset(&scratch);
+        char why[FLAG_WHY_MAX] = "", old_why[FLAG_WHY_MAX];
         if (!link_flag_may_refer(mixes[i]) || !compiles_flag(kv, environment, key, &scratch))
             continue;
-        struct shared_rules *rules =
-            shared_rules_open(flagset_shared(flagsets_get(sets, kv, environment)), &scratch);
+        if (!rules) {
+            rules =
+                shared_rules_open(flagset_shared(flagsets_get(sets, kv, environment)), &scratch);
+            *bytes += shared_rules_bytes(kv, environment, &scratch);
+        }
+        *bytes += mixes[i].len;
+        if (flag_compile(SPAN("flag"), mixes[i], rules, &scratch, &flag, why) == ERR_OK)
+            continue;
         struct span old = kv_value(kv_get(kv, key, 0));
-        if (flag_compile(SPAN("flag"), old, rules, &scratch, &flag, why) != ERR_OK ||
-            flag_compile(SPAN("flag"), mixes[i], rules, &scratch, &flag, why) == ERR_OK)
+        *bytes += old.len;
+        if (flag_compile(SPAN("flag"), old, rules, &scratch, &flag, old_why) != ERR_OK)
             continue;
         error = arena_format(
             arena,
@@ -519,7 +541,7 @@ static const char *check_shared_rules(const struct rollout_plan *p, const struct
     const char *why = NULL;
     CHECK(kv_range(kv, &range, arena, &declared) == ERR_OK);
     struct span *names = ARENA_ARRAY(arena, struct span, p->n_changes + declared.n), unused;
-    size_t n = 0;
+    size_t n = 0, bytes = 0;
     for (size_t i = 0; i < p->n_changes; i++)
         if (link_flag_may_refer(mixes[i]))
             rollout_parse_key_environment_and_name(p->changes[i].key, &names[n++], &unused);
@@ -530,7 +552,10 @@ static const char *check_shared_rules(const struct rollout_plan *p, const struct
         while (!span_equal(names[first], names[i]))
             first++;
         if (first == i)
-            why = check_mixes_in(p, mixes, names[i], kv, arena);
+            why = check_mixes_in(p, mixes, names[i], kv, &bytes, arena);
+        if (!why && bytes > MIX_CHECK_BYTES_MAX)
+            why = "its flags and shared rules are too large to check in every environment that "
+                  "has its own shared rules: roll out fewer flags at once, or shorten the rules";
     }
     return why;
 }
