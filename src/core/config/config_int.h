@@ -290,7 +290,8 @@ bool change_would_end_active_rollout(const struct change_set *c, struct span key
 void change_set_record_unchanged_key(struct change_set *c, struct span key);
 /* Returns the keys of the flags that a scheduled draft will delete, or will write as enabled (even
  * if they are enabled already). These flags matter because publishing the draft could undo an
- * operator's emergency switch-off. Defined in draft.c. */
+ * operator's emergency switch-off. If the drafts are too large to read, it includes the prefix of
+ * all flags. */
 struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena *arena);
 /* Removes the changes that would only write a key's current value again, like
  * change_set_drop_noops. It keeps such a change if writing it would end a running rollout of the

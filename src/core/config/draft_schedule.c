@@ -4,6 +4,9 @@
 #include "core/config/config_int.h"
 #include "core/flagset/flagset.h"
 
+/* Limit on the total size of the scheduled drafts that one request parses. */
+enum { SCHEDULED_BYTES_MAX = 4 << 20 };
+
 bool draft_parse_schedule_key(struct span key, int64_t *at_ms, int64_t *id)
 {
     struct span s = span_from(key, keys_prefix(KEYS_DRAFT_DUE).len);
@@ -59,17 +62,22 @@ struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena 
                             .limit = DRAFT_KEYS_MAX };
     struct kv_range_result found;
     struct arena scratch;
+    size_t bytes = 0;
     enum err e = kv_range(kv, &all, arena, &found);
     CHECK(e == ERR_OK);
     arena_open(&scratch, arena->alloc);
-    for (size_t i = 0; i < found.n; i++) {
-        struct draft d;
+    for (size_t i = 0; i < found.n && bytes <= SCHEDULED_BYTES_MAX; i++) {
+        struct draft d = { .record = NULL };
         int64_t at_ms, id;
         if (draft_parse_schedule_key(kv_key(found.items[i]), &at_ms, &id) &&
             draft_find(kv, id, &scratch, &d) && d.state == DRAFT_SCHEDULED)
             add_scheduled_flags(kv, &d, &scratch, arena, out);
+        bytes += d.record ? d.record->value_size : 0;
         arena_reset(&scratch);
     }
+    /* The remaining drafts could switch on any flag, so return the prefix of all flags. */
+    if (bytes > SCHEDULED_BYTES_MAX)
+        *change_set_add_item(out, arena) = (struct change){ .key = keys_prefix(KEYS_FLAG) };
     arena_close(&scratch);
     return out;
 }
