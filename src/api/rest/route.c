@@ -6,6 +6,7 @@
 #include "api/rest/change/rollout.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "wire/jdoc/jdoc.h"
 
 /* Flags for the options column of route.def. */
@@ -218,6 +219,11 @@ static enum err check_write(const struct http_request *http, const struct rest_c
     return e == ERR_OK ? check_unused_body(http, c, arena, detail) : e;
 }
 
+static bool is_param(struct span pair, struct span name)
+{
+    return pair.len > name.len && pair.data[name.len] == '=' && span_starts(pair, name);
+}
+
 bool query_remove_param(struct span *query, const char *name, struct arena *arena,
                         struct span *value)
 {
@@ -226,7 +232,7 @@ bool query_remove_param(struct span *query, const char *name, struct arena *aren
         const uint8_t *next = memchr(q.data + at, '&', q.len - at);
         end = next ? (size_t)(next - q.data) : q.len;
         struct span pair = span_of(q.data + at, end - at);
-        if (pair.len <= key.len || pair.data[key.len] != '=' || !span_starts(pair, key))
+        if (!is_param(pair, key))
             continue;
         struct span rest = span_from(q, next ? end + 1 : end);
         uint8_t *left = arena_alloc(arena, q.len);
@@ -239,12 +245,34 @@ bool query_remove_param(struct span *query, const char *name, struct arena *aren
     return false;
 }
 
+void query_remove_all(struct span *query, struct span name, struct arena *arena)
+{
+    uint8_t *kept = arena_alloc(arena, query->len);
+    size_t len = 0;
+    for (struct span rest = *query; rest.len;) {
+        struct span pair = span_cut(&rest, '&');
+        if (is_param(pair, name))
+            continue;
+        if (len)
+            kept[len++] = '&';
+        memcpy(kept + len, pair.data, pair.len);
+        len += pair.len;
+    }
+    *query = span_of(kept, len);
+}
+
 /* Parses ?consistency= and removes it from the query. A second value never weakens the first. */
 static enum err extract_consistency(struct span *query, struct arena *arena, struct rest_call *c,
                                     const char **detail)
 {
-    struct span value;
-    while (query_remove_param(query, "consistency", arena, &value)) {
+    const struct span name = SPAN("consistency");
+    bool found = false;
+    for (struct span rest = *query; rest.len;) {
+        struct span pair = span_cut(&rest, '&');
+        if (!is_param(pair, name))
+            continue;
+        struct span value = span_from(pair, name.len + 1);
+        found = true;
         if (consistency_needs_read_index(c->consistency) &&
             (span_is(value, "linearizable") || span_is(value, "serializable")))
             continue;
@@ -254,6 +282,8 @@ static enum err extract_consistency(struct span *query, struct arena *arena, str
         if (e != ERR_OK)
             return http_refuse(detail, e == ERR_CONSISTENCY ? ERR_BAD_REQUEST : e, err_text(e));
     }
+    if (found)
+        query_remove_all(query, name, arena);
     return ERR_OK;
 }
 

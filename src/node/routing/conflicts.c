@@ -700,9 +700,7 @@ void region_conflicts_handle_rest(struct call *call)
         /* Remove the "region" query parameter, in case the restore is forwarded to the home region.
          * That region only has to write the value, and an older release may not know the
          * parameter. */
-        struct span unused;
-        while (query_remove_param(&call->http.query, "region", &call->arena, &unused))
-            continue;
+        query_remove_all(&call->http.query, SPAN("region"), &call->arena);
         routing_get_call_state(call)->conflict = bytes;
         call->regional->restoring = c;
         restore(call, &c->of);

@@ -250,7 +250,6 @@ void conflicts_send_api_request_to_other_regions(struct call *call, struct span 
     const struct regions *regions = call->node->machine.regions;
     const struct region_table *t = regions_current_table(regions);
     struct survey *s = ARENA_NEW(&call->arena, struct survey);
-    struct span unused;
     s->method = call->http.method;
     s->names[0] = t ? arena_copy(&call->arena, regions_local_name(regions)) : SPAN_NONE;
     s->bodies[0] = local_response;
@@ -259,8 +258,7 @@ void conflicts_send_api_request_to_other_regions(struct call *call, struct span 
     for (size_t i = 0; t && i < t->n_regions; i++)
         if (!span_equal(t->regions[i].name, s->names[0]))
             s->names[s->n++] = arena_copy(&call->arena, t->regions[i].name);
-    while (query_remove_param(&call->http.query, "region", &call->arena, &unused))
-        continue;
+    query_remove_all(&call->http.query, SPAN("region"), &call->arena);
     routing_get_call_state(call)->conflict = SPAN_NONE;
     call_push_work_item(call, &s->work, &surveying);
     ask_next(call, s);

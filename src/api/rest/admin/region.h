@@ -93,6 +93,8 @@ enum err consistency_parse_level(struct span level_name, bool has_max_staleness,
 /* Removes the first parameter with this name from a query. Returns false if there is none. */
 bool query_remove_param(struct span *query, const char *name, struct arena *arena,
                         struct span *value);
+/* Removes every parameter with this name from a query. */
+void query_remove_all(struct span *query, struct span name, struct arena *arena);
 
 /* ---- session tokens (docs/concepts/regions.md) ---- */
 

@@ -1,0 +1,26 @@
+"""Queries, logins and access checks avoid or refuse work that multiplies two parts of the input."""
+import contextlib
+import unittest
+
+from lib.node import confman_only
+from lib.vault_servers import Confman
+
+
+def names(n, form="n%d"):
+    return [form % i for i in range(n)]
+
+
+@confman_only
+class NestedAccessWorkTest(unittest.TestCase):
+    def setUp(self):
+        self.root = self.enterContext(contextlib.closing(Confman()))
+
+    def peak_mib(self):
+        with open(f"/proc/{self.root.process.pid}/status") as status:
+            return next(int(line.split()[1]) for line in status if "VmHWM" in line) >> 10
+
+    def test_a_query_is_not_copied_for_each_repeated_parameter(self):
+        before = self.peak_mib()
+        for repeated in "region=*&" * 3500, "consistency=serializable&" * 1250:
+            self.root.native("GET", "conflicts?" + "&" * 32_000 + repeated)
+        self.assertLess(self.peak_mib() - before, 30)
