@@ -24,3 +24,9 @@ class NestedAccessWorkTest(unittest.TestCase):
         for repeated in "region=*&" * 3500, "consistency=serializable&" * 1250:
             self.root.native("GET", "conflicts?" + "&" * 32_000 + repeated)
         self.assertLess(self.peak_mib() - before, 30)
+
+    def test_many_policy_names_get_the_case_of_their_roles(self):
+        for role in "Ops", "Dev", "DEV", "Qa", "qa":
+            self.root.native("PUT", "roles/" + role)
+        token = self.root.write("auth/token/create", policies=["ops", "dev", "qa", *names(990)])
+        self.assertCountEqual(token["policies"], ["Ops", "dev", "qa", "default", *names(990)])

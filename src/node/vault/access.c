@@ -406,8 +406,8 @@ static bool some_role_covers(struct vault_work *w, const struct bearer_token *t,
     for (size_t i = 0; i < json_array_size(names); i++) {
         struct auth_permissions held;
         const char *name = vault_get_string_from_array(names, i);
-        if ((t->chosen && !vault_policy_name_is_role(w, t, name)) ||
-            auth_role_permissions(auth_of(w), span_text(name), w->arena, &held) != ERR_OK)
+        if (auth_role_permissions(auth_of(w), span_text(name), w->arena, &held) != ERR_OK ||
+            (t->chosen && !vault_policy_name_is_role(w, t, name)))
             continue;
         for (const struct auth_permission *p = held.items; held.n--; p++)
             if ((partly || p->right == AUTH_READ_WRITE || p->right == (int32_t)right) &&

@@ -15,9 +15,11 @@ static bool take_prefix(struct span *text, const char *prefix)
 static bool token_of_policies(struct vault_work *w, struct span list)
 {
     json_t *names = vault_autorelease(w, json_array());
+    json_t *spellings = vault_find_role_spellings(
+        w, vault_split_commas(w, span_text(vault_lowercase(arena_text(w->arena, list)))));
     do {
         const char *name = vault_restore_role_name_case(
-            w, vault_lowercase(arena_text(w->arena, span_cut(&list, ','))));
+            spellings, vault_lowercase(arena_text(w->arena, span_cut(&list, ','))));
         if (!vault_get_policy(w, name) && !vault_deleted_policy_text(w, name).len &&
             !vault_role_exists(w, name))
             return VAULT_FAIL(w, 404, "policy \"%s\" does not exist", name);

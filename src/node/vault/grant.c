@@ -127,9 +127,10 @@ static void assign_policies(struct vault_work *w, const struct vault_login *l,
            *more = json_object_get(l->role, "alias_metadata");
     const char *mount = w->mount.path + strlen("auth/");
     json_t *named = json_object_get(l->role, "token_policies");
+    json_t *spellings = vault_find_role_spellings(w, named);
     for (size_t i = 0; i < json_array_size(named); i++)
         vault_list_insert_sorted(policies, span_text(vault_restore_role_name_case(
-                                               w, vault_get_string_from_array(named, i))));
+                                               spellings, vault_get_string_from_array(named, i))));
     if (!jsonr_get_bool(l->role, "token_no_default_policy"))
         vault_list_insert_sorted(policies, SPAN("default"));
     t->chosen = true;
@@ -273,13 +274,14 @@ static void warn_if_unknown(struct vault_work *w, const char *name)
  * the role of that name, and role names are case-sensitive. A caller that holds only "Ops" must not
  * be able to grant the role "ops". So if the caller may grant only its own policies (`held`), their
  * spelling is used. */
-static const char *spell_name(struct vault_work *w, json_t *role, json_t *held, const char *name)
+static const char *spell_name(struct vault_work *w, json_t *role, json_t *held, json_t *spellings,
+                              const char *name)
 {
     if (vault_list_contains(held, name) || strcmp(name, "root") == 0 ||
         strcmp(name, "default") == 0)
         return name;
     if (w->sudo || role_has_allowlist(role))
-        return vault_restore_role_name_case(w, name);
+        return vault_restore_role_name_case(spellings, name);
     for (size_t i = 0; i < json_array_size(held); i++)
         if (http_is_word(span_text(vault_get_string_from_array(held, i)), name))
             return vault_get_string_from_array(held, i);
@@ -299,8 +301,11 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
     json_t *given = json_object_get(w->given, "policies");
     if (!json_array_size(wanted) && !json_array_size(given) && !json_string_length(given))
         wanted = role_has_allowlist(role) ? json_object_get(role, "allowed_policies") : held;
+    json_t *spellings =
+        w->sudo || role_has_allowlist(role) ? vault_find_role_spellings(w, wanted) : NULL;
     for (size_t i = 0; i < json_array_size(wanted); i++) {
-        const char *name = spell_name(w, role, held, vault_get_string_from_array(wanted, i));
+        const char *name =
+            spell_name(w, role, held, spellings, vault_get_string_from_array(wanted, i));
         const char *why = check_grantable(w, role, held, name);
         if (why)
             return VAULT_BAD(w, "%s", why);

@@ -93,29 +93,53 @@ bool vault_role_exists(struct vault_work *w, const char *name)
            ERR_OK;
 }
 
-/* Returns the number of roles whose name equals the policy name, ignoring case. Sets *role to one
- * of them. */
-static size_t find_roles(struct vault_work *w, const char *name, const char **role)
+/* The keys of `found` are policy names, and its values are arrays. Appends to each array the roles
+ * that have this name, ignoring case. */
+static void find_roles(struct vault_work *w, json_t *found)
 {
+    char lower[AUTH_NAME_MAX];
+    bool has_length[AUTH_NAME_MAX + 1] = { false };
+    const char *name;
+    json_t *roles;
     struct auth_names all;
     struct arena scratch;
-    size_t n = 0;
+    json_object_foreach(found, name, roles)
+    {
+        has_length[strnlen(name, AUTH_NAME_MAX)] = true;
+    }
     arena_open(&scratch, w->arena->alloc);
     auth_roles(w->node->machine.auth, &scratch, &all);
-    for (size_t i = 0; i < all.n; i++)
-        if (http_is_word(all.items[i], name) && !n++)
-            *role = arena_text(w->arena, all.items[i]);
+    for (const struct span *role = all.items; role < all.items + all.n; role++) {
+        if (role->len > AUTH_NAME_MAX || !has_length[role->len])
+            continue;
+        for (size_t i = 0; i < role->len; i++)
+            lower[i] = (char)http_lower(role->data[i]);
+        if ((roles = json_object_getn(found, lower, role->len)))
+            json_array_append_new(roles, vault_json_string_from_span(*role));
+    }
     arena_close(&scratch);
-    return n;
 }
 
-const char *vault_restore_role_name_case(struct vault_work *w, const char *name)
+json_t *vault_find_role_spellings(struct vault_work *w, json_t *names)
 {
-    const char *role = NULL;
-    if (!vault_policy_name_is_role(w, &(struct bearer_token){ 0 }, name) ||
-        vault_role_exists(w, name))
-        return name;
-    return find_roles(w, name, &role) == 1 ? role : name;
+    json_t *found = NULL;
+    for (size_t i = 0; i < json_array_size(names); i++) {
+        const char *name = vault_get_string_from_array(names, i);
+        if (!vault_policy_name_is_role(w, &(struct bearer_token){ 0 }, name) ||
+            vault_role_exists(w, name))
+            continue;
+        found = found ? found : vault_copy_json(w, NULL);
+        json_object_set_new_nocheck(found, name, json_array());
+    }
+    if (found)
+        find_roles(w, found);
+    return found;
+}
+
+const char *vault_restore_role_name_case(json_t *spellings, const char *name)
+{
+    json_t *roles = json_object_get(spellings, name);
+    return json_array_size(roles) == 1 ? vault_get_string_from_array(roles, 0) : name;
 }
 
 /* Adds a warning to the response if the policy has a "deny" rule that is not fully enforced for
@@ -124,19 +148,21 @@ const char *vault_restore_role_name_case(struct vault_work *w, const char *name)
  * confman's other APIs. */
 static void warn_if_deny_cannot_bind(struct vault_work *w, const char *name, json_t *rules)
 {
-    const char *role = NULL;
     if (!policy_has_deny(rules))
         return;
+    json_t *found = vault_copy_json(w, NULL), *roles = json_array();
+    json_object_set_new_nocheck(found, name, roles);
+    find_roles(w, found);
     if (strcmp(name, "default") == 0)
         vault_warn(w, "A \"deny\" in the policy \"default\" does not bind confman users. To keep a "
                       "secret from them, remove it from the grants of their roles.");
-    else if (find_roles(w, name, &role))
+    else if (json_array_size(roles))
         vault_warn(w, VAULT_TEXT(w,
                                  "A \"deny\" applies to Vault's API only, so confman's other APIs "
                                  "refuse the Vault tokens of users with the role \"%s\". With "
                                  "another credential, those users keep what their roles grant: "
                                  "remove the secret from those grants.",
-                                 role));
+                                 vault_get_string_from_array(roles, 0)));
 }
 
 bool vault_handle_policies_request(struct vault_work *w)

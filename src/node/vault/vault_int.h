@@ -342,7 +342,9 @@ bool vault_policy_name_is_role(struct vault_work *w, const struct bearer_token *
 bool vault_role_exists(struct vault_work *w, const char *name);
 /* Requests give policy names in lower case, but a token stores a role's name exactly. If no policy
  * or role has this name, and just one role has it in another case, returns that role's name. */
-const char *vault_restore_role_name_case(struct vault_work *w, const char *name);
+const char *vault_restore_role_name_case(json_t *spellings, const char *name);
+/* Returns the `spellings` for a list of policy names, with at most one scan of all roles. */
+json_t *vault_find_role_spellings(struct vault_work *w, json_t *names);
 
 /* ---- token.c, grant.c ---- */
 
