@@ -30,3 +30,14 @@ class NestedAccessWorkTest(unittest.TestCase):
             self.root.native("PUT", "roles/" + role)
         token = self.root.write("auth/token/create", policies=["ops", "dev", "qa", *names(990)])
         self.assertCountEqual(token["policies"], ["Ops", "dev", "qa", "default", *names(990)])
+
+    def test_a_list_of_secret_ids_does_not_parse_their_settings(self):
+        path = "auth/approle/role/r/secret-id"
+        self.root.write("auth/approle/role/r", token_policies="p")
+        settings = {"cidr_list": ["::1"] * 1000, "token_bound_cidrs": ["::1"] * 1000}
+        created = [self.root.write(path, **settings) for _ in range(200)]
+        created.append(self.root.write(path, metadata={"a": "b", "secret_id_accessor": "c"}))
+        before = self.peak_mib()
+        self.assertCountEqual(self.root.read(path + "?list=true")["keys"],
+                              [one["secret_id_accessor"] for one in created])
+        self.assertLess(self.peak_mib() - before, 20)

@@ -234,6 +234,21 @@ static bool id_put(struct vault_work *w, const struct role *r, const char *hash,
     return save_role(w, &changed);
 }
 
+/* Parses only the end of a secret ID's record, which has its accessor and expiry. The metadata and
+ * address lists before them can be large. Returns NULL if the record has another layout. */
+static json_t *parse_record_tail(struct vault_work *w, struct span record)
+{
+    enum { TAIL_BYTES_MAX = 256 };
+    for (size_t n = 1; n <= TAIL_BYTES_MAX && n <= record.len; n++) {
+        struct span tail = span_from(record, record.len - n);
+        if (!span_starts(tail, SPAN(",\"secret_id_accessor\":")))
+            continue;
+        json_t *id = vault_parse_json(w, ARENA_JOIN(w->arena, SPAN("{"), span_from(tail, 1)));
+        return vault_has_field(id, "expires_ms") ? id : NULL;
+    }
+    return NULL;
+}
+
 /* Returns an object that maps the accessor of each of the role's secret IDs to its hash. To save
  * parsing, it may omit the IDs whose record does not contain the text `wanted`. */
 static json_t *id_list(struct vault_work *w, const struct role *r, const char *wanted)
@@ -251,7 +266,9 @@ static json_t *id_list(struct vault_work *w, const struct role *r, const char *w
         const struct kv_version *v = vault_store_get(w, id_key(w, r, hash));
         if (v && !memmem(kv_value(v).data, kv_value(v).len, text.data, text.len))
             continue;
-        if ((id = id_get(w, r, hash)))
+        id = v ? parse_record_tail(w, kv_value(v)) : NULL;
+        id = id ? id : id_get(w, r, hash);
+        if (id && !has_expired(id, vault_now_ms(w)))
             vault_set_string(out, jsonr_get_string(id, "secret_id_accessor"), hash);
     }
     return out;
