@@ -41,3 +41,20 @@ class NestedAccessWorkTest(unittest.TestCase):
         self.assertCountEqual(self.root.read(path + "?list=true")["keys"],
                               [one["secret_id_accessor"] for one in created])
         self.assertLess(self.peak_mib() - before, 20)
+
+    def test_policies_are_parsed_once_for_all_ancestors(self):
+        for name in names(22):
+            self.root.write("sys/policies/acl/" + name, policy="".join(
+                'path "%s" { capabilities = ["update"] }\n' % path
+                for path in ["auth/token/create", *names(240, name + "x" * 1000 + "%d")]))
+        user = self.root.login("token/create", policies=names(22) + names(12, "x%d"))
+        before = self.peak_mib()
+        for n in range(11, 0, -1):
+            user = user.login("token/create", policies=names(22) + names(n, "x%d"))
+        if self.reuses_memory():
+            self.assertLess(self.peak_mib() - before, 40)
+
+    def reuses_memory(self):
+        """AddressSanitizer holds freed memory back."""
+        with open(f"/proc/{self.root.process.pid}/exe", "rb") as program:
+            return b"__asan_init" not in program.read()

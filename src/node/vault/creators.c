@@ -141,7 +141,7 @@ bool vault_token_has_deny_rule(struct node *n, const struct bearer_token *t)
     arena_open(&scratch, &n->alloc);
     struct vault_work w = { .node = n, .arena = &scratch, .pool = json_array() };
     bool found = !vault_is_root(&w, t) && (has_deny_rule(&w, t) || w.err != ERR_OK);
-    json_decref(w.pool);
+    vault_release_json(&w);
     arena_close(&scratch);
     return found;
 }
@@ -166,7 +166,7 @@ bool vault_token_add_current_user_roles(struct node *n, struct bearer_token *t, 
     bool changed = json_array_size(recorded) > before;
     if (changed)
         t->user_roles = arena_copy(arena, vault_join_commas(&w, recorded));
-    json_decref(w.pool);
+    vault_release_json(&w);
     arena_close(&scratch);
     return changed;
 }

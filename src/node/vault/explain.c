@@ -228,7 +228,7 @@ enum err vault_explain_access(struct node *n, const struct can_i_query *q, bool 
     w->in = vault_autorelease(w, json_object());
     if (find_subject(w, q->user, is_user) && find_route(w, q))
         decide(w, out);
-    json_decref(w->pool);
+    vault_release_json(w);
     if (w->err != ERR_USER_NOT_FOUND)
         *detail = w->detail;
     return w->err_status == 404 ? ERR_NOT_FOUND : w->err;

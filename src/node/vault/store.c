@@ -55,13 +55,19 @@ json_t *vault_parse_to_json_with_cache(struct vault_work *w, json_t *cache, stru
     if (value || !(value = read(text, why)))
         return vault_autorelease(w, value);
     s->cached_bytes += text.len;
+    json_object_setn_nocheck(cache, (const char *)text.data, text.len, value);
+    return vault_autorelease(w, value);
+}
+
+void vault_release_json(struct vault_work *w)
+{
+    struct vault_state *s = w->node->state.vault;
+    json_decref(w->pool);
     if (s->cached_bytes > VAULT_CACHE_BYTES_MAX) {
         json_object_clear(s->records);
         json_object_clear(s->policies);
-        s->cached_bytes = text.len;
+        s->cached_bytes = 0;
     }
-    json_object_setn_nocheck(cache, (const char *)text.data, text.len, value);
-    return vault_autorelease(w, value);
 }
 
 json_t *vault_read_record(struct vault_work *w, const char *key)
