@@ -58,3 +58,18 @@ class NestedAccessWorkTest(unittest.TestCase):
         """AddressSanitizer holds freed memory back."""
         with open(f"/proc/{self.root.process.pid}/exe", "rb") as program:
             return b"__asan_init" not in program.read()
+
+    def test_metadata_is_parsed_once_for_all_templates(self):
+        self.root.write("sys/auth/a", type="approle")
+        accessor = self.root.read("sys/auth")["a/"]["accessor"]
+        self.root.write("sys/policies/acl/p", policy="".join(
+            'path "%s/{{identity.entity.aliases.%s.metadata.team}}" { capabilities = ["read"] }\n'
+            % (name, accessor) for name in names(1500)))
+        self.root.write("auth/a/role/r", token_policies="p", role_id="r")
+        secret = self.root.write("auth/a/role/r/secret-id",
+                                 metadata=dict.fromkeys(names(60), "x" * 512) | {"team": "t"})
+        user = self.root.login("a/login", role_id="r", secret_id=secret["secret_id"])
+        before = self.peak_mib()
+        self.assertEqual(user.write("sys/capabilities-self", paths=["n7/t", "n7/u"]),
+                         {"n7/t": ["read"], "n7/u": ["deny"]})
+        self.assertLess(self.peak_mib() - before, 40)

@@ -234,26 +234,44 @@ bool vault_count_token_use(struct vault_work *w)
 struct templating {
     struct vault_work *w;
     const struct bearer_token *token;
+    const char *alias_prefix, *alias, *entity_id, *entity_name; /* set on first use */
 };
+
+static json_t *alias_metadata(struct vault_work *w, struct span text)
+{
+    struct span parsed = w->alias_meta_text;
+    if (!w->alias_meta || (text.data != parsed.data && !span_equal(text, parsed)))
+        w->alias_meta = vault_parse_json(w, text);
+    w->alias_meta_text = text;
+    return w->alias_meta;
+}
 
 static const char *template_variable(void *context, struct span name)
 {
-    struct vault_work *w = ((struct templating *)context)->w;
-    const struct bearer_token *t = ((struct templating *)context)->token;
-    struct span own =
-        span_text(VAULT_TEXT(w, "identity.entity.aliases.%s.", arena_text(w->arena, t->mount)));
+    struct templating *c = context;
+    struct vault_work *w = c->w;
+    const struct bearer_token *t = c->token;
     if (!t->alias.len)
         return NULL;
-    if (span_is(name, "identity.entity.id"))
-        return vault_entity_id(w, t);
-    if (span_is(name, "identity.entity.name"))
-        return VAULT_TEXT(w, "entity_%s", vault_entity_id(w, t));
-    if (!span_starts(name, own))
+    bool is_id = span_is(name, "identity.entity.id");
+    if (is_id || span_is(name, "identity.entity.name")) {
+        if (!c->entity_id) {
+            c->entity_id = vault_entity_id(w, t);
+            c->entity_name = VAULT_TEXT(w, "entity_%s", c->entity_id);
+        }
+        return is_id ? c->entity_id : c->entity_name;
+    }
+    if (!c->alias) {
+        c->alias = arena_text(w->arena, t->alias);
+        c->alias_prefix =
+            VAULT_TEXT(w, "identity.entity.aliases.%s.", arena_text(w->arena, t->mount));
+    }
+    if (!span_starts(name, span_text(c->alias_prefix)))
         return NULL;
-    name = span_from(name, own.len);
+    name = span_from(name, strlen(c->alias_prefix));
     if (span_is(span_cut(&name, '.'), "name"))
-        return arena_text(w->arena, t->alias);
-    return jsonr_get_string(vault_parse_json(w, t->alias_meta), arena_text(w->arena, name));
+        return c->alias;
+    return jsonr_get_string(alias_metadata(w, t->alias_meta), arena_text(w->arena, name));
 }
 
 /* The state of matching one path against policy rules. A folder's path is matched both with and
@@ -297,7 +315,7 @@ static const char *find_case_insensitive_part(struct vault_work *w, const char *
 static struct vault_match *match_live_and_lost(struct vault_work *w, const struct bearer_token *t,
                                                const char *path, bool folder, bool literal)
 {
-    struct templating context = { w, t };
+    struct templating context = { .w = w, .token = t };
     const char *folded = find_case_insensitive_part(w, path);
     if (folded) {
         char *copy = VAULT_TEXT(w, "%s", path);

@@ -357,7 +357,7 @@ void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *
     if (w->err == ERR_OK && !w->waits && !w->stepped && !w->delegated)
         write_answer(w);
     vault_release_json(w);
-    w->pool = w->given = w->in = w->mount.record = NULL;
+    w->pool = w->given = w->in = w->alias_meta = w->mount.record = NULL;
     w->txn = NULL;
     if (w->waits)
         return;

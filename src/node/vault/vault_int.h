@@ -141,6 +141,8 @@ struct vault_work {
     struct vault_names names;
     const char *key; /* store key of the secret, role or transit key that the path names */
     json_t *pool, *given, *in; /* given: raw parameters; in: canonical parameters */
+    struct span alias_meta_text;
+    json_t *alias_meta; /* parsed from alias_meta_text for policy templates, or NULL */
     struct txn *txn;
     struct vault_answer out;
     bool waits;
