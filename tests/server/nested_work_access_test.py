@@ -73,3 +73,11 @@ class NestedAccessWorkTest(unittest.TestCase):
         self.assertEqual(user.write("sys/capabilities-self", paths=["n7/t", "n7/u"]),
                          {"n7/t": ["read"], "n7/u": ["deny"]})
         self.assertLess(self.peak_mib() - before, 40)
+
+    def test_policy_names_times_globs(self):
+        self.root.write("auth/token/roles/r",
+                        disallowed_policies_glob=names(1000, "b*" * 60 + "%d"))
+        self.root.write("auth/token/create/r", policies=names(100))
+        status, answer = self.root.ask("PUT", "auth/token/create/r", {"policies": names(1000)})
+        self.assertEqual(status, 400)
+        self.assertIn("too many claims or policies", answer["errors"][0])

@@ -219,11 +219,25 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
 
 /* ---- auth/token/create ---- */
 
-bool vault_any_glob_matches(json_t *patterns, const char *text)
+bool vault_count_match_steps(struct vault_work *w, size_t steps)
 {
-    for (size_t i = 0; i < json_array_size(patterns); i++)
-        if (policy_glob_matches(vault_get_string_from_array(patterns, i), text))
+    enum { MATCH_STEPS_MAX = 10000000 };
+    w->match_steps += steps;
+    return w->match_steps <= MATCH_STEPS_MAX ||
+           VAULT_BAD(
+               w,
+               "too many claims or policies to compare with this role: shorten the role's lists");
+}
+
+bool vault_any_glob_matches(struct vault_work *w, json_t *patterns, const char *text)
+{
+    for (size_t i = 0; i < json_array_size(patterns); i++) {
+        const char *pattern = vault_get_string_from_array(patterns, i);
+        if (!vault_count_match_steps(w, 1 + strlen(pattern) / 4 + strlen(text) / 16))
+            return false;
+        if (policy_glob_matches(pattern, text))
             return true;
+    }
     return false;
 }
 
@@ -233,7 +247,8 @@ static bool role_lists_policy(struct vault_work *w, json_t *role, bool allowed, 
     return vault_list_contains(
                json_object_get(role, allowed ? "allowed_policies" : "disallowed_policies"),
                policy) ||
-           vault_any_glob_matches(json_object_get(role, allowed ? "allowed_policies_glob"
+           vault_any_glob_matches(w,
+                                  json_object_get(role, allowed ? "allowed_policies_glob"
                                                                 : "disallowed_policies_glob"),
                                   policy);
 }
@@ -323,7 +338,7 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
         !w->sudo && !role_has_allowlist(role) && (!parent->chosen || parent->within_user);
     t->policies = vault_join_commas(w, names);
     record_unknown_names(w, t, parent->unknown_names);
-    return true;
+    return w->err == ERR_OK;
 }
 
 static bool check_create(struct vault_work *w)

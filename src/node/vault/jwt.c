@@ -326,8 +326,10 @@ bool vault_claim_matches(struct vault_work *w, json_t *wanted, json_t *claim, bo
     for (size_t i = 0; i < json_array_size(claim); i++) {
         json_t *one = json_array_get(claim, i);
         if (globs && json_is_string(one) && claim_text(w, one) &&
-            vault_any_glob_matches(wanted, json_string_value(one)))
+            vault_any_glob_matches(w, wanted, json_string_value(one)))
             return true;
+        if (!vault_count_match_steps(w, json_array_size(wanted)))
+            return false;
         for (size_t k = 0; k < json_array_size(wanted); k++)
             if (json_equal(json_array_get(wanted, k), one))
                 return true;

@@ -108,10 +108,10 @@ static bool check_account(struct vault_work *w, json_t *config, json_t *claims,
     rest = span_from(rest, strlen(ACCOUNT_PREFIX));
     const char *space = arena_text(w->arena, span_cut(&rest, ':')),
                *name = arena_text(w->arena, rest);
-    if (!vault_any_glob_matches(json_object_get(l->role, "bound_service_account_namespaces"),
+    if (!vault_any_glob_matches(w, json_object_get(l->role, "bound_service_account_namespaces"),
                                 space))
         return reject_login(w, "namespace not authorized");
-    if (!vault_any_glob_matches(json_object_get(l->role, "bound_service_account_names"), name))
+    if (!vault_any_glob_matches(w, json_object_get(l->role, "bound_service_account_names"), name))
         return reject_login(w, "service account name not authorized");
     if (json_object_get(config, "disable_iss_validation") == json_false() &&
         !vault_field_equals(claims, "iss", issuer[0] ? issuer : "kubernetes/serviceaccount"))

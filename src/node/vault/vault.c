@@ -350,6 +350,7 @@ void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *
     w->out = (struct vault_answer){ 0 };
     w->all_mounts = (struct mount_table){ 0 };
     w->waits = w->delegated = false;
+    w->match_steps = 0;
     w->stepped = NULL;
     w->new_token = NULL;
     conn_mark_sensitive(w->call->conn);

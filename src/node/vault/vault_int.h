@@ -143,6 +143,7 @@ struct vault_work {
     json_t *pool, *given, *in; /* given: raw parameters; in: canonical parameters */
     struct span alias_meta_text;
     json_t *alias_meta; /* parsed from alias_meta_text for policy templates, or NULL */
+    size_t match_steps;
     struct txn *txn;
     struct vault_answer out;
     bool waits;
@@ -383,7 +384,10 @@ bool vault_login(struct vault_work *w, const struct vault_login *l);
 void vault_preview_login_token(struct vault_work *w, const struct vault_login *l,
                                struct bearer_token *t);
 bool vault_preview_approle_token(struct vault_work *w, const char *name, struct bearer_token *t);
-bool vault_any_glob_matches(json_t *patterns, const char *text); /* true if any pattern matches */
+/* Counts comparisons with a role's lists, and fails the request if there are too many. */
+bool vault_count_match_steps(struct vault_work *w, size_t steps);
+/* True if any pattern matches. Fails the request if it runs out of match steps. */
+bool vault_any_glob_matches(struct vault_work *w, json_t *patterns, const char *text);
 bool vault_validate_role_token_settings(struct vault_work *w,
                                         json_t *role); /* validates the VAULT_TOKEN_FIELDS */
 
