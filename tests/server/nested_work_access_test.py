@@ -1,7 +1,10 @@
 """Queries, logins and access checks avoid or refuse work that multiplies two parts of the input."""
 import contextlib
+import http.client
+import json
 import unittest
 
+from lib.discovery import b64
 from lib.node import confman_only
 from lib.vault_servers import Confman
 
@@ -81,3 +84,28 @@ class NestedAccessWorkTest(unittest.TestCase):
         status, answer = self.root.ask("PUT", "auth/token/create/r", {"policies": names(1000)})
         self.assertEqual(status, 400)
         self.assertIn("too many claims or policies", answer["errors"][0])
+
+    def watch(self, key, end, **options):
+        connection = http.client.HTTPConnection("127.0.0.1", self.root.node.port, timeout=60)
+        self.addCleanup(connection.close)
+        connection.request("POST", "/v3/watch", json.dumps({"create_request": {
+            "key": b64(key), "range_end": b64(end), **options}}),
+            {"Authorization": "Bearer " + self.root.token})
+        stream = self.enterContext(connection.getresponse())
+        self.assertTrue(json.loads(stream.readline())["result"]["created"])
+        return stream
+
+    def test_overlapping_watches_share_the_changes_of_a_deletion(self):
+        keys = names(6000, "k%04d")
+        for at in range(0, len(keys), 100):
+            self.root.native("POST", "/v3/kv/txn", success=[
+                {"request_put": {"key": b64(key)}} for key in keys[at:at + 100]])
+        for end in names(400):
+            self.watch("k", end, filters=["NODELETE"])
+        streams = {at: self.watch(keys[at], keys[at + 200]) for at in (0, 10, 150, 5700)}
+        before = self.peak_mib()
+        self.root.native("POST", "/v3/kv/deleterange", key=b64("k"), range_end=b64("l"))
+        for at, stream in streams.items():
+            events = json.loads(stream.readline())["result"]["events"]
+            self.assertEqual([e["kv"]["key"] for e in events], list(map(b64, keys[at:at + 200])))
+        self.assertLess(self.peak_mib() - before, 30)

@@ -8,6 +8,7 @@ enum {
     /* One binary search in the sorted changes costs as much as this many lookups in the watcher
      * index. */
     SEARCH_COST = 20,
+    SHARED_LIST_MIN = 64, /* From this many consecutive changes on, ranges share one list. */
 };
 
 bool watch_change_passes_filters(const struct watcher *w, const struct kv_change *c)
@@ -17,8 +18,7 @@ bool watch_change_passes_filters(const struct watcher *w, const struct kv_change
 
 /* Consecutive changes that match one watched key or range. */
 struct hit {
-    const struct kv_change *changes;
-    size_t n;
+    size_t from, n; /* `from` is an index into the matcher's changes */
     struct hit *next;
 };
 
@@ -35,9 +35,15 @@ struct touched {
 struct watch_matcher {
     struct index *index;
     struct arena *arena;
-    /* The change being matched. When reading history, it is NULL until the version matches a
-     * watcher. */
-    const struct kv_change *change;
+    const struct kv_change *changes;
+    size_t n_changes;
+    size_t at;      /* index of the change being matched */
+    size_t matches; /* counts what lookups in the index have found */
+    /* When reading history, a version joins `past` and `changes` once it matches a watcher. */
+    struct kv_change *past;
+    size_t cap_past;
+    size_t copied;      /* changes that were put into separate lists */
+    struct touched all; /* lists of all changes, which overlapping ranges share */
     const struct kv *kv;
     const struct kv_version *version;
     struct touched *touched;
@@ -57,13 +63,19 @@ void *watch_matcher_grow_array(struct arena *arena, void *items, size_t n, size_
     return more;
 }
 
-static void add_hit(struct watch_matcher *m, struct group *g, const struct kv_change *changes,
-                    size_t n)
+static void add_hit(struct watch_matcher *m, struct group *g, size_t from, size_t n)
 {
+    struct touched *t =
+        g->slot < m->n && m->touched[g->slot].group == g ? &m->touched[g->slot] : NULL;
+    if (t && t->last->from + t->last->n == from) {
+        t->last->n += n;
+        t->n_hits += n;
+        return;
+    }
     struct hit *hit = ARENA_NEW(m->arena, struct hit);
-    hit->changes = changes;
+    hit->from = from;
     hit->n = n;
-    if (g->slot >= m->n || m->touched[g->slot].group != g) {
+    if (!t) {
         CHECK(m->n < UINT32_MAX);
         m->touched =
             watch_matcher_grow_array(m->arena, m->touched, m->n, &m->cap, sizeof(*m->touched));
@@ -79,22 +91,57 @@ static void add_hit(struct watch_matcher *m, struct group *g, const struct kv_ch
 static void on_group_matched(struct group *g, void *context)
 {
     struct watch_matcher *m = context;
-    if (!m->change) {
-        struct kv_change *past = ARENA_NEW(m->arena, struct kv_change);
-        *past = kv_change_of(m->kv, m->version);
-        m->change = past;
+    if (m->at == m->n_changes) {
+        m->changes = m->past = watch_matcher_grow_array(m->arena, m->past, m->n_changes,
+                                                        &m->cap_past, sizeof(*m->past));
+        m->past[m->n_changes++] = kv_change_of(m->kv, m->version);
     }
-    add_hit(m, g, m->change, 1);
+    m->matches++;
+    add_hit(m, g, m->at, 1);
 }
 
-static void list_changes(struct watch_matcher *m, struct touched *t, const struct watcher *w,
+static void copy_changes(struct watch_matcher *m, struct touched *t, const struct watcher *w,
                          size_t filter)
 {
     t->changes[filter] = ARENA_ARRAY(m->arena, const struct kv_change *, t->n_hits);
     for (const struct hit *h = t->first; h; h = h->next)
-        for (size_t i = 0; i < h->n; i++)
-            if (watch_change_passes_filters(w, &h->changes[i]))
-                t->changes[filter][t->n_changes[filter]++] = &h->changes[i];
+        for (size_t i = h->from; i < h->from + h->n; i++)
+            if (watch_change_passes_filters(w, &m->changes[i]))
+                t->changes[filter][t->n_changes[filter]++] = &m->changes[i];
+}
+
+/* Returns how many of the first `count` changes pass the filter. */
+static size_t count_passing(const struct watch_matcher *m, size_t filter, size_t count)
+{
+    size_t low = 0, high = m->all.n_changes[filter];
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        if (m->all.changes[filter][middle] < m->changes + count)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
+}
+
+/* Builds separate lists until together they are as long as the list of all changes. After that,
+ * consecutive changes are a slice of that list. */
+static void list_changes(struct watch_matcher *m, struct touched *t, const struct watcher *w,
+                         size_t filter)
+{
+    if (t->n_hits < SHARED_LIST_MIN || t->first != t->last || m->copied < m->n_changes) {
+        m->copied += t->n_hits;
+        copy_changes(m, t, w, filter);
+        return;
+    }
+    if (!m->all.changes[filter]) {
+        m->all.first = ARENA_NEW(m->arena, struct hit);
+        m->all.n_hits = m->all.first->n = m->n_changes;
+        copy_changes(m, &m->all, w, filter);
+    }
+    size_t from = count_passing(m, filter, t->first->from);
+    t->changes[filter] = m->all.changes[filter] + from;
+    t->n_changes[filter] = count_passing(m, filter, t->first->from + t->n_hits) - from;
 }
 
 /* Returns how many of the changes precede the watcher's start revision; usually none. */
@@ -175,16 +222,10 @@ struct watch_matcher *watch_matcher_open(struct index *x, struct arena *arena)
     return m;
 }
 
-void watch_matcher_match_change(struct watch_matcher *m, const struct kv_change *change)
-{
-    m->change = change;
-    index_find(m->index, kv_key(change->now), on_group_matched, m);
-}
-
 void watch_matcher_find_watchers_of_past_change(struct watch_matcher *m, const struct kv *kv,
                                                 const struct kv_version *v)
 {
-    m->change = NULL;
+    m->at = m->n_changes;
     m->kv = kv;
     m->version = v;
     index_find(m->index, kv_key(v), on_group_matched, m);
@@ -205,20 +246,6 @@ void watch_matcher_build_event_batches(struct watch_matcher *m, int64_t revision
     sort(m);
     *out = m->batches;
     *n_out = m->n_batches;
-}
-
-void watch_match_changes(struct watch_hub *hub, const struct kv_change *changes, size_t n,
-                         struct arena *arena, struct watch_batch **out, size_t *n_out)
-{
-    struct watch_matcher *m = watch_matcher_open(&hub->index, arena);
-    int64_t revision = n ? changes[0].now->mod_revision : 0;
-    if (hub->n == hub->n_behind)
-        n = 0; /* there are no synced watchers */
-    for (size_t i = 0; i < n; i++) {
-        CHECK(changes[i].now->mod_revision == revision);
-        watch_matcher_match_change(m, &changes[i]);
-    }
-    watch_matcher_build_event_batches(m, revision, out, n_out);
 }
 
 /* ---- matching many changes at once, as runs of ascending keys ---- */
@@ -255,8 +282,43 @@ static void match_group_in_runs(struct group *g, void *context)
         else if (g->kind == GROUP_SINGLE)
             end = from + (from < end && group_covers(g, kv_key(r->changes[from].now)));
         if (from < end)
-            add_hit(r->match, g, r->changes + from, end - from);
+            add_hit(r->match, g, from, end - from);
     }
+}
+
+/* Matches the ascending keys from m->at on by binary search, if there are enough of them. This is
+ * faster than a lookup for each key if many ranges overlap. */
+static void match_next_run(struct watch_matcher *m)
+{
+    size_t end = m->at + 1;
+    while (end < m->n_changes &&
+           span_compare(kv_key(m->changes[end - 1].now), kv_key(m->changes[end].now)) < 0)
+        end++;
+    m->matches = 0;
+    if (end - m->at < SEARCH_COST)
+        return;
+    index_each(m->index, match_group_in_runs, &(struct runs){ m, m->changes, end, &m->at, 1 });
+    m->at = end;
+}
+
+void watch_match_changes(struct watch_hub *hub, const struct kv_change *changes, size_t n,
+                         struct arena *arena, struct watch_batch **out, size_t *n_out)
+{
+    struct watch_matcher *m = watch_matcher_open(&hub->index, arena);
+    int64_t revision = n ? changes[0].now->mod_revision : 0;
+    if (hub->n == hub->n_behind)
+        n = 0; /* there are no synced watchers */
+    size_t search_cost = SEARCH_COST * (hub->index.n_singles + (size_t)hub->index.n_ranges);
+    m->changes = changes;
+    m->n_changes = n;
+    while (m->at < n) {
+        CHECK(changes[m->at].now->mod_revision == revision);
+        index_find(m->index, kv_key(changes[m->at].now), on_group_matched, m);
+        m->at++;
+        if (m->matches > search_cost)
+            match_next_run(m);
+    }
+    watch_matcher_build_event_batches(m, revision, out, n_out);
 }
 
 void watch_match_sorted_changes(struct watch_hub *hub, const struct kv_change *changes, size_t n,
@@ -269,6 +331,8 @@ void watch_match_sorted_changes(struct watch_hub *hub, const struct kv_change *c
         return;
     }
     struct runs r = { watch_matcher_open(&hub->index, arena), changes, n, runs, n_runs };
+    r.match->changes = changes;
+    r.match->n_changes = n;
     index_each(&hub->index, match_group_in_runs, &r);
     watch_matcher_build_event_batches(r.match, changes[0].now->mod_revision, out, n_out);
 }

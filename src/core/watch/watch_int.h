@@ -69,7 +69,6 @@ struct watch_matcher;
 void *watch_matcher_grow_array(struct arena *arena, void *items, size_t n, size_t *cap,
                                size_t size);
 struct watch_matcher *watch_matcher_open(struct index *x, struct arena *arena);
-void watch_matcher_match_change(struct watch_matcher *m, const struct kv_change *change);
 void watch_matcher_find_watchers_of_past_change(struct watch_matcher *m, const struct kv *kv,
                                                 const struct kv_version *v);
 /* Call when the last watcher of a key or range has been removed. */
