@@ -8,7 +8,6 @@ enum {
     /* One binary search in the sorted changes costs as much as this many lookups in the watcher
      * index. */
     SEARCH_COST = 20,
-    SHARED_LIST_MIN = 64, /* From this many consecutive changes on, ranges share one list. */
 };
 
 bool watch_change_passes_filters(const struct watcher *w, const struct kv_change *c)
@@ -42,8 +41,6 @@ struct watch_matcher {
     /* When reading history, a version joins `past` and `changes` once it matches a watcher. */
     struct kv_change *past;
     size_t cap_past;
-    size_t copied;      /* changes that were put into separate lists */
-    struct touched all; /* lists of all changes, which overlapping ranges share */
     const struct kv *kv;
     const struct kv_version *version;
     struct touched *touched;
@@ -100,48 +97,19 @@ static void on_group_matched(struct group *g, void *context)
     add_hit(m, g, m->at, 1);
 }
 
-static void copy_changes(struct watch_matcher *m, struct touched *t, const struct watcher *w,
+/* Each range and filter gets its own list, because encoders identify a batch by its address. */
+static void list_changes(struct watch_matcher *m, struct touched *t, const struct watcher *w,
                          size_t filter)
 {
-    t->changes[filter] = ARENA_ARRAY(m->arena, const struct kv_change *, t->n_hits);
+    size_t passing = t->n_hits;
+    for (const struct hit *h = t->first; h && filter; h = h->next)
+        for (size_t i = h->from; i < h->from + h->n; i++)
+            passing -= !watch_change_passes_filters(w, &m->changes[i]);
+    t->changes[filter] = ARENA_ARRAY(m->arena, const struct kv_change *, passing ? passing : 1);
     for (const struct hit *h = t->first; h; h = h->next)
         for (size_t i = h->from; i < h->from + h->n; i++)
             if (watch_change_passes_filters(w, &m->changes[i]))
                 t->changes[filter][t->n_changes[filter]++] = &m->changes[i];
-}
-
-/* Returns how many of the first `count` changes pass the filter. */
-static size_t count_passing(const struct watch_matcher *m, size_t filter, size_t count)
-{
-    size_t low = 0, high = m->all.n_changes[filter];
-    while (low < high) {
-        size_t middle = low + (high - low) / 2;
-        if (m->all.changes[filter][middle] < m->changes + count)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
-}
-
-/* Builds separate lists until together they are as long as the list of all changes. After that,
- * consecutive changes are a slice of that list. */
-static void list_changes(struct watch_matcher *m, struct touched *t, const struct watcher *w,
-                         size_t filter)
-{
-    if (t->n_hits < SHARED_LIST_MIN || t->first != t->last || m->copied < m->n_changes) {
-        m->copied += t->n_hits;
-        copy_changes(m, t, w, filter);
-        return;
-    }
-    if (!m->all.changes[filter]) {
-        m->all.first = ARENA_NEW(m->arena, struct hit);
-        m->all.n_hits = m->all.first->n = m->n_changes;
-        copy_changes(m, &m->all, w, filter);
-    }
-    size_t from = count_passing(m, filter, t->first->from);
-    t->changes[filter] = m->all.changes[filter] + from;
-    t->n_changes[filter] = count_passing(m, filter, t->first->from + t->n_hits) - from;
 }
 
 /* Returns how many of the changes precede the watcher's start revision; usually none. */
