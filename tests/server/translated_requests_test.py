@@ -7,6 +7,7 @@ import grpc
 from lib.agent import Agent
 from lib.discovery import SECONDS, DiscoveryTest, b64
 from lib.etcd_api import Api, pb
+from lib.eureka import info
 from lib.web import curl
 
 
@@ -20,6 +21,13 @@ class TranslatedRequestsTest(DiscoveryTest):
             self.must("PUT", path + "OUT_OF_SERVICE")
             self.assertEqual(self.call("PUT", path + "UP")[0], status)
             self.must("DELETE", path + "UP")
+
+    def test_eurekas_status_up_fails_during_node_maintenance(self):
+        self.must("POST", "/eureka/apps/SHOP",
+                  {"instance": info("shop", "one", instanceId="one", status="STARTING")})
+        for maintenance, status in ("true", 409), ("false", 200):
+            self.must("PUT", "agent/maintenance?enable=" + maintenance)
+            self.assertEqual(self.call("PUT", "/eureka/apps/SHOP/one/status?value=UP")[0], status)
 
     def test_a_dry_run_header_deletes_nothing(self):
         self.must("PUT", "kv/a", 1)

@@ -65,6 +65,21 @@ static enum err find_copies_after_override(struct eureka_query *q, enum err e)
     return q->n_copies ? ERR_OK : e;
 }
 
+/* True if the request has set the status UP, but a health check or node maintenance keeps the
+ * instance down. Another override does not count, because a concurrent request has set it. */
+static bool stays_down(struct eureka_query *q)
+{
+    struct arena *arena = &q->owner->arena;
+    enum eureka_status status;
+    struct span reason;
+    if (q->call.op != EUREKA_OVERRIDE || q->call.status != EUREKA_UP ||
+        !registry_get_catalog_if_ready(q->owner->node))
+        return false;
+    const struct catalog_instance *i = find_instance(q);
+    return i && !catalog_instance_is_in_maintenance(i, arena, &reason) &&
+           eureka_get_effective_status(i, arena, &status) && status != EUREKA_UP;
+}
+
 /* Called after each write. Continues with the instance's copy on the next host, or responds if none
  * is left. */
 static void finish(struct call *call, enum err e)
@@ -75,6 +90,7 @@ static void finish(struct call *call, enum err e)
         e = find_copies_after_override(eureka_of(call), e);
     if (e == ERR_INSTANCE_NOT_FOUND && eureka_of(call)->copy.len)
         e = ERR_OK; /* The instance was removed from this host after the lookup. */
+    eureka_of(call)->stays_down |= e == ERR_OK && stays_down(eureka_of(call));
     if (e == ERR_OK && eureka_of(call)->n_copies)
         change_copies(eureka_of(call));
     else if (e == ERR_OK && eureka_of(call)->stays_down)
@@ -417,14 +433,6 @@ static bool changes_override_up(struct eureka_query *q, const struct catalog_ins
     return eureka_stored_status_override_is_up(i, &q->owner->arena);
 }
 
-static bool is_down_without_override(const struct catalog_instance *i, struct arena *arena)
-{
-    enum eureka_status status;
-    struct span reason;
-    return !catalog_instance_is_in_maintenance(i, arena, &reason) &&
-           eureka_get_effective_status(i, arena, &status) && status != EUREKA_UP;
-}
-
 /* Stores or removes Eureka's status override UP, with which an operator forces an instance to count
  * as up. The override is stored if the request asks for UP while the instance reports another
  * status. It is removed if the request asks for anything other than UP. */
@@ -434,13 +442,10 @@ static void override_up(struct call *call, enum err e)
     if (e == ERR_OK && !registry_get_catalog_if_ready(call->node))
         e = ERR_UNHEALTHY;
     const struct catalog_instance *i = e == ERR_OK ? find_instance(q) : NULL;
-    if (i && changes_override_up(q, i)) {
+    if (i && changes_override_up(q, i))
         modify(q, i, true, set_override);
-        return;
-    }
-    q->stays_down |=
-        i && q->call.op == EUREKA_OVERRIDE && is_down_without_override(i, &call->arena);
-    finish(call, e);
+    else
+        finish(call, e);
 }
 
 static void override(struct eureka_query *q, const struct catalog_instance *i)

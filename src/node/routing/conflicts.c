@@ -599,7 +599,7 @@ static void write_loser_when_decryptable(struct routing_call_state *x)
 }
 
 /* True if the value was replaced or deleted after the stamp in ?unchanged_since=. The server's
- * re-encryption of a secret does not count, unless it hides a change that the restore would
+ * re-encryption of a secret does not count, unless it hides a version that the restore would
  * undo. */
 static bool changed_since_earlier_restore(struct call *call, const struct region_conflict *c)
 {
