@@ -58,3 +58,12 @@ class NestedWorkConfigTest(DiscoveryTest):
                 "title": "t", "changes": [{"key": "a", "value": "x" * 1_100_000}]})
             self.must("POST", f"/v1/drafts/{draft['id']}:schedule", {"at": "2100-01-01T00:00:00Z"})
             self.assertEqual(self.must("POST", "/v1/txn", off)["changed"], changed)
+
+    def test_a_copy_of_a_flag_in_a_rollout_is_parsed_once(self):
+        off = flags(*[LARGE_FLAG | {"state": "DISABLED"}] * 3)
+        self.add_environments()
+        self.must("POST", "/v1/txn?environment=base", off)
+        self.must("POST", "/v1/rollouts?environment=base",
+                  flags(*[LARGE_FLAG] * 3) | {"bake_s": 3600})
+        self.must("PUT", "/v1/guards/f", {"approvals": 1, "flags": True})
+        self.must("POST", "/v1/txn", off)

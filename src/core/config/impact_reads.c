@@ -248,9 +248,10 @@ const struct rollout *impact_find_conflicting_rollout(struct impact *write,
     bool written;
     if (!r || changes_stored_value(write, v))
         return find_pinning_rollout(write, worst_case, v, arena);
-    bool kills = span_starts(v->cause, keys_prefix(KEYS_FLAG)) &&
-                 config_lookup_after_txn(worst_case->kv, worst_case->txn, NULL, v->cause, 0,
-                                         &written, &flag) &&
-                 flagset_is_flag_switched_off(flag.value, arena);
+    bool kills =
+        span_starts(v->cause, keys_prefix(KEYS_FLAG)) &&
+        config_lookup_after_txn(worst_case->kv, worst_case->txn, NULL, v->cause, 0, &written,
+                                &flag) &&
+        value_memo_test(&write->memo, flagset_is_flag_switched_off, flag.value, write->arena);
     return kills ? NULL : r;
 }
