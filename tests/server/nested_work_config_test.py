@@ -1,4 +1,6 @@
 """Work on a config or flag is not repeated without limit for each environment, draft or key."""
+import itertools
+
 from lib.discovery import DiscoveryTest
 
 ENVIRONMENTS = [f"e{i}" for i in range(198)]
@@ -67,3 +69,8 @@ class NestedWorkConfigTest(DiscoveryTest):
                   flags(*[LARGE_FLAG] * 3) | {"bake_s": 3600})
         self.must("PUT", "/v1/guards/f", {"approvals": 1, "flags": True})
         self.must("POST", "/v1/txn", off)
+
+    def test_dotenv_names_with_the_same_crc(self):
+        names = map("".join, itertools.product(("nqtpiq", "inzBIE"), repeat=15))
+        text = "".join(name + "=1\n" for name in names) + "broken\n"
+        self.assertIn("line 32769", str(self.call("POST", "/v1/import?format=env", text.encode())))

@@ -1,9 +1,13 @@
 #include "wire/dotenv/dotenv.h"
 #include <stdbool.h>
 #include <string.h>
-#include "base/crc.h"
+#include "base/arena.h"
+#include "base/tree.h"
 
-enum { FIELDS = 4 }; /* of a name that has been read: where it and its value stand, their lengths */
+struct variable {
+    struct tree_node node; /* must be first */
+    struct span name, value;
+};
 
 #define READ_DIFFERENTLY                                                                           \
     " is read differently by shells and dotenv libraries; put the value in single quotes"
@@ -13,9 +17,9 @@ struct reading {
     const uint8_t *error_at;
     const char *why;   /* the first error, or NULL */
     struct buf *out;   /* the value at hand */
-    struct buf text;   /* names and values so far */
-    struct buf fields; /* uint32_t[FIELDS] each, in a table by hash; a length of 0: free */
-    size_t n, slots, grown;
+    struct arena arena;
+    struct tree variables;
+    size_t grown;
     const uint8_t *unclosed; /* No "}" follows before this line end; NULL: not searched yet. */
 };
 
@@ -66,54 +70,30 @@ static size_t variable_length(struct span s)
 
 /* ---- names of the file ---- */
 
-/* Its slot, or the free one where it would be. */
-static uint32_t *slot_of(const struct reading *r, struct span name)
+static int compare_variable(const void *name, const struct tree_node *node)
 {
-    uint32_t *all = (uint32_t *)(void *)r->fields.data;
-    for (size_t i = crc32c(0, name.data, name.len) % r->slots;; i = (i + 1) % r->slots) {
-        uint32_t *f = all + i * FIELDS;
-        if (!f[1] || span_equal(span_of(r->text.data + f[0], f[1]), name))
-            return f;
-    }
+    return span_compare(*(const struct span *)name, ((const struct variable *)node)->name);
 }
 
-static void make_slots(struct reading *r, size_t slots)
-{
-    struct buf before = r->fields;
-    size_t n = r->slots;
-    buf_open(&r->fields, before.alloc);
-    size_t bytes = slots * FIELDS * sizeof(uint32_t);
-    memset(buf_room(&r->fields, bytes), 0, bytes);
-    r->fields.len = bytes;
-    r->slots = slots;
-    const uint32_t *f = (const uint32_t *)(const void *)before.data;
-    for (size_t i = 0; i < n; i++, f += FIELDS)
-        if (f[1])
-            memcpy(slot_of(r, span_of(r->text.data + f[0], f[1])), f, FIELDS * sizeof(*f));
-    buf_close(&before);
-}
+static const struct tree_type variable_type = { .compare = compare_variable };
 
 static void remember(struct reading *r, struct span name, struct span value)
 {
-    if (2 * r->n >= r->slots)
-        make_slots(r, r->slots ? 2 * r->slots : 64);
-    uint32_t *f = slot_of(r, name);
-    r->n += !f[1];
-    f[0] = (uint32_t)r->text.len;
-    f[1] = (uint32_t)name.len;
-    buf_span(&r->text, name);
-    f[2] = (uint32_t)r->text.len;
-    f[3] = (uint32_t)value.len;
-    buf_span(&r->text, value);
+    struct variable *v = (struct variable *)tree_find(&r->variables, &name);
+    if (!v) {
+        v = ARENA_NEW(&r->arena, struct variable);
+        v->name = name;
+        tree_insert(&r->variables, &name, &v->node);
+    }
+    v->value = arena_copy(&r->arena, value);
 }
 
 static bool known(const struct reading *r, struct span name, struct span *value)
 {
-    const uint32_t *f = r->n && name.len ? slot_of(r, name) : NULL;
-    if (!f || !f[1])
-        return false;
-    *value = span_of(r->text.data + f[2], f[3]);
-    return true;
+    const struct variable *v = (const struct variable *)tree_find(&r->variables, &name);
+    if (v)
+        *value = v->value;
+    return v != NULL;
 }
 
 /* ---- values ---- */
@@ -359,13 +339,11 @@ enum err dotenv_read(struct span text, struct buf *scratch,
                      void (*each)(void *context, struct span name, struct span value),
                      void *context, struct dotenv_error *error)
 {
-    struct reading r = { .s = text, .out = scratch };
-    buf_open(&r.text, scratch->alloc);
-    buf_open(&r.fields, scratch->alloc);
+    struct reading r = { .s = text, .out = scratch, .variables.type = &variable_type };
+    arena_open(&r.arena, scratch->alloc);
     enum err e = read_lines(&r, each, context);
     *error = (struct dotenv_error){ r.error_at, r.why };
-    buf_close(&r.text);
-    buf_close(&r.fields);
+    arena_close(&r.arena);
     return e;
 }
 
