@@ -9,6 +9,8 @@ struct contender {
     struct work work;
     struct call *call;
     struct contender *next, *prev, *due_next;
+    struct tree_node node; /* in locks.waiters during STEP_WAIT */
+    uint64_t serial;
     enum request_type type;
     enum step step;
     bool due, made_key, made_lease;
@@ -25,11 +27,48 @@ struct contender {
 
 static const struct work_ops lock_work;
 
+/* ---- the index of waiting calls ---- */
+
+static struct contender *contender_of(const struct tree_node *node)
+{
+    return (struct contender *)((uintptr_t)node - offsetof(struct contender, node));
+}
+
+static int compare_keys(const struct contender *a, const struct contender *b)
+{
+    if (a->create_revision != b->create_revision)
+        return a->create_revision < b->create_revision ? -1 : 1;
+    return span_compare(buf_all(&a->key), buf_all(&b->key));
+}
+
+static int compare_waiter(const void *key, const struct tree_node *node)
+{
+    const struct contender *a = key, *b = contender_of(node);
+    int order = compare_keys(a, b);
+    return order ? order : (a->serial < b->serial) - (a->serial > b->serial);
+}
+
+static const struct tree_type waiter_type = { .compare = compare_waiter };
+
+/* Returns the newest other call in the subtree that waits with the same key as `l`, or NULL. */
+static struct contender *find_other_waiter(const struct contender *l, const struct tree_node *node)
+{
+    if (!node)
+        return NULL;
+    struct contender *here = contender_of(node);
+    int order = compare_keys(l, here);
+    struct contender *found = find_other_waiter(l, node->child[order > 0]);
+    if (found || order)
+        return found;
+    return here != l ? here : find_other_waiter(l, node->child[1]);
+}
+
 /* ---- lifecycle ---- */
 
 void locks_open(struct node *n)
 {
-    n->state.streams->locks = (struct locks){ .hub = watch_open(&n->alloc) };
+    n->state.streams->locks =
+        (struct locks){ .hub = watch_open(&n->alloc), .waiters.type = &waiter_type };
 }
 
 void locks_close(struct node *n)
@@ -44,6 +83,7 @@ static struct contender *open_contender(struct call *call, const struct request 
     struct node *n = call->node;
     struct contender *l = mem_zero(&n->alloc, sizeof(*l));
     l->call = call;
+    l->serial = ++n->state.streams->locks.last_serial;
     l->type = r->type;
     l->lease = r->election.lease;
     l->create_revision = r->election.revision;
@@ -88,6 +128,8 @@ static void close_contender(struct contender *l)
     struct locks *all = &n->state.streams->locks;
     if (l->due)
         remove_from_due(all, l);
+    if (l->step == STEP_WAIT)
+        tree_remove(&all->waiters, l);
     unwatch(l, &l->mine);
     unwatch(l, &l->other);
     if (l->prev)
@@ -192,15 +234,12 @@ static struct kv_op put_op(const struct contender *l)
  * call, and returns true. */
 static bool hand_over_key(const struct contender *l)
 {
-    for (struct contender *o = l->call->node->state.streams->locks.first; o; o = o->next) {
-        if (o == l || o->step != STEP_WAIT || o->create_revision != l->create_revision ||
-            !span_equal(buf_all(&o->key), buf_all(&l->key)))
-            continue;
-        o->made_key = false; /* A call on another member may use the key too. */
-        o->revision = o->revision > l->revision ? o->revision : l->revision;
-        return true;
-    }
-    return false;
+    struct contender *o = find_other_waiter(l, l->call->node->state.streams->locks.waiters.root);
+    if (!o)
+        return false;
+    o->made_key = false; /* A call on another member may use the key too. */
+    o->revision = o->revision > l->revision ? o->revision : l->revision;
+    return true;
 }
 
 /* Revokes the lease if this call granted it, or else deletes its key.
@@ -408,6 +447,8 @@ static void acquire_or_wait(struct contender *l)
     }
     if (!l->mine)
         l->mine = watch_keys(l, buf_all(&l->key), SPAN_NONE, true);
+    if (l->step != STEP_WAIT)
+        tree_insert(&n->state.streams->locks.waiters, l, &l->node);
     l->step = STEP_WAIT;
     call_mark_long_lived(l->call);
 }

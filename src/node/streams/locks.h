@@ -11,6 +11,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include "base/tree.h"
 #include "core/kv/kv.h"
 #include "core/machine/machine.h"
 #include "core/watch/watch.h"
@@ -22,6 +23,8 @@ struct contender; /* one call that waits for a lock or observes an election */
 enum { LOCKS_TTL_S = 60 }; /* TTL of a lease granted for the caller (etcd concurrency.NewSession) */
 
 struct locks {
+    struct tree waiters; /* the waiting calls by key, and then newest first */
+    uint64_t last_serial;
     struct watch_hub *hub;
     struct contender *first;
     size_t n;
