@@ -46,6 +46,8 @@ class NestedAccessWorkTest(unittest.TestCase):
         self.assertLess(self.peak_mib() - before, 20)
 
     def test_policies_are_parsed_once_for_all_ancestors(self):
+        if not self.reuses_memory():
+            self.skipTest("the peak memory of a sanitized build includes freed memory")
         for name in names(22):
             self.root.write("sys/policies/acl/" + name, policy="".join(
                 'path "%s" { capabilities = ["update"] }\n' % path
@@ -54,8 +56,7 @@ class NestedAccessWorkTest(unittest.TestCase):
         before = self.peak_mib()
         for n in range(11, 0, -1):
             user = user.login("token/create", policies=names(22) + names(n, "x%d"))
-        if self.reuses_memory():
-            self.assertLess(self.peak_mib() - before, 40)
+        self.assertLess(self.peak_mib() - before, 40)
 
     def reuses_memory(self):
         """AddressSanitizer holds freed memory back."""

@@ -50,7 +50,8 @@ class NestedWorkConfigTest(DiscoveryTest):
         self.must("POST", "/v1/txn", change(True, 10))
         self.assertIn("too large to check",
                       str(self.call("POST", "/v1/rollouts", change(False, 100_000))))
-        self.must("POST", "/v1/rollouts", change(False, 10_000))
+        self.put_raw({"confman/flagset/" + name: {"metadata": {}} for name in ENVIRONMENTS[20:]})
+        self.must("POST", "/v1/rollouts", change(False, 100_000))
 
     def test_a_flag_is_switched_off_again_if_scheduled_drafts_are_too_large_to_read(self):
         off = flags({"enabled": False})

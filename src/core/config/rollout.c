@@ -459,15 +459,23 @@ static const char *check_prerequisites(const struct rollout_start *s, const stru
     return NULL;
 }
 
+/* Searches the record's text instead of parsing it. The field's name could be escaped. */
+static bool may_have_own_rules(const struct kv *kv, struct span environment, struct arena *arena)
+{
+    const struct kv_version *v = kv_get(kv, flagset_shared_key(arena, environment), 0);
+    return v && (memmem(kv_value(v).data, v->value_size, "$evaluators", strlen("$evaluators")) ||
+                 memmem(kv_value(v).data, v->value_size, "\\u00", strlen("\\u00")));
+}
+
 /* True if the flag stored at `key` must be compiled separately for `environment`. That is the case
  * if the environment defines the flag, or inherits it and has shared rules of its own. Any other
  * inheriting environment gets the same result as its parent. */
-static bool compiles_flag(const struct kv *kv, struct span environment, struct span key,
-                          struct arena *arena)
+static bool compiles_flag(const struct kv *kv, struct span environment, bool has_own_rules,
+                          struct span key, struct arena *arena)
 {
     struct span owner, name, chain[ENVIRONMENT_LEVELS_MAX];
     rollout_parse_key_environment_and_name(key, &owner, &name);
-    if (!kv_get(kv, flagset_shared_key(arena, environment), 0))
+    if (!has_own_rules)
         return span_equal(environment, owner);
     size_t n = environment_load_current_ancestry(kv, environment, arena, chain);
     for (size_t i = 0; i < n; i++)
@@ -499,13 +507,15 @@ static const char *check_mixes_in(const struct rollout_plan *p, const struct spa
         flagsets_open(arena->alloc, SIZE_MAX, counts, environment_load_current_ancestry);
     const char *error = NULL;
     struct shared_rules *rules = NULL;
+    bool has_own_rules = may_have_own_rules(kv, environment, arena);
     struct arena scratch;
     arena_open(&scratch, arena->alloc);
     for (size_t i = 0; i < p->n_changes && !error; i++) {
         struct span key = p->changes[i].key;
         const struct flag *flag;
         char why[FLAG_WHY_MAX] = "", old_why[FLAG_WHY_MAX];
-        if (!link_flag_may_refer(mixes[i]) || !compiles_flag(kv, environment, key, &scratch))
+        if (!link_flag_may_refer(mixes[i]) ||
+            !compiles_flag(kv, environment, has_own_rules, key, &scratch))
             continue;
         if (!rules) {
             rules =
