@@ -123,6 +123,38 @@ class StuckMove(ThreeRegions):
         eventually(lambda: not is_on(ap, "f"))
 
 
+class FlagsThatAreAlreadyOff(unittest.TestCase):
+    def test_disabling_them_keeps_them_off(self):
+        regions = self.enterContext(Federation(eu=1, us=1))
+        eu, us = regions.join()
+        eu.do("PUT", "environments/prod", dict(parent="default"))
+        for name in "scheduled", "inherited", "idle", "late":
+            eu.do("PUT", "flags/" + name, dict(ON, state="DISABLED"))
+        draft = "drafts/%d" % eu.do("POST", "drafts", dict(
+            changes=[dict(kind="flag", key="scheduled", value=ON)])).json["id"]
+        eu.do("POST", draft + ":schedule", dict(at="2100-01-01T00:00:00Z"))
+        regions.settle()
+        eu.door.kill()
+        for words in ["scheduled"], ["idle"], ["inherited", "--environment", "prod"]:
+            us.cli("flag", "disable", *words)
+        eu.door.start().wait_ready(PATIENCE)
+        eventually(lambda: "flag_override" not in alarms(us))
+        eu.cli("flag", "enable", "inherited")
+        self.assertFalse(is_on(eu, "inherited", "prod"))
+        self.assertEqual([c["key"] for c in eu.get(draft)["conflicts"]], ["scheduled"])
+        self.assertEqual(eu.get("flags/idle")["version"], 1)
+
+        regions.settle()
+        with regions.without(eu):
+            eu.cli("flag", "enable", "late")
+            us.cli("region", "home", "confman/", "us", "--force")
+            us.cli("flag", "disable", "late")
+            version = us.get("flags/late")["version"]
+            us.cli("flag", "disable", "late")
+            self.assertEqual(us.get("flags/late")["version"], version)
+        self.assertEqual((is_on(eu, "late"), is_on(us, "late")), (False, False))
+
+
 class WithoutFailover(ThreeRegions):
     def test_a_region_switches_flags_off_for_itself(self):
         eu, ap = self.eu, self.ap

@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
+#include "core/config/kill_switch.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout.h"
 
@@ -214,45 +215,27 @@ int64_t change_set_find_rollout_on_unchanged_key(const struct change_set *c, str
 enum rewrite {
     REWRITE_NEVER,
     REWRITE_FOR_ROLLOUTS, /* write an unchanged value if doing so ends the key's rollout */
-    /* Also write a flag that is already off, to stop a scheduled draft from switching it on. The
-     * write gives the flag a new revision, so the draft fails with a conflict. Imports do not use
-     * this mode, because a periodic import would make every such draft fail. */
-    REWRITE_FOR_DRAFTS,
+    /* Also write a flag that is already off, if kill_switch_needs_new_version says so. Imports do
+     * not use this mode, because a periodic import would make scheduled drafts fail. */
+    REWRITE_FOR_KILL_SWITCHES,
 };
 
 struct rewriter {
     enum rewrite when;
-    /* The flags that a scheduled draft will enable or delete. NULL until first needed. */
-    struct change_set *scheduled;
+    struct kill_switch_check kill_switch;
 };
 
-static bool is_scheduled(struct rewriter *r, const struct kv *kv, const struct change *x,
+static bool must_rewrite(struct rewriter *r, const struct change_set *c, const struct change *x,
                          struct arena *arena)
-{
-    if (!r->scheduled)
-        r->scheduled = draft_find_scheduled_flags(kv, arena);
-    for (size_t i = 0; i < r->scheduled->n; i++) {
-        const struct change *s = &r->scheduled->items[i];
-        /* If the draft's key ends with a slash, it is a prefix that covers all flags of an
-         * environment. */
-        bool is_prefix = s->key.data[s->key.len - 1] == '/';
-        if ((is_prefix ? span_starts(x->key, s->key) : span_equal(x->key, s->key)) &&
-            !(s->before && draft_key_is_newer(x->before, s->before)))
-            return true;
-    }
-    return false;
-}
-
-static bool must_rewrite(struct rewriter *r, const struct change_set *c, const struct kv *kv,
-                         const struct change *x, struct arena *arena)
 {
     if (c->consent && c->consent->keeps_unchanged)
         return true;
     if (x->deletes || r->when == REWRITE_NEVER)
         return false;
     return change_would_end_active_rollout(c, x->key, x->value, arena) ||
-           (r->when == REWRITE_FOR_DRAFTS && span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
-            flagset_is_flag_switched_off(x->value, arena) && is_scheduled(r, kv, x, arena));
+           (r->when == REWRITE_FOR_KILL_SWITCHES && span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
+            flagset_is_flag_switched_off(x->value, arena) &&
+            kill_switch_needs_new_version(&r->kill_switch, x->before));
 }
 
 /* Removes the changes that have no effect from the change set. They stay in the array, from index
@@ -260,7 +243,9 @@ static bool must_rewrite(struct rewriter *r, const struct change_set *c, const s
 static void drop_unchanged(struct change_set *c, const struct kv *kv, enum rewrite when,
                            struct arena *arena)
 {
-    struct rewriter rewriter = { .when = when };
+    struct rewriter rewriter = { when, { .kv = kv, .arena = arena } };
+    if (when == REWRITE_FOR_KILL_SWITCHES && c->world)
+        rewriter.kill_switch.era = config_id_base(c->world, 1);
     size_t kept = 0;
     c->unchanged = c->so_before;
     if (c->n_faults)
@@ -276,7 +261,7 @@ static void drop_unchanged(struct change_set *c, const struct kv *kv, enum rewri
     }
     for (size_t i = 0; i < c->n && !c->n_faults; i++) {
         struct change x = c->items[i];
-        if (is_unchanged(&x) && !must_rewrite(&rewriter, c, kv, &x, arena)) {
+        if (is_unchanged(&x) && !must_rewrite(&rewriter, c, &x, arena)) {
             change_set_record_unchanged_key(c, x.key);
             continue;
         }
@@ -448,6 +433,6 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
         return;
     }
     bool names_keys = c->plan == change_set_plan_from_request_items || c->n_keys;
-    drop_unchanged(c, kv, names_keys ? REWRITE_FOR_DRAFTS : REWRITE_FOR_ROLLOUTS, arena);
+    drop_unchanged(c, kv, names_keys ? REWRITE_FOR_KILL_SWITCHES : REWRITE_FOR_ROLLOUTS, arena);
     change_set_build_txn(c, arena, out);
 }

@@ -8,7 +8,9 @@
  * switches the flag off there. The override is deleted only when this region's replicated copy of
  * the flag is off or deleted, so the flag is never on in between. */
 #include "base/format.h"
+#include "core/config/kill_switch.h"
 #include "core/flagset/flagset.h"
+#include "core/region/era.h"
 #include "core/rollout/rollout.h"
 #include "core/txn/txn.h"
 #include "node/config/config.h"
@@ -220,13 +222,15 @@ static bool is_off_for_everybody(struct node *n, const struct kv_version *flag,
 }
 
 /* True if a flag override can be deleted, for one of two reasons:
- * - The replicated flag is now off or deleted.
+ * - The replicated flag is deleted, or switching it off in the home region would write nothing.
  * - Since the override was written, the replicated flag was switched off and then deliberately on
  *   again. */
-static bool is_obsolete(struct node *n, const struct kv_version *override, struct span key)
+static bool is_obsolete(struct node *n, struct kill_switch_check *check,
+                        const struct kv_version *override, struct span key)
 {
     const struct kv_version *now = stored_flag(n, key), *history[HISTORY_MAX];
-    if (!now || is_off_for_everybody(n, now, override))
+    if (!now || (span_equal(kv_key(now), key) && is_off_for_everybody(n, now, override) &&
+                 !kill_switch_needs_new_version(check, now)))
         return true;
     size_t count = kv_versions(n->machine.kv, key, 0, history, HISTORY_MAX);
     for (size_t i = 0; i < count && history[i]->mod_revision > override->mod_revision; i++)
@@ -380,13 +384,17 @@ void flag_overrides_reconcile_with_home_region(struct node *n)
         return;
     struct region_key_placement place = region_get_key_placement(n->machine.regions, HOME_KEY);
     struct kv_range_result all = rollout_list_local_flag_overrides(n->machine.kv, 0, &n->turn);
+    struct kill_switch_check check = { .kv = n->machine.kv,
+                                       .arena = &n->turn,
+                                       .era = regions_get_key_version_range_index(
+                                           n->machine.regions, HOME_KEY) };
     for (size_t i = 0; i < all.n && home_is_back(n, place); i++) {
         const struct kv_version *v = all.items[i];
         struct span key =
             arena_copy(&n->turn, rollout_override_key_to_flag_key(kv_key(v), &buffer));
         if (!key.len || !copy_is_newer(n, place, v))
             continue;
-        if (is_obsolete(n, v, key))
+        if (is_obsolete(n, &check, v, key))
             end_override(n, v, key);
         else
             deliver(n, v, key, place.may == REGION_WRITABLE ? SPAN_NONE : place.home);
