@@ -55,6 +55,16 @@ class ChangeExecutionTest(DiscoveryTest):
         self.must("POST", f"/v1/drafts/{number}:publish?environment=prod", {})
         self.must("POST", f"/v1/drafts/{other}:publish?environment=test", {})
 
+    def test_a_kill_switch_beside_a_service_change_stops_a_scheduled_draft(self):
+        off = {"kind": "flag", "key": "f", "value": {"enabled": False}}
+        self.must("POST", "/v1/txn", [off])
+        number = self.draft(**off | {"value": {"enabled": True}})
+        self.must("POST", f"/v1/drafts/{number}:schedule", {"at": "2099-01-01T00:00:00Z"})
+        self.must("POST", "/v1/txn", [
+            off, {"kind": "register", "service": "web", "host": "127.0.0.1", "port": 80}])
+        conflicts = self.must("GET", f"/v1/drafts/{number}")["conflicts"]
+        self.assertEqual([c["key"] for c in conflicts], ["f"])
+
     def test_every_list_accepts_a_consistency_level(self):
         for path in "drafts", "batches", "rollouts", "users", "secrets", "config", "services":
             for level, status in ("linearizable", 200), ("serializable", 200), ("strong", 400):

@@ -432,7 +432,7 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
         change_outcome_set_error(out, e, NULL);
         return;
     }
-    bool names_keys = c->plan == change_set_plan_from_request_items || c->n_keys;
+    bool names_keys = c->plan == change_set_plan_from_request_items || c->services || c->n_keys;
     drop_unchanged(c, kv, names_keys ? REWRITE_FOR_KILL_SWITCHES : REWRITE_FOR_ROLLOUTS, arena);
     change_set_build_txn(c, arena, out);
 }
