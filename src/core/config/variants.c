@@ -36,9 +36,7 @@ struct search {
      * the worst: that every "$ref" returns a variant which the flag does not define. */
     struct rule_scope *scope;
     struct span environment, missing;
-    /* The flag's variants. They are kept in a struct shared_rules only because that type offers
-     * lookup by name. */
-    const struct shared_rules *variants;
+    const struct fval *variants;
     bool hidden; /* `missing` comes from a shared rule that the caller may not read */
 };
 
@@ -145,7 +143,7 @@ static bool search_literal(struct search *s, const struct fval *v, bool truthy)
         s->missing = SPAN("false");
     else
         return false;
-    return shared_rules_find(s->variants, s->missing) < 0;
+    return !fval_find(s->variants, s->missing);
 }
 
 static bool search_rule(struct search *s, const struct fval *rule, bool truthy, int depth)
@@ -185,9 +183,7 @@ static bool is_broken(struct variant_checker *c, struct rule_scope *scope, struc
     out->targeting = fval_find(&all, SPAN("targeting"));
     if (!variants || !out->targeting)
         return false;
-    struct search s = {
-        c, scope, environment, SPAN_NONE, shared_rules_open(variants, arena), false
-    };
+    struct search s = { c, scope, environment, SPAN_NONE, variants, false };
     c->searches++;
     bool broken = search_rule(&s, out->targeting, false, 0);
     out->missing = s.missing;

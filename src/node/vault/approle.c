@@ -249,9 +249,8 @@ static json_t *parse_record_tail(struct vault_work *w, struct span record)
     return NULL;
 }
 
-/* Returns an object that maps the accessor of each of the role's secret IDs to its hash. To save
- * parsing, it may omit the IDs whose record does not contain the text `wanted`. */
-static json_t *id_list(struct vault_work *w, const struct role *r, const char *wanted)
+/* Returns an object that maps the accessor of each of the role's secret IDs to its hash. */
+static json_t *id_list(struct vault_work *w, const struct role *r)
 {
     json_t *hashes = vault_list_key_names(w, id_key(w, r, ""), true),
            *out = vault_copy_json(w, NULL), *id;
@@ -260,12 +259,9 @@ static json_t *id_list(struct vault_work *w, const struct role *r, const char *w
     {
         json_array_append_new(hashes, json_string(hash));
     }
-    struct span text = span_text(wanted);
     for (size_t i = 0; i < json_array_size(hashes); i++) {
         hash = vault_get_string_from_array(hashes, i);
         const struct kv_version *v = vault_store_get(w, id_key(w, r, hash));
-        if (v && !memmem(kv_value(v).data, kv_value(v).len, text.data, text.len))
-            continue;
         id = v ? parse_record_tail(w, kv_value(v)) : NULL;
         id = id ? id : id_get(w, r, hash);
         if (id && !has_expired(id, vault_now_ms(w)))
@@ -301,8 +297,7 @@ static const char *find_by_accessor(struct vault_work *w, const struct role *r,
                                     const char *accessor)
 {
     const char *hash = find_by_hash_prefix(w, r, accessor);
-    return hash ? hash
-                : jsonr_get_string(id_list(w, r, VAULT_TEXT(w, "\"%s\"", accessor)), accessor);
+    return hash ? hash : jsonr_get_string(id_list(w, r), accessor);
 }
 
 static bool any_role_has_accessor(struct vault_work *w, const char *accessor)
@@ -545,7 +540,7 @@ static bool narrow_networks(struct vault_work *w, json_t *role, const char *own,
 
 static bool list_accessors(struct vault_work *w, const struct role *r)
 {
-    json_t *all = id_list(w, r, ""), *names = vault_autorelease(w, json_array()), *hash;
+    json_t *all = id_list(w, r), *names = vault_autorelease(w, json_array()), *hash;
     const char *accessor;
     json_object_foreach(all, accessor, hash)
     {
