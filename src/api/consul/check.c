@@ -336,8 +336,7 @@ void consul_write_check_definition_json(struct jsonw *w, const struct catalog_ch
         if (include_credentials && c->n_headers)
             write_headers(w, c);
         jsonw_put_text_if_set(w, "TLSServerName", c->server_name);
-        if (c->skip_verify)
-            jsonw_put_bool(w, "TLSSkipVerify", true);
+        jsonw_put_bool_if_set(w, "TLSSkipVerify", c->skip_verify);
         if (!catalog_http_check_follows_redirects(c))
             jsonw_put_bool(w, "DisableRedirects", true);
     }

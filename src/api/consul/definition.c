@@ -138,8 +138,7 @@ static void write_maintenance(struct jsonw *w, const struct consul_definition *d
     jsonw_put_text(w, "ServiceID", d->service_id);
     jsonw_put_text(w, "Reason", d->check.notes);
     jsonw_put_text(w, "Token", d->token);
-    if (d->provisional)
-        jsonw_put_bool(w, "Provisional", true);
+    jsonw_put_bool_if_set(w, "Provisional", d->provisional);
     jsonw_object_end(w);
 }
 

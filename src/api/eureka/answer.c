@@ -804,9 +804,10 @@ bool eureka_finish_application_list(const struct eureka_call *c,
                                     const struct eureka_remainder *remainder, size_t bytes_max,
                                     struct buf *body)
 {
-    struct response_writer t = {
-        .call = c, .b = body, .w = { body, remainder->comma }, .open = remainder->open
-    };
+    struct response_writer t = { .call = c,
+                                 .b = body,
+                                 .w = { .out = body, .comma = remainder->comma },
+                                 .open = remainder->open };
     struct eureka_info info;
     memcpy(t.counts, remainder->counts, sizeof(t.counts));
     arena_open(&t.scratch, body->alloc);

@@ -79,6 +79,5 @@ bool rest_list_caller_may_read_effective_value(const struct rest_call *call, con
 
 void rest_mark_list_if_acl_filtered(struct jsonw *w, const struct rest_call *call)
 {
-    if (call->filter)
-        jsonw_put_bool(w, "filtered", true);
+    jsonw_put_bool_if_set(w, "filtered", call->filter);
 }

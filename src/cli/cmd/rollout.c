@@ -310,7 +310,7 @@ static void print_step(const json_t *r)
 static int run_verb_on_id(const struct options *o, struct buf *path, struct buf *body)
 {
     const char *verb = o->args[0];
-    struct jsonw w = { body, false };
+    struct jsonw w = { .out = body };
     int64_t id;
     if (!options_number(o->args[1], &id) || id < 1)
         return cli_error(

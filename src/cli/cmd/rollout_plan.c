@@ -118,7 +118,7 @@ static int change_put(struct jsonw *w, const struct options *o, struct arena *ar
 
 int rollout_build_start_request(const struct options *o, struct arena *arena, struct buf *out)
 {
-    struct jsonw w = { out, false };
+    struct jsonw w = { .out = out };
     if (o->n_args != (option_number(o, "draft") ? 1 : 3))
         return cli_error(EXIT_USAGE, "rollout start: wants KEY VALUE, or --draft ID");
     if (option_number(o, "draft") && option_text(o, "environment"))

@@ -509,7 +509,7 @@ static void print_result(struct directory_command *r, const char *proposal, int6
 {
     bool applied = !r->options.dry_run && !proposal;
     struct buf b;
-    struct jsonw w = { &b, false };
+    struct jsonw w = { .out = &b };
     if (r->options.json) {
         buf_open(&b, &cli_heap);
         jsonw_object(&w);

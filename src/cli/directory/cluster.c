@@ -582,7 +582,7 @@ static int request_version(struct directory_command *r, const struct managed_obj
 {
     const struct jdoc *answer;
     struct buf b;
-    struct jsonw w = { &b, false };
+    struct jsonw w = { .out = &b };
     int status;
     if (!x->kind->txn_kind) {
         status = get_path(r, directory_object_url_path(x->kind, x->name, &r->scratch), &answer);

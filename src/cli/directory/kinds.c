@@ -141,7 +141,7 @@ struct span directory_encode_quota_limits(const struct jdoc *quota, struct arena
 {
     static const char *const limits[] = { "max_keys", "max_bytes", "rate", "burst" };
     struct buf b;
-    struct jsonw w = { &b, false };
+    struct jsonw w = { .out = &b };
     buf_open(&b, &cli_heap);
     jsonw_object(&w);
     for (size_t i = 0; i < sizeof(limits) / sizeof(*limits); i++)
@@ -163,7 +163,7 @@ static void check_txn_item(const struct managed_object *x, struct arena *arena,
 {
     struct change_set *set = ARENA_NEW(arena, struct change_set);
     struct buf b;
-    struct jsonw w = { &b, false };
+    struct jsonw w = { .out = &b };
     buf_open(&b, &cli_heap);
     jsonw_array(&w);
     directory_write_txn_item_json(&w, x->kind, x->name, x->value, -1);

@@ -171,7 +171,7 @@ static struct span encode_changes(struct directory_command *r, struct plan_step 
 {
     struct span log = r->change_log;
     struct buf b;
-    struct jsonw w = { &b, false };
+    struct jsonw w = { .out = &b };
     if (undo && log.len)
         log = utf8_truncate(ARENA_JOIN(&r->scratch, SPAN("undo of: "), log), CHANGE_LOG_MAX);
     buf_open(&b, &cli_heap);
@@ -676,7 +676,7 @@ struct span directory_hash_objects(const struct directory_objects *list, struct 
 static int write_plan(struct directory_command *r, bool valid, const char *file)
 {
     struct buf b;
-    struct jsonw w = { &b, false };
+    struct jsonw w = { .out = &b };
     int status = EXIT_DONE;
     buf_open(&b, &cli_heap);
     jsonw_object(&w);

@@ -293,7 +293,7 @@ static void put_errors(struct jsonw *w, struct span text)
 void directory_print_errors(struct directory_command *r)
 {
     struct buf b;
-    struct jsonw w = { &b, false };
+    struct jsonw w = { .out = &b };
     buf_open(&b, &cli_heap);
     if (r->options.json) {
         jsonw_object(&w);

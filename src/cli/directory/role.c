@@ -83,7 +83,7 @@ static void write_grant(struct jsonw *w, struct permissions *all, const struct p
 {
     struct span name, prefix = directory_split_env_and_name(KIND(CONFIG), rest, &name);
     struct buf b;
-    struct jsonw head = { &b, false };
+    struct jsonw head = { .out = &b };
     size_t n = 0;
     buf_open(&b, &cli_heap);
     jsonw_object(&head);
@@ -148,7 +148,7 @@ static void put_list_if_set(struct jsonw *w, const char *field, struct buf *item
 static struct span write_role(struct permissions *all, struct arena *arena)
 {
     struct buf role, grants, others;
-    struct jsonw w = { &role, false }, grant = { &grants, false }, other = { &others, false };
+    struct jsonw w = { .out = &role }, grant = { .out = &grants }, other = { .out = &others };
     buf_open(&role, &cli_heap);
     buf_open(&grants, &cli_heap);
     buf_open(&others, &cli_heap);

@@ -3,7 +3,7 @@
 #include "base/number.h"
 #include "base/check.h"
 #include "wire/jdoc/jdoc.h"
-#include "wire/jdoc/lossy.h"
+#include "wire/json/json.h"
 
 static const char *const statuses[CATALOG_STATUSES] = { "passing", "warning", "critical",
                                                         "maintenance" };
@@ -301,168 +301,101 @@ bool catalog_decode_maintenance(struct span value, struct arena *arena, struct s
 
 /* ---- writing: fields with their default value are omitted ---- */
 
-struct writer {
-    struct buf *b;
-    bool comma;
-};
-
-static void name_put(struct writer *o, struct span name)
-{
-    if (o->comma)
-        buf_u8(o->b, ',');
-    o->comma = true;
-    jdoc_write_text(name, o->b);
-    buf_u8(o->b, ':');
-}
-
-static void text_put(struct writer *o, const char *name, struct span v)
-{
-    if (v.len) {
-        name_put(o, span_text(name));
-        jdoc_write_text(v, o->b);
-    }
-}
-
 /* Writes a check's output, replacing invalid UTF-8. The output may be any bytes, such as a
- * compressed or truncated HTTP body. */
-static void output_put(struct writer *o, struct span output)
+ * compressed or truncated HTTP body. Other fields keep invalid UTF-8, so that their record fails
+ * to decode and is refused. */
+static void put_output(struct jsonw *w, struct span output)
 {
-    if (output.len) {
-        name_put(o, SPAN("output"));
-        jdoc_write_text_lossy(output, o->b);
-    }
+    w->keeps_invalid_utf8 = false;
+    jsonw_put_text_if_set(w, "output", output);
+    w->keeps_invalid_utf8 = true;
 }
 
-static void number_put(struct writer *o, const char *name, int64_t v, int64_t absent)
+static void write_check(struct jsonw *w, const struct catalog_check *c)
 {
-    if (v != absent) {
-        name_put(o, span_text(name));
-        buf_format(o->b, "%lld", (long long)v);
-    }
-}
-
-static struct writer open_field(struct writer *o, const char *name, char opens)
-{
-    name_put(o, span_text(name));
-    buf_u8(o->b, (uint8_t)opens);
-    return (struct writer){ .b = o->b };
-}
-
-static void bool_put(struct writer *o, const char *name, bool v)
-{
-    if (v) {
-        name_put(o, span_text(name));
-        buf_text(o->b, "true");
-    }
-}
-
-static void texts_put(struct writer *o, const char *name, const struct span *texts, size_t n)
-{
-    if (!n)
-        return;
-    open_field(o, name, '[');
-    for (size_t i = 0; i < n; i++) {
-        if (i)
-            buf_u8(o->b, ',');
-        jdoc_write_text(texts[i], o->b);
-    }
-    buf_u8(o->b, ']');
-}
-
-static void probe_options_put(struct writer *o, const struct catalog_check *c)
-{
-    text_put(o, "method", c->method);
-    text_put(o, "body", c->body);
-    text_put(o, "server_name", c->server_name);
-    text_put(o, "source", c->source);
-    texts_put(o, "headers", c->headers, c->n_headers);
-    bool_put(o, "tls", c->tls);
-    bool_put(o, "skip_verify", c->skip_verify);
-    number_put(o, "failures", c->failures, 0);
-    number_put(o, "warnings", c->warnings, 0);
-    number_put(o, "successes", c->successes, 0);
-}
-
-static void check_put(struct writer *o, const struct catalog_check *c)
-{
-    if (o->comma)
-        buf_u8(o->b, ',');
-    o->comma = true;
-    buf_u8(o->b, '{');
-    struct writer in = { .b = o->b };
-    text_put(&in, "id", c->id);
-    text_put(&in, "name", c->name);
-    text_put(&in, "notes", c->notes);
-    text_put(&in, "type", c->type);
-    text_put(&in, "target", c->target);
-    number_put(&in, "interval_ms", c->interval_ms, 0);
-    number_put(&in, "timeout_ms", c->timeout_ms, 0);
-    number_put(&in, "ttl_ms", c->ttl_ms, 0);
+    jsonw_object(w);
+    jsonw_put_text_if_set(w, "id", c->id);
+    jsonw_put_text_if_set(w, "name", c->name);
+    jsonw_put_text_if_set(w, "notes", c->notes);
+    jsonw_put_text_if_set(w, "type", c->type);
+    jsonw_put_text_if_set(w, "target", c->target);
+    jsonw_put_number_if_set(w, "interval_ms", c->interval_ms);
+    jsonw_put_number_if_set(w, "timeout_ms", c->timeout_ms);
+    jsonw_put_number_if_set(w, "ttl_ms", c->ttl_ms);
     if (c->initial != CATALOG_CRITICAL)
-        text_put(&in, "initial", span_text(catalog_status_text(c->initial)));
-    number_put(&in, "hide_after_ms", c->hide_after_ms, 0);
-    probe_options_put(&in, c);
-    buf_u8(o->b, '}');
+        jsonw_put_string(w, "initial", catalog_status_text(c->initial));
+    jsonw_put_number_if_set(w, "hide_after_ms", c->hide_after_ms);
+    jsonw_put_text_if_set(w, "method", c->method);
+    jsonw_put_text_if_set(w, "body", c->body);
+    jsonw_put_text_if_set(w, "server_name", c->server_name);
+    jsonw_put_text_if_set(w, "source", c->source);
+    jsonw_put_texts_if_set(w, "headers", c->headers, c->n_headers);
+    jsonw_put_bool_if_set(w, "tls", c->tls);
+    jsonw_put_bool_if_set(w, "skip_verify", c->skip_verify);
+    jsonw_put_number_if_set(w, "failures", c->failures);
+    jsonw_put_number_if_set(w, "warnings", c->warnings);
+    jsonw_put_number_if_set(w, "successes", c->successes);
+    jsonw_object_end(w);
 }
 
-static void pairs_put(struct writer *o, const char *name, const struct catalog_pair *pairs,
-                      size_t n)
+static void put_pairs(struct jsonw *w, const char *name, const struct catalog_pair *pairs, size_t n)
 {
     if (!n)
         return;
-    struct writer in = open_field(o, name, '{');
+    jsonw_put_object(w, name);
     for (size_t i = 0; i < n; i++) {
-        name_put(&in, pairs[i].name);
-        jdoc_write_text(pairs[i].value, o->b);
+        jsonw_key(w, pairs[i].name);
+        jsonw_text(w, pairs[i].value);
     }
-    buf_u8(o->b, '}');
+    jsonw_object_end(w);
 }
 
-static void lists_put(struct writer *o, const struct catalog_record *r)
+static void put_tagged_addresses(struct jsonw *w, const struct catalog_record *r)
 {
-    texts_put(o, "tags", r->tags, r->n_tags);
-    pairs_put(o, "meta", r->meta, r->n_meta);
-    if (r->n_tagged) {
-        struct writer in = open_field(o, "tagged_addresses", '{');
-        for (size_t i = 0; i < r->n_tagged; i++) {
-            name_put(&in, r->tagged[i].name);
-            buf_u8(o->b, '{');
-            struct writer one = { .b = o->b };
-            text_put(&one, "address", r->tagged[i].address);
-            number_put(&one, "port", r->tagged[i].port, 0);
-            buf_u8(o->b, '}');
-        }
-        buf_u8(o->b, '}');
+    jsonw_put_object(w, "tagged_addresses");
+    for (size_t i = 0; i < r->n_tagged; i++) {
+        jsonw_key(w, r->tagged[i].name);
+        jsonw_object(w);
+        jsonw_put_text_if_set(w, "address", r->tagged[i].address);
+        jsonw_put_number_if_set(w, "port", r->tagged[i].port);
+        jsonw_object_end(w);
     }
+    jsonw_object_end(w);
 }
 
 void catalog_encode_record(const struct catalog_record *r, struct buf *out)
 {
-    struct writer o = { .b = out };
-    buf_u8(out, '{');
-    text_put(&o, "name", r->name);
-    text_put(&o, "address", r->address);
-    number_put(&o, "port", r->port, 0);
+    struct jsonw w;
+    jsonw_open_record(&w, out);
+    jsonw_object(&w);
+    jsonw_put_text_if_set(&w, "name", r->name);
+    jsonw_put_text_if_set(&w, "address", r->address);
+    jsonw_put_number_if_set(&w, "port", r->port);
     if (r->passing != 1 || r->warning != 1) {
-        struct writer in = open_field(&o, "weights", '{');
-        number_put(&in, "passing", r->passing, 1);
-        number_put(&in, "warning", r->warning, 1);
-        buf_u8(out, '}');
+        jsonw_put_object(&w, "weights");
+        if (r->passing != 1)
+            jsonw_put_number(&w, "passing", r->passing);
+        if (r->warning != 1)
+            jsonw_put_number(&w, "warning", r->warning);
+        jsonw_object_end(&w);
     }
-    text_put(&o, "kind", r->kind);
-    text_put(&o, "zone", r->zone);
-    text_put(&o, "client", r->client);
-    text_put(&o, "instance", r->instance);
-    bool_put(&o, "tag_override", r->tag_override);
-    lists_put(&o, r);
+    jsonw_put_text_if_set(&w, "kind", r->kind);
+    jsonw_put_text_if_set(&w, "zone", r->zone);
+    jsonw_put_text_if_set(&w, "client", r->client);
+    jsonw_put_text_if_set(&w, "instance", r->instance);
+    jsonw_put_bool_if_set(&w, "tag_override", r->tag_override);
+    jsonw_put_texts_if_set(&w, "tags", r->tags, r->n_tags);
+    put_pairs(&w, "meta", r->meta, r->n_meta);
+    if (r->n_tagged)
+        put_tagged_addresses(&w, r);
     if (r->n_checks) {
-        struct writer in = open_field(&o, "checks", '[');
+        jsonw_put_array(&w, "checks");
         for (size_t i = 0; i < r->n_checks; i++)
-            check_put(&in, &r->checks[i]);
-        buf_u8(out, ']');
+            write_check(&w, &r->checks[i]);
+        jsonw_array_end(&w);
     }
-    pairs_put(&o, "more", r->more, r->n_more);
-    buf_u8(out, '}');
+    put_pairs(&w, "more", r->more, r->n_more);
+    jsonw_object_end(&w);
 }
 
 /* True if the check is still in its initial state, with no output or result recorded. */
@@ -472,67 +405,67 @@ static bool is_initial(const struct catalog_check *c)
            !c->held;
 }
 
-static void results_put(struct writer *o, const struct catalog_check *c)
+static void put_results(struct jsonw *w, const struct catalog_check *c)
 {
-    name_put(o, c->id);
-    buf_u8(o->b, '{');
-    struct writer in = { .b = o->b };
-    text_put(&in, "status", span_text(catalog_status_text(c->status)));
-    output_put(&in, c->output);
-    number_put(&in, "since_ms", c->since_ms, 0);
-    number_put(&in, "failed", c->failed, 0);
-    number_put(&in, "passed", c->passed, 0);
-    text_put(&in, "held", span_text(catalog_status_delay_reason_name(c->held)));
-    number_put(&in, "held_ms", c->held_ms, 0);
-    if (c->second) {
-        char id[CATALOG_MEMBER_TEXT];
-        text_put(&in, "second", catalog_format_member_id(c->second, id));
-    }
-    buf_u8(o->b, '}');
+    char id[CATALOG_MEMBER_TEXT];
+    jsonw_key(w, c->id);
+    jsonw_object(w);
+    jsonw_put_string(w, "status", catalog_status_text(c->status));
+    put_output(w, c->output);
+    jsonw_put_number_if_set(w, "since_ms", c->since_ms);
+    jsonw_put_number_if_set(w, "failed", c->failed);
+    jsonw_put_number_if_set(w, "passed", c->passed);
+    jsonw_put_text_if_set(w, "held", span_text(catalog_status_delay_reason_name(c->held)));
+    jsonw_put_number_if_set(w, "held_ms", c->held_ms);
+    if (c->second)
+        jsonw_put_text(w, "second", catalog_format_member_id(c->second, id));
+    jsonw_object_end(w);
 }
 
-static void history_put(struct writer *o, const struct catalog_health *h)
+static void put_history(struct jsonw *w, const struct catalog_health *h)
 {
-    open_field(o, "changes", '[');
+    jsonw_put_array(w, "changes");
     for (size_t i = 0; i < h->n_changes; i++) {
-        struct writer in = { .b = o->b };
-        buf_text(o->b, i ? ",{" : "{");
-        text_put(&in, "check", h->changes[i].check);
-        text_put(&in, "status", span_text(catalog_status_text(h->changes[i].status)));
-        output_put(&in, h->changes[i].output);
-        number_put(&in, "since_ms", h->changes[i].since_ms, 0);
-        buf_u8(o->b, '}');
+        jsonw_object(w);
+        jsonw_put_text_if_set(w, "check", h->changes[i].check);
+        jsonw_put_string(w, "status", catalog_status_text(h->changes[i].status));
+        put_output(w, h->changes[i].output);
+        jsonw_put_number_if_set(w, "since_ms", h->changes[i].since_ms);
+        jsonw_object_end(w);
     }
-    buf_u8(o->b, ']');
+    jsonw_array_end(w);
 }
 
 void catalog_encode_health(const struct catalog_record *r, const struct catalog_health *h,
                            struct buf *out)
 {
-    struct writer o = { .b = out }, in = { .b = NULL };
-    buf_u8(out, '{');
+    struct jsonw w;
+    bool has_results = false;
+    jsonw_open_record(&w, out);
+    jsonw_object(&w);
     for (size_t i = 0; i < r->n_checks; i++) {
         if (is_initial(&r->checks[i]))
             continue;
-        if (!in.b)
-            in = open_field(&o, "checks", '{');
-        results_put(&in, &r->checks[i]);
+        if (!has_results)
+            jsonw_put_object(&w, "checks");
+        has_results = true;
+        put_results(&w, &r->checks[i]);
     }
-    if (in.b)
-        buf_u8(out, '}');
-    number_put(&o, "alive", h->alive, 0);
-    bool_put(&o, "hidden", h->hidden);
+    if (has_results)
+        jsonw_object_end(&w);
+    jsonw_put_number_if_set(&w, "alive", h->alive);
+    jsonw_put_bool_if_set(&w, "hidden", h->hidden);
     if (h->n_changes)
-        history_put(&o, h);
-    buf_u8(out, '}');
+        put_history(&w, h);
+    jsonw_object_end(&w);
 }
 
 void catalog_encode_maintenance_mode_json(struct span reason, struct buf *out)
 {
-    struct writer o = { .b = out };
-    buf_u8(out, '{');
-    name_put(&o, SPAN("on"));
-    buf_text(out, "true");
-    text_put(&o, "reason", reason);
-    buf_u8(out, '}');
+    struct jsonw w;
+    jsonw_open_record(&w, out);
+    jsonw_object(&w);
+    jsonw_put_bool(&w, "on", true);
+    jsonw_put_text_if_set(&w, "reason", reason);
+    jsonw_object_end(&w);
 }

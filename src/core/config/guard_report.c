@@ -170,8 +170,7 @@ static void write_environment(struct jsonw *w, struct span name,
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
-    if (e->more_dependents)
-        jsonw_put_bool(w, "more_dependents", true);
+    jsonw_put_bool_if_set(w, "more_dependents", e->more_dependents);
     if (e->n_inherited || e->more_inherited)
         write_inherited(w, e);
     jsonw_object_end(w);
@@ -213,8 +212,7 @@ struct span impact_affected_environments_and_guards_json(struct impact *m, struc
 static void write_reach(struct jsonw *w, struct impact *m)
 {
     jsonw_put_raw(w, "reaches", impact_affected_environments_and_guards_json(m, m->arena));
-    if (m->over)
-        jsonw_put_bool(w, "reaches_truncated", true);
+    jsonw_put_bool_if_set(w, "reaches_truncated", m->over);
 }
 
 void config_write_txn_impact_json(struct jsonw *w, const struct config_callbacks *callbacks,

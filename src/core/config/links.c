@@ -488,7 +488,7 @@ size_t links_for_each_referrer(const struct links *l, enum reference_kind kind, 
 struct span links_define_referenced_rules(const struct links *l, struct arena *arena)
 {
     struct buf b;
-    struct jsonw w = { &b, false };
+    struct jsonw w = { .out = &b };
     struct map defined; /* by the hash of the name, since several environments can refer to it */
     struct tree_path path = { .n = 0 };
     buf_open(&b, arena->alloc);

@@ -460,7 +460,7 @@ static bool expand_document(struct resolve_context *r, const struct frame *at, s
         buf_put(out, json.data + copied, start - copied);
         copied = start + quoted.len;
         good = jdoc_read(quoted, &scratch, &string, &fault) == ERR_OK
-                   ? expand_string(r, at, string->text, &(struct jsonw){ out, false })
+                   ? expand_string(r, at, string->text, &(struct jsonw){ .out = out })
                    : fail_reference(r, ERR_REFERENCE_LIMIT, "is in a string that is too large",
                                     SPAN("..."));
         if (!good && at->depth == 0)

@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "base/text.h"
 #include "core/coordinate/coordinate_int.h"
+#include "wire/json/json.h"
 
 struct span consul_kv_build_prefixed_store_key(const char *prefix, struct span a, struct span b,
                                                struct arena *arena)
@@ -209,33 +210,20 @@ void consul_kv_meta_encode(const struct consul_kv_meta *meta, struct buf *out)
     buf_u8(out, '}');
 }
 
-static void write_texts(const char *name, const struct span *items, size_t n, struct buf *out)
-{
-    buf_format(out, ",\"%s\":[", name);
-    for (size_t i = 0; i < n; i++) {
-        buf_text(out, i ? "," : "");
-        jdoc_write_text(items[i], out);
-    }
-    buf_u8(out, ']');
-}
-
 void consul_session_encode(const struct consul_session *s, struct buf *out)
 {
-    buf_text(out, "{\"name\":");
-    jdoc_write_text(s->name, out);
-    buf_text(out, ",\"agent\":");
-    jdoc_write_text(s->agent, out);
-    if (s->owner.len) {
-        buf_text(out, ",\"owner\":");
-        jdoc_write_text(s->owner, out);
-    }
-    buf_text(out, ",\"ttl\":");
-    jdoc_write_text(s->ttl, out);
-    buf_format(out, ",\"behavior\":\"%s\",\"lock_delay_ms\":%lld,\"lease\":%lld",
-               s->deletes ? "delete" : "release", (long long)s->lock_delay_ms, (long long)s->lease);
-    if (s->has_heartbeat)
-        buf_text(out, ",\"heartbeat\":true");
-    write_texts("node_checks", s->node_checks, s->n_node_checks, out);
-    write_texts("service_checks", s->service_checks, s->n_service_checks, out);
-    buf_u8(out, '}');
+    struct jsonw w;
+    jsonw_open_record(&w, out);
+    jsonw_object(&w);
+    jsonw_put_text(&w, "name", s->name);
+    jsonw_put_text(&w, "agent", s->agent);
+    jsonw_put_text_if_set(&w, "owner", s->owner);
+    jsonw_put_text(&w, "ttl", s->ttl);
+    jsonw_put_string(&w, "behavior", s->deletes ? "delete" : "release");
+    jsonw_put_number(&w, "lock_delay_ms", s->lock_delay_ms);
+    jsonw_put_number(&w, "lease", s->lease);
+    jsonw_put_bool_if_set(&w, "heartbeat", s->has_heartbeat);
+    jsonw_put_texts(&w, "node_checks", s->node_checks, s->n_node_checks);
+    jsonw_put_texts(&w, "service_checks", s->service_checks, s->n_service_checks);
+    jsonw_object_end(&w);
 }

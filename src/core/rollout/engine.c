@@ -465,7 +465,7 @@ struct span rollout_format_gate_status(const struct rollout *r,
                                        struct arena *arena)
 {
     struct buf b;
-    struct jsonw w = { &b, false };
+    struct jsonw w = { .out = &b };
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
     if (leader->baking_ms && leader->n_waves == r->state.n_waves && leader->n_waves)

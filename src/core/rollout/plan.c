@@ -350,7 +350,7 @@ void rollout_settings_write_json(struct jsonw *w, const struct rollout_plan *p)
 struct span rollout_plan_encode(const struct rollout_plan *p, struct arena *arena)
 {
     struct buf b;
-    struct jsonw w = { &b, false };
+    struct jsonw w = { .out = &b };
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
     jsonw_put_text_if_set(&w, "seed", p->seed);

@@ -135,7 +135,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
                 rollout_make_gate_result(ROLLOUT_UNUSED, "the home region asks it");
     struct rollout_gate_result worst = leader->gates[ROLLOUT_CLIENTS];
     struct buf b;
-    struct jsonw w = { &b, false };
+    struct jsonw w = { .out = &b };
     rollout_keep_worse_gate_result(&worst, leader->gates[ROLLOUT_HEALTH]);
     buf_open(&b, arena->alloc);
     jsonw_object(&w);

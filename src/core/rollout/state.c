@@ -64,7 +64,7 @@ bool rollout_state_decode(struct span text, struct arena *arena, struct rollout_
 struct span rollout_state_encode(const struct rollout_state *s, struct arena *arena)
 {
     struct buf b;
-    struct jsonw w = { &b, false };
+    struct jsonw w = { .out = &b };
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
     /* The "state" field must come first, because rollout_encoded_state_is_finished checks only the

@@ -341,7 +341,7 @@ static void add_zones(struct wave_builder *x, struct rollout_wave w)
     w.each = SPAN_NONE;
     for (size_t i = 0; i < x->n_zones && !x->over; i++) {
         struct buf b;
-        struct jsonw json = { &b, false };
+        struct jsonw json = { .out = &b };
         buf_open(&b, x->arena->alloc);
         jsonw_object(&json);
         jsonw_key(&json, x->label);

@@ -176,9 +176,11 @@ static struct audit_note *note_begin(struct call *call, const struct request *r)
     bool for_him = r->auth_revision == REQUEST_BY_NODE && call->caller.who;
     struct audit_note *note = note_open(call->node, protocol_of(call), from,
                                         for_him ? principal_name(call->caller.who) : r->author);
-    jsonw_put_text(&(struct jsonw){ &note->text, true }, "request_id", call_request_id(call));
+    jsonw_put_text(&(struct jsonw){ .out = &note->text, .comma = true }, "request_id",
+                   call_request_id(call));
     if (call->token_owner)
-        jsonw_put_text(&(struct jsonw){ &note->text, true }, "token_owner", *call->token_owner);
+        jsonw_put_text(&(struct jsonw){ .out = &note->text, .comma = true }, "token_owner",
+                       *call->token_owner);
     note->caller_bytes = note->text.len;
     return note;
 }
@@ -233,14 +235,14 @@ void audit_log_internal_write_with_fields(struct node *n, const struct request *
     struct audit_note *note = note_open(n, protocol, "", r->author);
     if (!note)
         return;
-    struct jsonw w = { &note->text, true };
+    struct jsonw w = { .out = &note->text, .comma = true };
     jsonw_put_string(&w, "request", request_name(r->type));
     write_subject(&w, r);
     for (size_t i = 0; i < count; i++)
         write_named(&w, names[i], values[i]);
     note->is_attempt = r->type == REQUEST_TXN;
     if (r->type == REQUEST_TXN)
-        write_requested_keys(&(struct jsonw){ &note->asked, true }, &r->txn);
+        write_requested_keys(&(struct jsonw){ .out = &note->asked, .comma = true }, &r->txn);
     replica_observe_last_proposal(n, await_outcome(n->state.config->audit, note));
 }
 
@@ -257,13 +259,13 @@ static struct audit_note *begin_record(struct call *call, const struct request *
     struct audit_note *note = name_of(r) ? note_begin(call, r) : NULL;
     if (!note)
         return NULL;
-    struct jsonw w = { &note->text, true };
+    struct jsonw w = { .out = &note->text, .comma = true };
     call->audited = true;
     jsonw_put_string(&w, "request", name_of(r));
     write_secret_reason(&w, call);
     write_subject(&w, r);
     if (r->type == REQUEST_TXN) {
-        w = (struct jsonw){ &note->asked, true };
+        w = (struct jsonw){ .out = &note->asked, .comma = true };
         write_requested_keys(&w, &r->txn);
     }
     return note;
@@ -380,7 +382,7 @@ void audit_log_refused_merge(struct node *n, struct span user, struct span key, 
     struct audit_note *note = note_open(n, "merge", "", user);
     if (!note)
         return;
-    struct jsonw w = { &note->text, true };
+    struct jsonw w = { .out = &note->text, .comma = true };
     jsonw_put_string(&w, "request", "provisional");
     write_named(&w, "key", key);
     audit_end(n, note, e, NULL, NULL);
@@ -394,7 +396,7 @@ void audit_log_secret_read(struct call *call, const struct secret_ask *a, int64_
     struct audit_note *note = note_begin_for_caller(call);
     if (!note)
         return;
-    w = (struct jsonw){ &note->text, true };
+    w = (struct jsonw){ .out = &note->text, .comma = true };
     jsonw_put_string(&w, "request", "secret_read");
     jsonw_name(&w, "namespace");
     write_bytes(&w, a->name_space);
@@ -414,7 +416,7 @@ void audit_log_sensitive_read(struct call *call, const char *request, const char
     struct audit_note *note = note_begin_for_caller(call);
     if (!note)
         return;
-    struct jsonw w = { &note->text, true };
+    struct jsonw w = { .out = &note->text, .comma = true };
     call->audited |= e != ERR_OK;
     jsonw_put_string(&w, "request", request);
     for (size_t i = 0; i < n; i++)
@@ -430,7 +432,8 @@ void audit_log_seal_action(struct call *call, bool unseals, enum err e)
         return;
     call->audited = true;
     note->is_public = unseals;
-    jsonw_put_string(&(struct jsonw){ &note->text, true }, "request", unseals ? "unseal" : "seal");
+    jsonw_put_string(&(struct jsonw){ .out = &note->text, .comma = true }, "request",
+                     unseals ? "unseal" : "seal");
     struct reply reply = { .err = e, .revision = kv_revision(call->node->machine.kv) };
     audit_end(call->node, note, e, &reply, NULL);
 }
@@ -456,7 +459,7 @@ void audit_log_failed_login(struct call *call, struct span user, enum err e)
     struct audit_note *note = note_begin(call, &r);
     if (!note)
         return;
-    struct jsonw w = { &note->text, true };
+    struct jsonw w = { .out = &note->text, .comma = true };
     call->audited = true;
     jsonw_put_string(&w, "request", request_name(REQUEST_AUTHENTICATE));
     write_named(&w, "about_user", user);
@@ -480,7 +483,7 @@ static void log_auth_change(struct node *n, const struct audit_note *update,
 {
     struct request r = request_for_auth_change(change);
     struct audit_note *note = mem_zero(&n->alloc, sizeof(*note));
-    struct jsonw w = { &note->text, true };
+    struct jsonw w = { .out = &note->text, .comma = true };
     buf_open(&note->text, &n->alloc);
     buf_open(&note->asked, &n->alloc);
     buf_put(&note->text, update->text.data, update->caller_bytes);
@@ -594,7 +597,7 @@ void audit_save_resource_keys(struct call *call, const struct call_resource *res
     if (!call->node->state.config->audit)
         return;
     buf_open(&b, &call->node->alloc);
-    write_resources(&(struct jsonw){ &b, true }, resources, count);
+    write_resources(&(struct jsonw){ .out = &b, .comma = true }, resources, count);
     call->audit_keys = arena_take_text(&call->arena, &b);
 }
 
@@ -604,7 +607,7 @@ void audit_save_request_keys(struct call *call, const struct request *r)
     if (!call->node->state.config->audit || !request_writes(r))
         return;
     buf_open(&b, &call->node->alloc);
-    struct jsonw w = { &b, true };
+    struct jsonw w = { .out = &b, .comma = true };
     if (r->type == REQUEST_TXN)
         write_requested_keys(&w, &r->txn);
     else if (r->type == REQUEST_PUT || r->type == REQUEST_DELETE)
@@ -663,7 +666,7 @@ static void log_unproposed(struct call *call, const char *request,
     if (call->audited || !call->conn || !call->node->state.config->audit)
         return;
     struct audit_note *note = note_begin_for_caller(call);
-    struct jsonw w = { &note->text, true };
+    struct jsonw w = { .out = &note->text, .comma = true };
     call->audited = true;
     jsonw_put_string(&w, "request", request);
     write_secret_reason(&w, call);

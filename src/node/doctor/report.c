@@ -44,8 +44,7 @@ static void write_member(const struct doctor_report *r, const struct doctor_memb
     jsonw_put_string(w, "name", m->name);
     jsonw_put_string(w, "role", m->id == r->cluster->leader ? "leader" : role);
     jsonw_put_string(w, "state", states[m->state]);
-    if (m->stalled)
-        jsonw_put_bool(w, "stalled", true);
+    jsonw_put_bool_if_set(w, "stalled", m->stalled);
     jsonw_put_bool(w, "self", m == r->cluster->self);
     jsonw_put_string(w, "peer", m->peer);
     jsonw_put_string(w, "client", m->client);
@@ -85,10 +84,8 @@ void doctor_write_report_json(const struct doctor_report *r, struct jsonw *w)
     jsonw_put_bool(w, "writable", !r->unwritable);
     if (r->unwritable)
         jsonw_put_string(w, "unwritable_reason", r->unwritable);
-    if (r->local_keys_writable)
-        jsonw_put_bool(w, "local_keys_writable", true);
-    if (r->cluster->copy)
-        jsonw_put_bool(w, "copy", true);
+    jsonw_put_bool_if_set(w, "local_keys_writable", r->local_keys_writable);
+    jsonw_put_bool_if_set(w, "copy", r->cluster->copy);
     jsonw_put_number(w, "revision", r->cluster->revision);
     jsonw_put_array(w, "members");
     for (size_t i = 0; i < r->cluster->n_members; i++)

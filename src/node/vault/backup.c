@@ -104,7 +104,11 @@ static const char *encode_version(struct vault_work *w, const struct vault_key *
         return "";
     }
     buf_open(&b, w->arena->alloc);
-    jsonr_write(
+    struct jsonw j;
+    jsonw_open(&j, &b);
+    jsonw_object(&j);
+    jsonw_put_members(
+        &j,
         vault_autorelease(
             w, json_pack(
                    "{ss?sssssIsssi}", "key", numbers ? NULL : vault_encode_base64(w, m.key, false),
@@ -112,14 +116,12 @@ static const char *encode_version(struct vault_work *w, const struct vault_key *
                    vault_format_time(w, v->created_ms), "creation_time",
                    (json_int_t)(v->created_ms / 1000), "public_key",
                    vault_key_encode_public(w, k, v), "convergent_version",
-                   jsonr_get_bool(k->settings, "convergent_encryption") ? CONVERGENT_VERSION : 0)),
-        &b);
-    b.len--; /* drop the closing brace to append more fields */
+                   jsonr_get_bool(k->settings, "convergent_encryption") ? CONVERGENT_VERSION : 0)));
     struct span fields = SPAN_NONE;
     if (numbers && !vault_convert_key(w, write_numbers, k->type, m.key, &fields))
         vault_check_err(w, ERR_CORRUPT);
     buf_span(&b, fields);
-    buf_u8(&b, '}');
+    jsonw_object_end(&j);
     return (const char *)vault_move_buf_to_arena(w->arena, &b).data;
 }
 

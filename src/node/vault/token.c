@@ -264,10 +264,11 @@ static bool respond_lookup(struct vault_work *w, const struct vault_token_ref *h
     if (t->role.len && span_starts(t->path, SPAN(BEARER_MADE "/")))
         vault_set_string(own, "role", basename(arena_text(w->arena, t->role)));
     buf_open(&b, w->arena->alloc);
-    jsonr_write(own, &b);
-    b.len--; /* drop the closing brace to append more fields */
-    write_common(w, &(struct jsonw){ &b, true }, t,
-                 vault_encode_json(w, vault_get_token_policies(w, t)), true);
+    struct jsonw j;
+    jsonw_open(&j, &b);
+    jsonw_object(&j);
+    jsonw_put_members(&j, own);
+    write_common(w, &j, t, vault_encode_json(w, vault_get_token_policies(w, t)), true);
     w->out.data_text = vault_move_buf_to_arena(w->arena, &b);
     return true;
 }

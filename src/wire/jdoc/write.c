@@ -1,7 +1,5 @@
 /* A tree as compact text: members as they stood, numbers as they were written. */
 #include "wire/jdoc/jdoc.h"
-#include "base/text.h"
-#include "wire/jdoc/lossy.h"
 
 void jdoc_write_text(struct span s, struct buf *out)
 {
@@ -22,19 +20,6 @@ void jdoc_write_text(struct span s, struct buf *out)
         }
     }
     buf_u8(out, '"');
-}
-
-void jdoc_write_text_lossy(struct span s, struct buf *out)
-{
-    struct buf valid;
-    buf_open(&valid, out->alloc);
-    while (s.len) {
-        size_t n = utf8_decode(s, NULL);
-        buf_span(&valid, n ? span_of(s.data, n) : SPAN("\xef\xbf\xbd"));
-        s = span_from(s, n ? n : 1);
-    }
-    jdoc_write_text(buf_all(&valid), out);
-    buf_close(&valid);
 }
 
 static void write_children(const struct jdoc *v, struct buf *out)

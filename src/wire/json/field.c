@@ -83,6 +83,18 @@ void jsonw_put_array(struct jsonw *w, const char *name)
     jsonw_array(w);
 }
 
+void jsonw_put_bool_if_set(struct jsonw *w, const char *name, bool value)
+{
+    if (value)
+        jsonw_put_bool(w, name, true);
+}
+
+void jsonw_put_texts_if_set(struct jsonw *w, const char *name, const struct span *values, size_t n)
+{
+    if (n)
+        jsonw_put_texts(w, name, values, n);
+}
+
 void jsonw_put_text_if_set(struct jsonw *w, const char *name, struct span value)
 {
     if (value.len)

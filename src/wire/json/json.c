@@ -125,7 +125,12 @@ struct span jsonr_first(struct span *text)
 
 void jsonw_open(struct jsonw *w, struct buf *out)
 {
-    *w = (struct jsonw){ out, false };
+    *w = (struct jsonw){ .out = out };
+}
+
+void jsonw_open_record(struct jsonw *w, struct buf *out)
+{
+    *w = (struct jsonw){ .out = out, .long_escapes = true, .keeps_invalid_utf8 = true };
 }
 
 static void before(struct jsonw *w)
@@ -169,16 +174,17 @@ void jsonw_array_end(struct jsonw *w)
 }
 
 /* One character that cannot be copied without a look; tells how many bytes it had. */
-static size_t quote_one(struct buf *out, struct span s)
+static size_t quote_one(struct jsonw *w, struct span s)
 {
     static const char hex[] = "0123456789abcdef";
     static const char short_escapes[256] = { ['\b'] = 'b', ['\f'] = 'f', ['\n'] = 'n', ['\r'] = 'r',
                                              ['\t'] = 't', ['"'] = '"',  ['\\'] = '\\' };
+    struct buf *out = w->out;
     uint8_t c = s.data[0];
-    size_t n = c < 0x80 ? 1 : utf8_decode(s, NULL);
-    if (short_escapes[c])
+    size_t n = c < 0x80 || w->keeps_invalid_utf8 ? 1 : utf8_decode(s, NULL);
+    if (short_escapes[c] && !(c < 0x20 && w->long_escapes))
         buf_put(out, (char[]){ '\\', short_escapes[c] }, 2);
-    else if (c < 0x20 || c == 0x7f)
+    else if (c < 0x20 || (c == 0x7f && !w->long_escapes))
         buf_put(out, (char[]){ '\\', 'u', '0', '0', hex[c >> 4], hex[c & 15] }, 6);
     else if (n)
         buf_put(out, s.data, n);
@@ -206,8 +212,9 @@ static inline size_t copy_plain(uint8_t *to, struct span s)
     return n;
 }
 
-static void quoted(struct buf *out, struct span s)
+static void quoted(struct jsonw *w, struct span s)
 {
+    struct buf *out = w->out;
     uint8_t *to = buf_room(out, s.len + 2);
     size_t n = copy_plain(to + 1, s);
     to[0] = '"';
@@ -218,7 +225,7 @@ static void quoted(struct buf *out, struct span s)
     }
     out->len += n + 1;
     for (s = span_from(s, n); s.len; s = span_from(s, n)) {
-        s = span_from(s, quote_one(out, s));
+        s = span_from(s, quote_one(w, s));
         n = copy_plain(buf_room(out, s.len), s);
         out->len += n;
     }
@@ -228,7 +235,7 @@ static void quoted(struct buf *out, struct span s)
 void jsonw_key(struct jsonw *w, struct span name)
 {
     before(w);
-    quoted(w->out, name);
+    quoted(w, name);
     buf_u8(w->out, ':');
     w->comma = false;
 }
@@ -241,7 +248,7 @@ void jsonw_name(struct jsonw *w, const char *name)
 void jsonw_text(struct jsonw *w, struct span s)
 {
     before(w);
-    quoted(w->out, s);
+    quoted(w, s);
 }
 
 void jsonw_number(struct jsonw *w, int64_t v)

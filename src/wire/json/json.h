@@ -77,8 +77,13 @@ bool jsonr_get_bool(const json_t *object, const char *name);
 struct jsonw {
     struct buf *out;
     bool comma; /* something stands before in this array or object */
+    bool long_escapes; /* write a newline as \u000a instead of \n, and so on; do not escape DEL */
+    bool keeps_invalid_utf8;
 };
 void jsonw_open(struct jsonw *w, struct buf *out);
+/* Writes strings exactly as jdoc_write_text does. Catalog records need this, because they are
+ * compared byte by byte with those that earlier releases stored. */
+void jsonw_open_record(struct jsonw *w, struct buf *out);
 void jsonw_object(struct jsonw *w);
 void jsonw_object_end(struct jsonw *w);
 void jsonw_array(struct jsonw *w);
@@ -101,7 +106,11 @@ void jsonw_put_raw(struct jsonw *w, const char *name, struct span json);
 void jsonw_put_texts(struct jsonw *w, const char *name, const struct span *values, size_t n);
 void jsonw_put_object(struct jsonw *w, const char *name);
 void jsonw_put_array(struct jsonw *w, const char *name);
-/* These omit the field if the value is empty, NULL or 0, respectively. */
+/* Writes all members of a jansson object into the open object. */
+void jsonw_put_members(struct jsonw *w, const json_t *object);
+/* These omit the field if the value is empty, NULL, 0 or false. */
+void jsonw_put_bool_if_set(struct jsonw *w, const char *name, bool value);
+void jsonw_put_texts_if_set(struct jsonw *w, const char *name, const struct span *values, size_t n);
 void jsonw_put_text_if_set(struct jsonw *w, const char *name, struct span value);
 void jsonw_put_string_if_set(struct jsonw *w, const char *name, const char *value);
 void jsonw_put_number_if_set(struct jsonw *w, const char *name, int64_t value);

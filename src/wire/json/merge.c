@@ -17,16 +17,11 @@ static struct span real(double v, char text[NUMBER_TEXT_MAX])
 static void write(const json_t *value, struct jsonw *w)
 {
     char text[NUMBER_TEXT_MAX + 2];
-    const char *name;
     json_t *one;
-    size_t i, len;
+    size_t i;
     if (json_is_object(value)) {
         jsonw_object(w);
-        json_object_keylen_foreach((json_t *)(uintptr_t)value, name, len, one)
-        {
-            jsonw_key(w, span_of(name, len));
-            write(one, w);
-        }
+        jsonw_put_members(w, value);
         jsonw_object_end(w);
     } else if (json_is_array(value)) {
         jsonw_array(w);
@@ -45,6 +40,18 @@ static void write(const json_t *value, struct jsonw *w)
         jsonw_raw(w, json_is_null(value)   ? SPAN("null")
                      : json_is_true(value) ? SPAN("true")
                                            : SPAN("false"));
+    }
+}
+
+void jsonw_put_members(struct jsonw *w, const json_t *object)
+{
+    const char *name;
+    json_t *value;
+    size_t len;
+    json_object_keylen_foreach((json_t *)(uintptr_t)object, name, len, value)
+    {
+        jsonw_key(w, span_of(name, len));
+        write(value, w);
     }
 }
 

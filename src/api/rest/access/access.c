@@ -650,8 +650,7 @@ static void requested_role_write(struct jsonw *w, const struct auth *auth,
 {
     jsonw_object(w);
     jsonw_put_text(w, "name", a->name);
-    if (a->creates_role)
-        jsonw_put_bool(w, "created", true);
+    jsonw_put_bool_if_set(w, "created", a->creates_role);
     const char *warning = a->revoked ? access_revocation_warning(a, auth, arena) : NULL;
     if (warning)
         jsonw_put_string(w, "warning", warning);

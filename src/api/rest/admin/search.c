@@ -133,14 +133,12 @@ struct span search_encode_result_item_json(const struct search_item *item, struc
     if (item->updated_ms)
         jsonw_put_time(&w, "updated_at", item->updated_ms);
     jsonw_put_text_if_set(&w, "updated_by", item->by);
-    if (item->deleted)
-        jsonw_put_bool(&w, "deleted", true);
+    jsonw_put_bool_if_set(&w, "deleted", item->deleted);
     jsonw_put_text_if_set(&w, "description", utf8_truncate(item->description, SEARCH_FIELD_MAX));
     jsonw_put_text_if_set(&w, "owner", utf8_truncate(item->owner, SEARCH_FIELD_MAX));
     if (item->n_tags)
         jsonw_put_texts(&w, "tags", item->tags, item->n_tags);
-    if (item->more_tags)
-        jsonw_put_bool(&w, "more_tags", true);
+    jsonw_put_bool_if_set(&w, "more_tags", item->more_tags);
     jsonw_put_text_if_set(&w, "address", utf8_truncate(item->address, SEARCH_FIELD_MAX));
     if (item->kind == SEARCH_SERVICE)
         write_instances(&w, item);

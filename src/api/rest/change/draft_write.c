@@ -40,8 +40,7 @@ static void events_write(struct jsonw *w, const struct draft *d)
         jsonw_put_time(w, "at", v->at_ms);
         jsonw_put_number(w, "edit", v->edit);
         jsonw_put_text(w, "text", v->text);
-        if (v->outdated)
-            jsonw_put_bool(w, "outdated", true);
+        jsonw_put_bool_if_set(w, "outdated", v->outdated);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);

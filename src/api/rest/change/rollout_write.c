@@ -30,10 +30,8 @@ static void head_write(struct jsonw *w, const struct rest_call *call, const stru
     jsonw_put_time(w, "since", s->since_ms);
     if (rollout_stalled_ms(s, call->now_ms) >= ROLLOUT_OVERDUE_MS)
         jsonw_put_bool(w, "overdue", true);
-    if (r->overtaken.len)
-        jsonw_put_bool(w, "superseded", true);
-    if (r->stopped)
-        jsonw_put_bool(w, "stopped_here", true);
+    jsonw_put_bool_if_set(w, "superseded", r->overtaken.len);
+    jsonw_put_bool_if_set(w, "stopped_here", r->stopped);
     jsonw_put_number(w, "wave", (int64_t)s->n_waves);
     jsonw_put_number(w, "wave_count", (int64_t)r->plan.n_waves);
     jsonw_put_time(w, "started_at", r->started_ms);

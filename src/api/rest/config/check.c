@@ -47,8 +47,7 @@ static void faults_write(struct jsonw *w, const struct config_errors *faults)
     for (size_t i = 0; i < faults->n; i++)
         fault_write(w, &faults->items[i]);
     jsonw_array_end(w);
-    if (faults->more)
-        jsonw_put_bool(w, "more", true);
+    jsonw_put_bool_if_set(w, "more", faults->more);
     if (faults->reaches.len)
         jsonw_put_raw(w, "reaches", faults->reaches);
 }

@@ -250,8 +250,7 @@ void rest_build_diff_response(const struct rest_call *call, const struct kv *kv,
     g.start = b.len;
     enum err e = items_write(&g);
     jsonw_array_end(&g.w);
-    if (g.truncated)
-        jsonw_put_bool(&g.w, "truncated", true);
+    jsonw_put_bool_if_set(&g.w, "truncated", g.truncated);
     jsonw_object_end(&g.w);
     if (e == ERR_OK) {
         http_answer_set_body(out, 200, "application/json", &b, arena);

@@ -44,8 +44,7 @@ static void json_diff(struct jsonw *w, const struct jdoc *from, const struct jdo
     for (size_t i = 0; i < d.n; i++)
         op_write(w, &d.ops[i]);
     jsonw_array_end(w);
-    if (d.more)
-        jsonw_put_bool(w, "truncated", true);
+    jsonw_put_bool_if_set(w, "truncated", d.more);
 }
 
 static bool has_lines(struct span s)

@@ -133,7 +133,7 @@ static struct span name_of(const struct rest_call *c, const struct kv_version *v
 static void write_json(const struct rest_call *c, const struct kv_version *v, bool first,
                        struct arena *arena, struct buf *out)
 {
-    struct jsonw w = { out, false };
+    struct jsonw w = { .out = out };
     buf_text(out, first ? "{\n  " : ",\n  ");
     jsonw_key(&w, name_of(c, v));
     buf_u8(out, ' ');
@@ -226,7 +226,7 @@ static void yaml_name(struct buf *out, struct span s, int depth)
     } else {
         struct buf quoted;
         buf_open(&quoted, out->alloc);
-        jsonw_text(&(struct jsonw){ &quoted, false }, s);
+        jsonw_text(&(struct jsonw){ .out = &quoted }, s);
         escape_yaml(buf_all(&quoted), out); /* escapes count towards the key's length */
         buf_close(&quoted);
     }
@@ -257,7 +257,7 @@ static void yaml_children(struct buf *out, const struct jdoc *v, int depth)
 static void yaml_value(struct buf *out, const struct jdoc *v, int depth)
 {
     bool nested = (v->type == JDOC_OBJECT || v->type == JDOC_ARRAY) && v->n;
-    struct jsonw w = { out, false };
+    struct jsonw w = { .out = out };
     if (nested && depth < YAML_BLOCKS_MAX) {
         yaml_children(out, v, depth);
         return;
@@ -319,7 +319,7 @@ static struct encoder *create_yaml_encoder(struct span json, struct arena *arena
 static void write_yaml(const struct rest_call *c, const struct kv_version *v, struct arena *arena,
                        struct buf *out)
 {
-    struct jsonw w = { out, false };
+    struct jsonw w = { .out = out };
     yaml_name(out, name_of(c, v), 0);
     if (v->type == KV_JSON) {
         yaml_json(kv_value(v), arena, out);

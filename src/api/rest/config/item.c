@@ -66,8 +66,7 @@ enum err config_item_resolve_references(struct resolve_context *r, struct config
 void rest_write_rollout_fields(struct jsonw *w, struct rollout_version_info mark)
 {
     jsonw_put_number(w, "version", mark.number);
-    if (mark.local)
-        jsonw_put_bool(w, "local_override", true);
+    jsonw_put_bool_if_set(w, "local_override", mark.local);
     if (mark.id) {
         jsonw_put_number(w, "rollout", mark.id);
         jsonw_put_bool(w, "staged", mark.staged);
@@ -106,8 +105,7 @@ void config_item_write_json(struct jsonw *w, const struct config_item *i)
         PUT(w, "from", jsonw_text, own);
     config_write_value_and_type_json(w, i->value, i->type);
     jsonw_put_string_if_set(w, "unresolved", i->unresolved);
-    if (i->secret)
-        jsonw_put_bool(w, "secret", true);
+    jsonw_put_bool_if_set(w, "secret", i->secret);
     jsonw_put_string_if_set(w, "template_hash", i->template_hash);
     rest_write_rollout_fields(w, i->mark);
     PUT(w, "revision", jsonw_number, i->revision);
@@ -147,8 +145,7 @@ static void write_items(const struct deferred *d, struct arena *scratch, struct 
     jsonw_array_end(&w);
     jsonw_put_number(&w, "revision", x->revision);
     jsonw_put_text_if_set(&w, "next_page_token", x->next_page_token);
-    if (x->filtered)
-        jsonw_put_bool(&w, "filtered", true);
+    jsonw_put_bool_if_set(&w, "filtered", x->filtered);
     jsonw_object_end(&w);
 }
 

@@ -593,7 +593,7 @@ void rest_bulk_flags_add_result(struct flagset *set, size_t i, struct flag_conte
                                 struct buf *out)
 {
     struct flag_result result;
-    struct jsonw w = { out, out->data[out->len - 1] != '[' };
+    struct jsonw w = { .out = out, .comma = out->data[out->len - 1] != '[' };
     flagset_evaluate(set, i, context, &result);
     jsonw_object(&w);
     flag_result_write_json_fields(&w, flagset_name(set, i), &result);
@@ -603,7 +603,7 @@ void rest_bulk_flags_add_result(struct flagset *set, size_t i, struct flag_conte
 void rest_bulk_flags_end(struct span environment, struct buf *out)
 {
     struct buf b;
-    struct jsonw w = { out, false };
+    struct jsonw w = { .out = out };
     buf_open(&b, out->alloc);
     buf_text(&b, "/ofrep/v1/events?environment=");
     buf_span(&b, environment);
@@ -694,7 +694,7 @@ static bool add_permitted_flags(struct answering *a, struct buf *out)
     const struct kv_range_result *levels[ENVIRONMENT_LEVELS_MAX];
     size_t at[ENVIRONMENT_LEVELS_MAX] = { 0 }, count = 0;
     size_t compiled_before = flagset_uncached_compiled_bytes(a->set);
-    struct jsonw w = { out, false };
+    struct jsonw w = { .out = out };
     for (size_t i = 0; i < a->flag->n_levels; i++) {
         struct span root = flagset_key(a->arena, a->flag->levels[i], SPAN_NONE);
         struct kv_range all = { .key = root,

@@ -320,12 +320,10 @@ static void item_of(struct jsonw *w, const struct delivery_item *i)
     jsonw_object(w);
     jsonw_put_text(w, "environment", i->environment);
     jsonw_put_text(w, kinds[i->kind], i->text);
-    if (i->own)
-        jsonw_put_bool(w, "own", true);
+    jsonw_put_bool_if_set(w, "own", i->own);
     jsonw_put_string(w, "state", delivery_state_name(i->state));
     jsonw_put_number(w, "wanted_revision", i->due);
-    if (i->old_secret)
-        jsonw_put_bool(w, "old_secret", true);
+    jsonw_put_bool_if_set(w, "old_secret", i->old_secret);
     if (i->revision_ms) {
         jsonw_put_number(w, "revision", i->revision);
         jsonw_put_time(w, "revision_since", i->revision_ms);
@@ -403,8 +401,7 @@ void rest_respond_deliveries(const struct delivery_page *page,
     counts_write(w, page);
     members_write(w, members, n);
     jsonw_put_number(w, "revision", revision);
-    if (page->filtered)
-        jsonw_put_bool(w, "filtered", true);
+    jsonw_put_bool_if_set(w, "filtered", page->filtered);
     if (page->more && page->n)
         jsonw_put_text(w, "next_page_token", make_token(&page->entries[page->n - 1], arena));
     http_finish_json_response(w, 200, arena, out);

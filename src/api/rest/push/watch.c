@@ -48,32 +48,28 @@ static struct span event_text(const char *type, int64_t revision, const struct k
     if (form == REST_SSE)
         buf_format(&b, "id: %lld\nevent: %s\ndata: ", (long long)revision, type);
     jsonw_open(&w, &b);
-    jsonw_object(&w);
-    if (form == REST_WEBSOCKET) {
-        jsonw_put_string(&w, "type", type);
-        jsonw_put_number(&w, "revision", revision);
-    }
-    if (v) {
+    /* SSE sends an item without an enclosing object. */
+    bool is_enclosed = !v || form == REST_WEBSOCKET;
+    if (is_enclosed) {
+        jsonw_object(&w);
         if (form == REST_WEBSOCKET)
-            jsonw_name(&w, "item");
-        else
-            /* Remove the "{", because SSE sends the item without an enclosing object. */
-            b.len--, w.comma = false;
-        if (v->tombstone) {
-            struct span environment, key;
-            config_split_key(kv_key(v), &environment, &key);
-            jsonw_object(&w);
-            jsonw_put_text(&w, "key", key);
-            jsonw_put_text(&w, "environment", environment);
-            jsonw_put_number(&w, "revision", revision);
-            jsonw_object_end(&w);
-        } else {
-            config_item_load_and_encode_json(&w, kv, NULL, v, SPAN_NONE);
-        }
-    } else if (form == REST_SSE) {
+            jsonw_put_string(&w, "type", type);
         jsonw_put_number(&w, "revision", revision);
+        if (v)
+            jsonw_name(&w, "item");
     }
-    if (!v || form == REST_WEBSOCKET)
+    if (v && v->tombstone) {
+        struct span environment, key;
+        config_split_key(kv_key(v), &environment, &key);
+        jsonw_object(&w);
+        jsonw_put_text(&w, "key", key);
+        jsonw_put_text(&w, "environment", environment);
+        jsonw_put_number(&w, "revision", revision);
+        jsonw_object_end(&w);
+    } else if (v) {
+        config_item_load_and_encode_json(&w, kv, NULL, v, SPAN_NONE);
+    }
+    if (is_enclosed)
         jsonw_object_end(&w);
     if (form == REST_SSE)
         buf_text(&b, "\n\n");

@@ -589,8 +589,7 @@ static void write_names(struct jsonw *w, const struct secret_answer *a)
     jsonw_put_texts(w, "names", a->names, a->n_names);
     jsonw_put_bool(w, "more", a->more);
     jsonw_put_text_if_set(w, "next", a->next);
-    if (a->filtered)
-        jsonw_put_bool(w, "filtered", true);
+    jsonw_put_bool_if_set(w, "filtered", a->filtered);
 }
 
 static void write_status(struct jsonw *w, const struct secret_answer *a)

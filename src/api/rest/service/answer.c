@@ -182,8 +182,7 @@ static void write_instance(struct jsonw *w, struct instance_summary i,
     jsonw_put_texts(w, "tags", r->tags, r->n_tags);
     write_pairs(w, "metadata", r->meta, r->n_meta);
     jsonw_put_text(w, "zone", r->zone);
-    if (i.provisional)
-        jsonw_put_bool(w, "provisional", true);
+    jsonw_put_bool_if_set(w, "provisional", i.provisional);
     jsonw_put_text_if_set(w, "notice", i.notice);
     jsonw_put_text_if_set(w, "client", r->client);
     jsonw_put_text_if_set(w, "instance", r->instance);
@@ -220,8 +219,7 @@ static void write_check(struct jsonw *w, const struct catalog_check *c, bool of_
     }
     if (c->held)
         jsonw_put_string(w, "held", catalog_status_delay_reason_name(c->held));
-    if (of_host)
-        jsonw_put_bool(w, "of_host", true);
+    jsonw_put_bool_if_set(w, "of_host", of_host);
     jsonw_object_end(w);
 }
 
