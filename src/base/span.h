@@ -47,6 +47,11 @@ static inline bool span_starts(struct span a, struct span prefix)
     return a.len >= prefix.len && (prefix.len == 0 || memcmp(a.data, prefix.data, prefix.len) == 0);
 }
 
+static inline bool span_contains(struct span a, struct span part)
+{
+    return part.len == 0 || (a.len >= part.len && memmem(a.data, a.len, part.data, part.len));
+}
+
 static inline struct span span_from(struct span a, size_t start)
 {
     return (struct span){ start ? a.data + start : a.data, a.len - start };

@@ -843,15 +843,10 @@ static bool matches_pattern(const struct filter *f, struct span text,
     return found >= 0;
 }
 
-static bool contains_text(struct span text, struct span part)
-{
-    return !part.len || (text.len && memmem(text.data, text.len, part.data, part.len) != NULL);
-}
-
 static bool contains_value(const struct jdoc *v, struct span value)
 {
     if (v->type == JDOC_STRING)
-        return contains_text(v->text, value);
+        return span_contains(v->text, value);
     if (v->type == JDOC_OBJECT)
         return jdoc_member(v, value) != NULL;
     for (uint32_t i = 0; v->type == JDOC_ARRAY && i < v->n; i++)

@@ -247,17 +247,12 @@ static uint64_t evaluate_prerequisites(struct plan_simulation *s, struct environ
     return faults;
 }
 
-static bool contains(struct span text, const char *word)
-{
-    return text.len && memmem(text.data, text.len, word, strlen(word));
-}
-
 static uint64_t evaluate_flag(struct plan_simulation *s, const struct simulated_value *v,
                               struct span definition)
 {
     const struct jdoc *flag = parse(s, definition);
     uint64_t faults = evaluate_rule(s, v->environment, jdoc_get(flag, "targeting"), 0);
-    if (!faults && contains(definition, "$ref") &&
+    if (!faults && span_contains(definition, SPAN("$ref")) &&
         flag_uses_undefined_variant(s->kv, v->environment->name, definition, &s->scratch))
         faults = FAULT_RULE;
     return faults | evaluate_prerequisites(s, v->environment, flag, 0);
@@ -322,7 +317,8 @@ static bool may_be_invalid(struct plan_simulation *s, const struct managed_objec
 {
     struct kv_put config;
     if (x->kind != KIND(CONFIG))
-        return contains(x->value, "$ref") || contains(x->value, "prerequisites");
+        return span_contains(x->value, SPAN("$ref")) ||
+               span_contains(x->value, SPAN("prerequisites"));
     return resolve_has_references(x->value) ||
            (!x->file && directory_encode_config(x, &s->scratch, &config) &&
             directory_get_violated_schemas_bitmask(s->run, key, &config, true, &s->scratch));

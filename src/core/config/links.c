@@ -225,16 +225,11 @@ static void index_rule_references(const struct link_scan *g, const struct fval *
     }
 }
 
-static bool contains(struct span value, const char *text)
-{
-    return value.len && memmem(value.data, value.len, text, strlen(text)) != NULL;
-}
-
 /* A field name can also be spelled with escapes. */
 bool link_flag_may_refer(struct span value)
 {
-    return contains(value, "ref\"") || contains(value, "prerequisites\"") ||
-           contains(value, "\\u00");
+    return span_contains(value, SPAN("ref\"")) || span_contains(value, SPAN("prerequisites\"")) ||
+           span_contains(value, SPAN("\\u00"));
 }
 
 /* Indexes the references of a flag or of a set of shared rules. */

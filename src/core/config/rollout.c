@@ -463,8 +463,8 @@ static const char *check_prerequisites(const struct rollout_start *s, const stru
 static bool may_have_own_rules(const struct kv *kv, struct span environment, struct arena *arena)
 {
     const struct kv_version *v = kv_get(kv, flagset_shared_key(arena, environment), 0);
-    return v && (memmem(kv_value(v).data, v->value_size, "$evaluators", strlen("$evaluators")) ||
-                 memmem(kv_value(v).data, v->value_size, "\\u00", strlen("\\u00")));
+    return v && (span_contains(kv_value(v), SPAN("$evaluators")) ||
+                 span_contains(kv_value(v), SPAN("\\u00")));
 }
 
 /* True if the flag stored at `key` must be compiled separately for `environment`. That is the case

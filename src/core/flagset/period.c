@@ -39,11 +39,6 @@ static void add_rule_bounds(struct flagset_period *p, const struct fval *v, int6
     }
 }
 
-static bool contains(struct span text, const char *word)
-{
-    return text.len && memmem(text.data, text.len, word, strlen(word));
-}
-
 struct flagset_period flagset_period_of_constant_result_for_flag(struct flagset *s, size_t i,
                                                                  int64_t now_ms)
 {
@@ -52,7 +47,8 @@ struct flagset_period flagset_period_of_constant_result_for_flag(struct flagset 
         return *p;
     *p = (struct flagset_period){ 0, INT64_MAX };
     struct span text = flagset_definition(s, flagset_name(s, i));
-    if (!contains(text, "schedule") && !contains(text, "timestamp") && !contains(text, "\\u00"))
+    if (!span_contains(text, SPAN("schedule")) && !span_contains(text, SPAN("timestamp")) &&
+        !span_contains(text, SPAN("\\u00")))
         return *p;
     struct arena arena;
     struct fval definition;

@@ -15,11 +15,6 @@ static const struct {
     { "userpass", "54c6dedf-fe89-9cd8-e53b-99181ec418fc", "" },
 };
 
-static bool contains(struct span text, struct span part)
-{
-    return text.len && memmem(text.data, text.len, part.data, part.len);
-}
-
 struct span mount_build_key_from_uuid(const struct region_state *s, const struct region_entry *e,
                                       struct arena *arena)
 {
@@ -33,7 +28,7 @@ struct span mount_build_key_from_uuid(const struct region_state *s, const struct
 bool mount_entry_was_created_by_vault_remount(const struct region_entry *before,
                                               const struct region_entry *after)
 {
-    return before->there != THERE_VALUE && contains(after->value, SPAN("\"moved_from\":"));
+    return before->there != THERE_VALUE && span_contains(after->value, SPAN("\"moved_from\":"));
 }
 
 struct search {
@@ -47,7 +42,7 @@ static bool visit_record(void *context, struct span key, const struct kv_version
     struct search *x = context;
     if (!span_starts(key, SPAN(MOUNT_RECORDS)))
         return false;
-    if (v && contains(kv_value(v), x->uuid))
+    if (v && span_contains(kv_value(v), x->uuid))
         VEC_PUSH(&x->found->keys, x->arena->alloc, arena_copy(x->arena, key));
     return true;
 }

@@ -178,11 +178,6 @@ bool revoke_sessions_of_other_regions(struct call *call, const struct revoke_ses
     return true;
 }
 
-static bool key_contains(struct span key, struct span part)
-{
-    return !part.len || memmem(key.data, key.len, part.data, part.len);
-}
-
 bool revoke_matching_sessions(struct call *call, const struct revoke_session_filter *f, size_t max,
                               enum err *e)
 {
@@ -198,7 +193,7 @@ bool revoke_matching_sessions(struct call *call, const struct revoke_session_fil
         if (*e != ERR_OK)
             return true;
         for (size_t i = 0; i < page.n && t.n_ops < 2 * max; i++)
-            if (key_contains(kv_key(page.items[i]), f->part))
+            if (span_contains(kv_key(page.items[i]), f->part))
                 end_session(n, &t, page.items[i]);
         at = page.next;
     }
