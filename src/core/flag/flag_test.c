@@ -429,6 +429,16 @@ TEST(flag_json_that_is_refused)
     EXPECT(close_all(&t));
 }
 
+TEST(flag_json_that_jdoc_refuses_still_loads)
+{
+    struct bench t;
+    open_all(&t);
+    struct fval v = read_json(&t, SPAN("{\"a\":1, \"a\": 1e-99999999999 }"));
+    const struct fval_member *a = fval_find_member(&v, SPAN("a"));
+    EXPECT(a->value.number == 0 && span_is(a->raw, "1e-99999999999"));
+    EXPECT(close_all(&t));
+}
+
 TEST(flag_unknown_nested_member_is_refused_but_still_loads)
 {
     static const char *const definitions[] = {

@@ -596,3 +596,16 @@ TEST(json_writes_fields)
                                 "\"at\":\"1970-01-01T00:00:00.000Z\",\"r\":null}}"));
     buf_close(&b);
 }
+
+TEST(json_records_keep_their_stored_escapes)
+{
+    struct alloc heap;
+    struct buf b;
+    struct jsonw w;
+    alloc_heap(&heap);
+    buf_open(&b, &heap);
+    jsonw_open_record(&w, &b);
+    jsonw_text(&w, SPAN("\n\t\"\\\x7f\xc3\xa4\xff"));
+    EXPECT(span_is(buf_all(&b), "\"\\u000a\\u0009\\\"\\\\\x7f\xc3\xa4\xff\""));
+    buf_close(&b);
+}
