@@ -71,6 +71,11 @@ def wait_until(condition, seconds, what):
         time.sleep(min(0.01 + waited / 20, 0.1))    # a long wait leaves the CPU to other tests
 
 
+def peak_memory_kib(server):
+    with open("/proc/%d/status" % server.process.pid, encoding="ascii") as f:
+        return next(int(line.split()[1]) for line in f if line.startswith("VmHWM"))
+
+
 def make_certificate(folder):
     """A throw-away certificate for 127.0.0.1 and localhost, its own authority: (cert, key)."""
     cert, key = os.path.join(folder, "cert.pem"), os.path.join(folder, "key.pem")

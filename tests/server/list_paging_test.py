@@ -4,7 +4,7 @@ import unittest
 
 from lib import routes
 from lib.discovery import DiscoveryTest
-from lib.node import Node, confman_only
+from lib.node import Node, confman_only, peak_memory_kib
 from lib.protocols import Exchange
 from lib.samples import add_samples, sample_node
 from lib.web import curl
@@ -165,10 +165,6 @@ class PagesOfServices(DiscoveryTest):
             for size in (1, 5, 12):
                 self.assertEqual(self.read_pages(path, size), whole)
 
-    def peak_memory_kib(self):
-        with open("/proc/%d/status" % self.node.process.pid) as f:
-            return next(int(line.split()[1]) for line in f if line.startswith("VmHWM"))
-
     def test_a_page_or_a_refusal_does_not_build_the_whole_list(self):
         """The whole list has 100 MB, because it repeats the host's checks for each instance."""
         for i in range(1000):
@@ -176,7 +172,7 @@ class PagesOfServices(DiscoveryTest):
         self.register("big", "web", "first", Checks=[
             dict(CheckID="c%d" % i, Name="c", Status="passing", Output="x" * 4000)
             for i in range(25)])
-        before = self.peak_memory_kib()
+        before = peak_memory_kib(self.node)
 
         def explain(**arguments):
             params = dict(name="explain_service", arguments=dict(arguments, name="web"))
@@ -189,4 +185,4 @@ class PagesOfServices(DiscoveryTest):
         for refused in (explain(), explain(page_size=1000)):
             self.assertTrue(refused["isError"])
             self.assertIn("page_size", refused["content"][0]["text"])
-        self.assertLess(self.peak_memory_kib() - before, 40_000)
+        self.assertLess(peak_memory_kib(self.node) - before, 40_000)

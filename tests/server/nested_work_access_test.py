@@ -5,7 +5,7 @@ import json
 import unittest
 
 from lib.discovery import b64
-from lib.node import confman_only
+from lib.node import confman_only, peak_memory_kib
 from lib.vault_servers import Confman
 
 
@@ -18,15 +18,11 @@ class NestedAccessWorkTest(unittest.TestCase):
     def setUp(self):
         self.root = self.enterContext(contextlib.closing(Confman()))
 
-    def peak_mib(self):
-        with open(f"/proc/{self.root.process.pid}/status") as status:
-            return next(int(line.split()[1]) for line in status if "VmHWM" in line) >> 10
-
     def test_a_query_is_not_copied_for_each_repeated_parameter(self):
-        before = self.peak_mib()
+        before = peak_memory_kib(self.root)
         for repeated in "region=*&" * 3500, "consistency=serializable&" * 1250:
             self.root.native("GET", "conflicts?" + "&" * 32_000 + repeated)
-        self.assertLess(self.peak_mib() - before, 30)
+        self.assertLess(peak_memory_kib(self.root) - before, 30 << 10)
 
     def test_many_policy_names_get_the_case_of_their_roles(self):
         for role in "Ops", "Dev", "DEV", "Qa", "qa":
@@ -40,10 +36,10 @@ class NestedAccessWorkTest(unittest.TestCase):
         settings = {"cidr_list": ["::1"] * 1000, "token_bound_cidrs": ["::1"] * 1000}
         created = [self.root.write(path, **settings) for _ in range(200)]
         created.append(self.root.write(path, metadata={"a": "b", "secret_id_accessor": "c"}))
-        before = self.peak_mib()
+        before = peak_memory_kib(self.root)
         self.assertCountEqual(self.root.read(path + "?list=true")["keys"],
                               [one["secret_id_accessor"] for one in created])
-        self.assertLess(self.peak_mib() - before, 20)
+        self.assertLess(peak_memory_kib(self.root) - before, 20 << 10)
 
     def test_policies_are_parsed_once_for_all_ancestors(self):
         if not self.reuses_memory():
@@ -53,10 +49,10 @@ class NestedAccessWorkTest(unittest.TestCase):
                 'path "%s" { capabilities = ["update"] }\n' % path
                 for path in ["auth/token/create", *names(240, name + "x" * 1000 + "%d")]))
         user = self.root.login("token/create", policies=names(22) + names(12, "x%d"))
-        before = self.peak_mib()
+        before = peak_memory_kib(self.root)
         for n in range(11, 0, -1):
             user = user.login("token/create", policies=names(22) + names(n, "x%d"))
-        self.assertLess(self.peak_mib() - before, 40)
+        self.assertLess(peak_memory_kib(self.root) - before, 40 << 10)
 
     def reuses_memory(self):
         """AddressSanitizer holds freed memory back."""
@@ -73,10 +69,10 @@ class NestedAccessWorkTest(unittest.TestCase):
         secret = self.root.write("auth/a/role/r/secret-id",
                                  metadata=dict.fromkeys(names(60), "x" * 512) | {"team": "t"})
         user = self.root.login("a/login", role_id="r", secret_id=secret["secret_id"])
-        before = self.peak_mib()
+        before = peak_memory_kib(self.root)
         self.assertEqual(user.write("sys/capabilities-self", paths=["n7/t", "n7/u"]),
                          {"n7/t": ["read"], "n7/u": ["deny"]})
-        self.assertLess(self.peak_mib() - before, 40)
+        self.assertLess(peak_memory_kib(self.root) - before, 40 << 10)
 
     def test_policy_names_times_globs(self):
         self.root.write("auth/token/roles/r",
@@ -104,9 +100,9 @@ class NestedAccessWorkTest(unittest.TestCase):
         for end in names(400):
             self.watch("k", end, filters=["NODELETE"])
         streams = {at: self.watch(keys[at], keys[at + 200]) for at in (0, 10, 150, 5700)}
-        before = self.peak_mib()
+        before = peak_memory_kib(self.root)
         self.root.native("POST", "/v3/kv/deleterange", key=b64("k"), range_end=b64("l"))
         for at, stream in streams.items():
             events = json.loads(stream.readline())["result"]["events"]
             self.assertEqual([e["kv"]["key"] for e in events], list(map(b64, keys[at:at + 200])))
-        self.assertLess(self.peak_mib() - before, 30)
+        self.assertLess(peak_memory_kib(self.root) - before, 30 << 10)

@@ -6,7 +6,7 @@ import random
 import unittest
 
 from lib.discovery import DiscoveryTest, b64
-from lib.node import confman_only
+from lib.node import confman_only, peak_memory_kib
 from lib.vault_servers import Confman
 
 
@@ -77,14 +77,10 @@ class NestedWorkTest(DiscoveryTest):
                 self.assertEqual(status == 200, added == freed)
 
     def test_the_query_is_decoded_once_for_all_token_fields(self):
-        def peak_kib():
-            with open(f"/proc/{self.node.process.pid}/status", encoding="ascii") as f:
-                return next(int(line.split()[1]) for line in f if line.startswith("VmHWM"))
-
-        before = peak_kib()
+        before = peak_memory_kib(self.node)
         self.must("PUT", "agent/service/register?" + "a&" * 30_000, {"Name": "web"} | {
             "_" * a + "to" + "_" * b + "ken": "x" for a in range(20) for b in range(20)})
-        self.assertLess(peak_kib() - before, 60_000)
+        self.assertLess(peak_memory_kib(self.node) - before, 60_000)
 
 
 @confman_only

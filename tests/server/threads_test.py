@@ -16,7 +16,7 @@ from lib.connections import SECONDS, ConnTest, frames_of
 from lib.etcd_api import Api, pb
 from lib.http2 import (DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PREFACE, RST, SETTINGS,
                        WINDOW, call_headers, frame, grpc_message, literal)
-from lib.node import Node, confman_only, wait_until
+from lib.node import Node, confman_only, peak_memory_kib, wait_until
 from lib.web import curl
 
 pytestmark = pytest.mark.races
@@ -28,11 +28,6 @@ OPENING = PREFACE + frame(SETTINGS, 0, 0, b"\x00\x04" + WIDE) + frame(WINDOW, 0,
 def network_threads(node):
     tasks = pathlib.Path("/proc/%d/task" % node.process.pid).iterdir()
     return [(task / "comm").read_text() for task in tasks].count("confman-net\n")
-
-
-def peak_kib(node):
-    status = pathlib.Path("/proc/%d/status" % node.process.pid).read_text()
-    return int(re.search(r"VmHWM:\s*(\d+)", status).group(1))
 
 
 def unary(stream, method, request):
@@ -240,13 +235,13 @@ class ThreadsTest(ConnTest):
         request = pb.PutRequest(key=b"packed", value=bytes(1_000_000)).SerializeToString()
         one = frame(DATA, 0, 1, grpc_message(gzip.compress(request), compressed=1))
         with Node(args=self.args) as self.node:
-            s, before = self.connect(), peak_kib(self.node)
+            s, before = self.connect(), peak_memory_kib(self.node)
             head = frame(HEADERS, END_HEADERS, 1, call_headers(b"/etcdserverpb.KV/Put"))
             s.sendall(OPENING + head + one * 150)
             self.assertIn(HEADERS, (kind for kind, _ in frames_of(s)))
             wait_until(lambda: len(curl(self.node.url + "/v1/keys/packed").body) == 1_000_000,
                        SECONDS, "the first one is written")
-            self.assertLess(peak_kib(self.node) - before, 100_000)
+            self.assertLess(peak_memory_kib(self.node) - before, 100_000)
             s.close()
 
     def test_stop_with_connections_that_stay(self):
