@@ -97,14 +97,15 @@ module.exports = {
     const restored = [];
     await page.route(/\/v1\/conflicts/, (route) => {
       const id = /([^/]+):restore/.exec(route.request().url());
-      if (id) restored.push(id[1]);
-      return route.fulfill({ json: id ? {} : { items, unreachable: [] } });
+      const since = new URL(route.request().url()).searchParams.get("unchanged_since");
+      if (id) restored.push(since ? `${id[1]} after ${since}` : id[1]);
+      return route.fulfill({ json: id ? { stamp: id[1] } : { items, unreachable: [] } });
     });
     await page.visit("#/regions");
     await page.hit("Review all of ap");
     await page.hit("Restore all");
     await page.see("Restored: 3. Left for review: 0.");
-    assert.deepEqual(restored, ["1-b", "1-a", "2-a"]);
+    assert.deepEqual(restored, ["1-b", "1-a after 1-b", "2-a after 1-a"]);
     await page.unrouteAll({ behavior: "ignoreErrors" });
     await close(page);
   },
