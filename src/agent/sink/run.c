@@ -947,7 +947,7 @@ static int run(struct runner *r)
             return status;
         if (status == EXIT_REFUSED && r->session.holds) {
             set_state(r, "failing",
-                      "the server refuses the runner's requests; check its role and quotas");
+                      "the server refuses the runner's requests; check its log, role and quotas");
             report(r, false);
         }
         /* Suppresses further error messages while the server is failing, so that an outage is
