@@ -45,6 +45,8 @@ class VaultFieldsTest(unittest.TestCase):
         status, answer = self.root.ask("GET", "secret/data/fresh?max_staleness_ms=1000")
         self.assertEqual(status, 400)
         self.assertIn("max_staleness_ms is not offered", answer["errors"][0])
+        with self.assertRaisesRegex(AssertionError, "400.*max_staleness_ms is not offered"):
+            self.root.native("GET", "vault/sys/mounts?max_staleness_ms=1000")
 
     def test_a_body_with_too_many_values(self):
         self.refused(self.root, "transit/encrypt/many", "too many bytes or values",

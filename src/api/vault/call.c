@@ -130,7 +130,7 @@ static enum err take_query(void *context, struct span name, struct span value)
     if (span_is(name, "consistency") && (!r->native || cannot_meet_consistency(r, value)))
         return http_refuse(&q->why, ERR_BAD_REQUEST,
                            "consistency is not offered by Vault's API: use /v1/secrets");
-    if (span_is(name, "max_staleness_ms") && !r->native)
+    if (span_is(name, "max_staleness_ms"))
         return http_refuse(&q->why, ERR_BAD_REQUEST,
                            "max_staleness_ms is not offered by Vault's API: use /v1/secrets");
     if (value.len && is_one_of(SPAN("read_snapshot_id|recover_snapshot_id"), name))
