@@ -244,6 +244,10 @@ class Routes(unittest.TestCase):
                 section.append(json.loads(line))
         return sections
 
+    def refusal_counters(self):
+        metrics = self.member.metrics()
+        return {name: metrics["confman_requests_%s_total" % name] for name in ("refused", "denied")}
+
     def try_without_permission(self, one):
         """Returns the users who were denied."""
         own, denied = self.prepare(one), []
@@ -251,13 +255,18 @@ class Routes(unittest.TestCase):
         if names_a_resource(one):
             foreign = self.prepare(one, FOREIGN)
             attempts += [(user, foreign) for user in VERBS]
-        before = self.revisions()
+        before, counters = self.revisions(), self.refusal_counters()
         for user, words in attempts:
             answer = self.request(one, user, words)
             refusals = (DENIED, UNKNOWN) if user == "nobody" else (DENIED,)
             self.expect(one, answer.verdict in refusals, "%s, %s: %s" % (user, words["t"], answer))
             self.expect(one, HIDDEN not in answer.text, "%s sees a foreign value" % user)
             denied += [user] * (user != "nobody")
+            counters["refused"] += 1
+            counters["denied"] += answer.status != 404
+        # A refusal inside a stream has a metric of its own.
+        self.expect(one, one in routes.STREAMS or counters == self.refusal_counters(),
+                    "does not count each refusal once")
         if names_a_resource(one) and one not in routes.IDEMPOTENT:
             absent = self.request(one, "write", {**foreign, **self.words(ABSENT, foreign["n"])})
             self.expect(one, (absent.status, absent.text.replace(ABSENT, FOREIGN)) == answer[:2],

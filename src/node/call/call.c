@@ -216,7 +216,10 @@ void call_finish(struct call *call, int code, const char *text)
         enum err e = err_from_text(text);
         call_audit_refusal(call, e != ERR_OK ? e : ERR_BAD_REQUEST);
     }
-    n->metrics.requests_refused += code != 0;
+    if (code) {
+        bool denied = code == err_grpc(ERR_PERMISSION_DENIED) || code == err_grpc(ERR_AUTH_TOKEN);
+        call_count_refusal(call, denied ? ERR_PERMISSION_DENIED : ERR_BAD_REQUEST);
+    }
     call_record_end_metrics(call, code);
     slow_log_record_call_if_slow(call, code);
     if (code && chunked_range_response_started(call)) {
@@ -332,6 +335,7 @@ static const struct http_answer *reserve_or_refuse(struct call *call, const stru
     enum err e = admit_reserve_memory(call, bytes - call->answer_bytes);
     if (e == ERR_OK)
         return NULL;
+    call_count_refusal(call, e);
     /* Clients retry after ERR_ANSWERS_FULL, which would repeat the write. */
     if (succeeded && may_have_changed_state(call))
         encode_problem(call, ERR_ANSWER_TOO_LARGE,
@@ -376,8 +380,10 @@ void call_answer_http(struct call *call, const struct http_answer *a)
     if (call->rest)
         a = rest_convert_to_paged_response(call->rest, a, &call->arena);
     bool succeeded = a->status < 400;
-    if (!succeeded)
+    if (!succeeded) {
+        call_count_refusal(call, error_of(a));
         call_audit_refusal(call, error_of(a));
+    }
     call->provisional &= succeeded;
     if (call_mcp(call))
         a = call_wrap_as_mcp_result(call, a);
@@ -417,20 +423,22 @@ void call_answer_http(struct call *call, const struct http_answer *a)
     call_on_disconnect(call);
 }
 
-/* Counts the errors that have a metric of their own. */
-void call_count_refusal(struct node *n, enum err e)
+void call_count_refusal(struct call *call, enum err e)
 {
-    struct metrics *m = &n->metrics;
+    struct metrics *m = &call->node->metrics;
+    if (e == ERR_OK || call->refusal_counted)
+        return;
+    call->refusal_counted = true;
+    m->requests_refused++;
     m->requests_denied += e == ERR_PERMISSION_DENIED || e == ERR_USER_EMPTY ||
-                          e == ERR_AUTH_TOKEN || e == ERR_AUTH_OLD_REVISION;
+                          e == ERR_AUTH_TOKEN || e == ERR_AUTH_OLD_REVISION || e == ERR_MESH_PROOF;
     m->auth_full += e == ERR_AUTH_LIMIT;
 }
 
 void call_refuse_http(struct call *call, enum err e, const char *detail)
 {
     struct http_answer a;
-    call->node->metrics.requests_refused++;
-    call_count_refusal(call->node, e);
+    call_count_refusal(call, e);
     audit_log_if_secret_denied(call, e);
     call_audit_refusal(call, e);
     encode_problem(call, e, detail, &a);
@@ -495,7 +503,7 @@ void call_end(struct call *call, enum err e)
         int code = e == ERR_OK ? 0 : etcd_status(e, &text);
         if (e != ERR_OK && call_flagd(call))
             text = flagd_error_text(e);
-        call_count_refusal(call->node, e);
+        call_count_refusal(call, e);
         if (e != ERR_OK)
             call_audit_refusal(call, e);
         call_finish(call, code, e == ERR_OK ? "" : text);

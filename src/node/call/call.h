@@ -130,6 +130,7 @@ struct call {
     unsigned abandoned_reads;
     bool head_only;      /* the HTTP method is HEAD */
     bool answer_refused; /* already counted in the metric answers_refused */
+    bool refusal_counted; /* already counted in the metric requests_refused */
     /* True if the response is served from this member's local state and reports how stale that
      * state is. */
     bool tells_age;

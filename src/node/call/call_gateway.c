@@ -213,7 +213,6 @@ static void refuse_request(struct call *call, enum err e, int code)
     json_answer(&a, err_http(e), arena_take(&call->arena, &b));
     if (e == ERR_METHOD_NOT_ALLOWED)
         a.headers[a.header_count++] = (struct http_header){ SPAN("allow"), SPAN("POST, OPTIONS") };
-    call->node->metrics.requests_refused++;
     call_answer_http(call, &a);
 }
 

@@ -30,7 +30,6 @@ static void refuse_protocol(struct call *call, const struct http_header *headers
 {
     struct http_answer a;
     CHECK(!call->stream);
-    call->node->metrics.requests_refused++;
     http_build_error(ERR_UPGRADE_REQUIRED, detail, &call->node->turn, &a);
     memcpy(a.headers + a.header_count, headers, count * sizeof(headers[0]));
     a.header_count += count;
@@ -158,7 +157,6 @@ void call_prepare_early_refusal(struct call *call, const struct http_request *r)
 static void refuse_host_or_origin(struct call *call, enum err e, const char *detail)
 {
     struct http_answer a;
-    call->node->metrics.requests_refused++;
     http_build_error(e, detail, &call->node->turn, &a);
     call_answer_http(call, &a);
 }
@@ -298,7 +296,6 @@ static void refuse_rest(struct call *call, enum err e, const char *detail)
         call_refuse_http(call, e, detail);
         return;
     }
-    call->node->metrics.requests_refused++;
     rest_refusal(call->rest, e, detail, &call->node->turn, &a);
     call_answer_http(call, &a);
 }
@@ -381,8 +378,7 @@ void call_answer_rest(struct call *call, const struct reply *reply)
         (reply->err == ERR_OK &&
          (bulk_flag_eval_start_if_large_request(call) || export_stream_try_begin(call, reply))))
         return;
-    n->metrics.requests_refused += reply->err != ERR_OK;
-    call_count_refusal(n, reply->err);
+    call_count_refusal(call, reply->err);
     audit_log_if_secret_denied(call, reply->err);
     const struct work *before = call->work;
     call->rest->outbound = call_get_arena_for_deferred_encoding(call);

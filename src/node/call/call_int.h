@@ -370,7 +370,9 @@ enum err call_rebuild_request_after_wait(struct call *call, struct request *r) M
 /* Aborts an incomplete response by resetting the stream or closing the connection. */
 void call_abort_response(struct call *call);
 void call_cleanup(struct call *call); /* releases everything except the call's memory */
-void call_count_refusal(struct node *n, enum err e);
+/* Counts the call's first error in the metrics. Every error response is counted when it is sent;
+ * call this earlier only to give a more precise error than the response's status. */
+void call_count_refusal(struct call *call, enum err e);
 void call_write_text(struct call *call, struct span text); /* sends the text unmodified */
 void call_end_text_stream(struct call *call); /* ends a text stream from the server side */
 /* Routes a complete HTTP request that is not gRPC. */

@@ -27,7 +27,6 @@ static void add_agent_headers(struct call *call, struct http_answer *a)
 void consul_respond(struct call *call, const struct http_answer *a)
 {
     struct http_answer complete = *a;
-    call->node->metrics.requests_refused += a->status >= 400;
     if (consul_of(call)->agent_node.len)
         add_agent_headers(call, &complete);
     if (consul_of(call)->call.pretty && a->body.len &&

@@ -40,7 +40,6 @@ void consul_respond_with_pretty_json(struct call *call, const struct http_answer
         /* If the request is a write, it has already been applied and must not get an error. Its
          * response is sent without indentation instead. */
         bool writes = consul_of(call)->request.writes;
-        call->node->metrics.requests_refused += !writes;
         call_answer_http(call, writes ? a : &refusal);
         return;
     }

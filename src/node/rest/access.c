@@ -263,7 +263,6 @@ static bool refuse_invalid_goal(struct call *call, const struct reply *reply)
         e = check_revocation(call, &detail);
     if (e == ERR_OK)
         return false;
-    call->node->metrics.requests_refused++;
     http_build_error(e, detail, &call->arena, &out);
     call_answer_http(call, &out);
     return true;

@@ -101,7 +101,6 @@ static void answer(struct large *x, const struct http_answer *a)
 {
     struct call *call = x->call;
     CHECK(!x->busy);
-    x->node->metrics.requests_refused += a->status >= 400;
     call_pop_work_item(call, &x->work);
     call_answer_http(call, a);
     close_large(x);

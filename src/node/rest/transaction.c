@@ -112,7 +112,6 @@ static void plan(struct call_request *request)
         return;
     }
     if (!writes) {
-        n->metrics.requests_refused += a.status >= 400;
         if (a.status < 400 && rest_request_modifies_state(rest, &call->http) && !rest->dry_run &&
             !rest->change->dry_run)
             call_audit_no_op_write(request);

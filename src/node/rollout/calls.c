@@ -42,7 +42,6 @@ static void on_call_gone(struct call_request *request)
  * response, so a gate query that completes later would otherwise still find the request. */
 static void respond(struct request_state *a, const struct http_answer *out)
 {
-    a->call->node->metrics.requests_refused += out->status >= 400;
     call_detach_request_without_response(&a->request);
     call_answer_http(a->call, out);
 }

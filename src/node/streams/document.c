@@ -40,7 +40,6 @@ static void on_encoded(struct call *call, void *context, const struct encoded *f
         http_answer_add_header(&a, "content-type",
                                span_text(document_content_type(call->rest->document->format)));
     } else {
-        call->node->metrics.requests_refused++;
         http_build_error(e, file->detail, &call->arena, &a);
     }
     send_response(call, d, &a);

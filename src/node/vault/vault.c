@@ -290,7 +290,6 @@ static void refused(struct call_request *request, enum err e)
         call_refuse_http(w->call, e, w->detail);
         return;
     }
-    w->node->metrics.requests_refused++;
     vault_error(w->err_status, w->detail, w->arena, &w->answer);
     call_answer_http(w->call, &w->answer);
 }
