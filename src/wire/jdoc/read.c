@@ -107,8 +107,8 @@ static bool close_container(struct reading *r, size_t base, struct jdoc *out)
     return true;
 }
 
-/* Counts the remaining children of the current container, the first of which starts at r->scan.at. If
- * the text is invalid or has too many values, the parser fails within that many children. */
+/* Counts the remaining children of the current container, the first of which starts at r->scan.at.
+ * If the text is invalid or has too many values, the parser fails within that many children. */
 static size_t count_remaining_children(struct reading *r)
 {
     const uint8_t *text = r->scan.text.data;

@@ -599,7 +599,6 @@ TEST(json_writes_fields)
 
 TEST(json_records_keep_their_stored_escapes)
 {
-    struct alloc heap;
     struct buf b;
     struct jsonw w;
     alloc_heap(&heap);
