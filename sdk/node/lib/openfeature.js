@@ -48,7 +48,7 @@ const createProvider = (client) => {
   /** @type {typeof import("@openfeature/ofrep-provider")} */
   const ofrep = peer("@openfeature/ofrep-provider", () => require("@openfeature/ofrep-provider"));
   const reportDenial = denialReporter(client);
-  return new ofrep.OFREPProvider({
+  const provider = new ofrep.OFREPProvider({
     baseUrl: "http://confman.invalid", // only the path of a request is used
     fetchImplementation: async (input, init) => {
       const request = new Request(input, init);
@@ -60,6 +60,14 @@ const createProvider = (client) => {
       return new Response(reply.body || null, options);
     },
   });
+  // The provider puts the flag's name into the URL without escaping it.
+  for (const type of ["Boolean", "String", "Number", "Object"]) {
+    const method = `resolve${type}Evaluation`;
+    const evaluate = Object(provider)[method].bind(provider);
+    Object(provider)[method] = (/** @type {string} */ flag, /** @type {unknown[]} */ ...rest) =>
+      evaluate(encodeURIComponent(flag), ...rest);
+  }
+  return provider;
 };
 
 /** @type {typeof import("../openfeature").setupFlags} */

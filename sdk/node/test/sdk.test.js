@@ -265,3 +265,11 @@ test("closing ends a start that is still waiting", async (t) => {
   const { client } = await scripted(t, {}, { intercept: () => true });
   await Promise.all([assert.rejects(client.load("app/"), { code: "closed" }), client.close()]);
 });
+
+test("a flag's name is escaped", async (t) => {
+  const intercept = ({ url }, response) => response.writeHead(200,
+    { "content-type": "application/json" }).end(JSON.stringify({ key: "a", value: url }));
+  const flags = await setupFlags((await scripted(t, {}, { intercept })).client);
+  assert.equal(await flags.getStringValue("a%41?b#c", ""),
+    "/ofrep/v1/evaluate/flags/a%2541%3Fb%23c");
+});

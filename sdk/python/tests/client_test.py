@@ -43,6 +43,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.rfile.read()
 
     def do_POST(self):
+        self.server.on_post(self)
         self.server.posts.put(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
         body = b'{"value": true, "variant": "%d", "reason": "STATIC", "instance_id": "i"}' % (
             self.client_address[1])
@@ -60,7 +61,7 @@ class Case(unittest.TestCase):
         self.server = self.enterContext(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler))
         self.server.scripts, self.server.requests, self.server.posts = (
             queue.Queue() for _ in range(3))
-        self.server.post_status = 200
+        self.server.post_status, self.server.on_post = 200, lambda handler: None
         threading.Thread(target=self.server.serve_forever, args=(0.01,), daemon=True).start()
         self.addCleanup(self.server.shutdown)
         self.endpoint = f"127.0.0.1:{self.server.server_port}"
@@ -313,6 +314,12 @@ class ConfigTest(Case):
         self.serve([WELCOME, {"type": "error", "detail": "no leader"}], [WELCOME, view(1, n=1)])
         client.config("app/", dict, on_error=self.errors.put)
         self.assertEqual(client._transport.post("/ofrep", {}).endpoint.host, "localhost")
+
+    def test_flag_name_is_escaped(self):
+        paths = []
+        self.server.on_post = lambda handler: paths.append(handler.path)
+        self.assertTrue(confman.flags.setup(self.client).get_boolean_value("a%41?b#c", False))
+        self.assertEqual(paths, ["/ofrep/v1/evaluate/flags/a%2541%3Fb%23c"])
 
     def test_flags_skip_an_endpoint_that_is_down(self):
         unused = self.enterContext(socket.socket())

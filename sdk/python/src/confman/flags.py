@@ -1,6 +1,7 @@
 """Sets up OpenFeature's OFREP provider. Needs the extra `flags`."""
 import io
 from typing import Any
+from urllib.parse import quote
 
 import requests
 from openfeature import api
@@ -22,12 +23,19 @@ def setup(client: Client | AsyncClient, domain: str | None = None) -> OpenFeatur
     Each evaluation is a blocking request. If no server answers, it returns the caller's default.
     So it does if access is denied, which goes to the logger "confman".
     """
-    provider = OFREPProvider(str(client._transport.endpoints[0]))
+    provider = _Provider(str(client._transport.endpoints[0]))
     provider.session.trust_env = False
     provider.session.adapters.clear()
     provider.session.mount("http", _Adapter(client))
     api.set_provider_and_wait(provider, domain)
     return api.get_client(domain)
+
+
+class _Provider(OFREPProvider):
+    """Escapes the flag's name, which OFREPProvider puts into the URL unchanged."""
+
+    def _resolve(self, flag_type: Any, flag_key: str, *args: Any, **options: Any) -> Any:
+        return super()._resolve(flag_type, quote(flag_key, safe=""), *args, **options)
 
 
 class _Adapter(BaseAdapter):
