@@ -105,7 +105,7 @@ type Client struct {
 	options   Options
 	labels    string
 	endpoints []*endpoint
-	preferred atomic.Int64 // index of the endpoint that answered last
+	preferred atomic.Int64 // index of the endpoint to try first
 
 	authorization atomic.Pointer[string] // the header
 
@@ -336,7 +336,6 @@ func (c *Client) failover(ctx context.Context, r request, limit time.Duration,
 			GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
 		resp, err = c.exchange(traced, c.endpoints[index], r, limit)
 		if err == nil && resp.StatusCode < 500 {
-			c.preferred.Store(int64(index))
 			return resp, nil
 		}
 		if err == nil {

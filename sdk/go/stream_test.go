@@ -346,3 +346,13 @@ func TestSilentHandshakeIsEnded(t *testing.T) {
 	_, err = e.transport.RoundTrip(request)
 	fails(t, err, "timeout")
 }
+
+func TestLateResponseDoesNotUndoAMoveToAnotherMember(t *testing.T) {
+	var client *Client
+	client = serve(t, Options{}, func(http.ResponseWriter, *http.Request) {
+		client.preferred.Store(1)
+	})
+	client.endpoints = append(client.endpoints, client.endpoints[0])
+	_, err := client.failover(background, post("/", "", nil), time.Minute)
+	equal(t, []any{err, client.preferred.Load()}, []any{nil, int64(1)})
+}

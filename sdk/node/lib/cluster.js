@@ -62,7 +62,7 @@ class Cluster {
       ...endpoint,
       agent: new (endpoint.secure ? https : http).Agent({ keepAlive: true, ...settings.tls }),
     }));
-    /** The index of the endpoint that answered last. */
+    /** The index of the endpoint to try first. */
     this.preferred = Math.floor(Math.random() * this.endpoints.length);
   }
 
@@ -136,6 +136,13 @@ class Cluster {
     }
   }
 
+  /** Makes the next request start after an endpoint that failed.
+   * @param {Endpoint} endpoint */
+  avoid(endpoint) {
+    const { endpoints, preferred } = this;
+    if (endpoints[preferred] === endpoint) this.preferred = (preferred + 1) % endpoints.length;
+  }
+
   /** Tries each endpoint once, until one is able to answer.
    * @param {Request} request @param {number} limitMs */
   async failover(request, limitMs) {
@@ -145,10 +152,9 @@ class Cluster {
       try {
         const reply = await this.exchange(endpoints[index], request, limitMs);
         if (reply.status >= 500) decode(reply);
-        this.preferred = index;
         return reply;
       } catch (error) {
-        this.preferred = (index + 1) % endpoints.length;
+        this.avoid(endpoints[index]);
         if (tried === endpoints.length) throw error;
       }
     }

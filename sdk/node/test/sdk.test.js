@@ -12,7 +12,7 @@ const { inspect } = require("node:util");
 const { z } = require("zod");
 const { createClient } = require("..");
 const { readCache, writeCache } = require("../lib/cache");
-const { backoff } = require("../lib/cluster");
+const { Cluster, backoff } = require("../lib/cluster");
 const { setupFlags } = require("../lib/openfeature");
 const { resolveOptions } = require("../lib/options");
 const { EventParser } = require("../lib/stream");
@@ -51,7 +51,8 @@ async function scripted(t, first, changes = {}) {
     script.send(first);
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
-  const endpoints = [...before, `127.0.0.1:${server.address().port}`];
+  script.endpoint = `127.0.0.1:${server.address().port}`;
+  const endpoints = [...before, script.endpoint];
   script.client = createClient({ endpoints, timeoutMs: 60000, ...options });
   t.after(async () => {
     await script.client.close();
@@ -272,4 +273,21 @@ test("a flag's name is escaped", async (t) => {
   const flags = await setupFlags((await scripted(t, {}, { intercept })).client);
   assert.equal(await flags.getStringValue("a%41?b#c", ""),
     "/ofrep/v1/evaluate/flags/a%2541%3Fb%23c");
+});
+
+/** Returns a Cluster of scripted servers that begins at the first one. */
+function clusterOf(t, ...endpoints) {
+  const cluster = new Cluster(resolveOptions({ endpoints, timeoutMs: 60000 }, {}));
+  cluster.preferred = 0;
+  t.after(() => cluster.close());
+  return cluster;
+}
+
+test("a late response does not undo a move to another member", async (t) => {
+  const { endpoint } = await scripted(t, {});
+  const cluster = clusterOf(t, endpoint, endpoint);
+  const pending = cluster.call("/", "{}");
+  cluster.preferred = 1;
+  await pending;
+  assert.equal(cluster.preferred, 1);
 });

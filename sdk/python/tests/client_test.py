@@ -321,6 +321,12 @@ class ConfigTest(Case):
         self.assertTrue(confman.flags.setup(self.client).get_boolean_value("a%41?b#c", False))
         self.assertEqual(paths, ["/ofrep/v1/evaluate/flags/a%2541%3Fb%23c"])
 
+    def test_late_response_does_not_undo_a_move_to_another_member(self):
+        endpoints = [self.endpoint, f"localhost:{self.server.server_port}"]
+        transport = self.enterContext(confman.Client(endpoints))._transport
+        self.server.on_post = lambda handler: transport.prefer(transport.endpoints[1])
+        self.assertEqual([transport.post("/", {}).endpoint for _ in range(2)], transport.endpoints)
+
     def test_flags_skip_an_endpoint_that_is_down(self):
         unused = self.enterContext(socket.socket())
         unused.bind(("127.0.0.1", 0))

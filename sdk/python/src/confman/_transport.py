@@ -143,7 +143,8 @@ class Transport:
                 errors.append(str(e))
                 continue
             if response.status < 500:
-                self._preferred = index
+                if self._preferred == first:    # A subscription may have moved meanwhile.
+                    self._preferred = index
                 return response
             errors.append(str(response.error()))
         raise UnavailableError("; ".join(errors))
