@@ -136,6 +136,8 @@ class Stream {
   async failed(endpoint, error, deadline) {
     const { outage, cluster } = this;
     if (this.closing) return 0;
+    // A member without a leader may be the only one that answers.
+    if (codeOf(error) !== "no_leader") cluster.avoid(endpoint);
     const inStream = error instanceof ServerError && !error.status;
     const denied = codeOf(error) === "denied";
     if (denied && inStream && cluster.settings.user && !outage.retried) {
@@ -220,8 +222,6 @@ class Stream {
   async receive(endpoint, message, limits) {
     const { subscriber } = this;
     if (message.type === "welcome") {
-      // Further calls begin here, instead of waiting for a silent member again.
-      this.cluster.preferred = this.cluster.endpoints.indexOf(endpoint);
       if (subscriber.kind === "view" && !message.resolve) throw new Error(TOO_OLD);
       if (message.ping_ms > 0) limits.subscribed = Math.min(2 * message.ping_ms, 2 ** 31 - 1);
       this.mailbox = { endpoint, path: `/v1/subscribe/${encodeURIComponent(message.stream)}` };
@@ -232,6 +232,9 @@ class Stream {
       if ("id" in message) throw error;
       subscriber.report(error); // the subscription continues
     } else if (message.type === subscriber.kind) {
+      if (subscriber.kind === "view") { // so that flags also leave a member that is cut off
+        this.cluster.preferred = this.cluster.endpoints.indexOf(endpoint);
+      }
       const isFirst = !this.started;
       await subscriber.handle(message);
       // Lets the application add its listeners before the next message is handled.

@@ -15,7 +15,7 @@ const { readCache, writeCache } = require("../lib/cache");
 const { Cluster, backoff } = require("../lib/cluster");
 const { setupFlags } = require("../lib/openfeature");
 const { resolveOptions } = require("../lib/options");
-const { EventParser } = require("../lib/stream");
+const { EventParser, Stream } = require("../lib/stream");
 const { nest, parseJson, redact, stringifyJson } = require("../lib/values");
 
 for (const name of Object.keys(process.env)) if (/^CONFMAN_/.test(name)) delete process.env[name];
@@ -290,4 +290,18 @@ test("a late response does not undo a move to another member", async (t) => {
   cluster.preferred = 1;
   await pending;
   assert.equal(cluster.preferred, 1);
+});
+
+test("requests leave a leaderless member only for one that delivers configs", async (t) => {
+  const { endpoint } = await scripted(t, { type: "error", id: 0, code: "no_leader" });
+  const cluster = clusterOf(t, endpoint, endpoint, (await scripted(t, view(1, {}))).endpoint);
+  const seen = [];
+  const stream = new Stream(cluster, new Set(), {
+    kind: "view",
+    query: () => ({ attempt: seen.push(cluster.preferred) }),
+    handle: () => stream.settle(),
+  });
+  await stream.start();
+  await stream.close();
+  assert.deepEqual([...seen, cluster.preferred], [0, 0, 0, 2]);
 });
