@@ -137,8 +137,8 @@ export interface Client extends EventEmitter {
   service(name: string): Promise<Service>;
   /**
    * Sends one request to the cluster, with the client's credentials and failover. The body is
-   * JSON text. Rejects if no member can answer. After a timeout or a server error it is sent to
-   * the next member, so a write must be safe to repeat.
+   * JSON text. Rejects if no member can answer. A write is sent to the next member only if no
+   * connection could be made, so after an error it may or may not have been applied.
    */
   request(method: string, path: string, body?: string): Promise<Reply>;
   /** Announces an orderly shutdown, ends all subscriptions, and deregisters all instances.

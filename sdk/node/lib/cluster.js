@@ -8,7 +8,8 @@ const { ServerError, retryAfterOf, statusOf } = require("./errors");
 /**
  * @typedef {ReturnType<typeof import("./options").resolveOptions>} Settings
  * @typedef {Settings["endpoints"][0] & {agent: http.Agent}} Endpoint
- * @typedef {{method: string, path: string, identity?: string, body?: string}} Request
+ * @typedef {{method: string, path: string, identity?: string, body?: string, once?: boolean,
+ *   connected?: boolean}} Request With `once`, it is not repeated after it has had a connection.
  * @typedef {import("../index").Reply} Reply
  */
 
@@ -97,13 +98,18 @@ class Cluster {
       const abort = () => outgoing.destroy(signal.reason);
       signal.addEventListener("abort", abort);
       outgoing.on("close", () => signal.removeEventListener("abort", abort));
+      outgoing.on("socket", (socket) => {
+        const connected = () => (request.connected = true);
+        if (outgoing.reusedSocket) connected();
+        else socket.once(endpoint.secure ? "secureConnect" : "connect", connected);
+      });
       outgoing.on("response", (response) => {
         answered = true;
         resolve(response);
       });
       outgoing.on("error", (/** @type {NodeJS.ErrnoException} */ error) => {
         const wasIdle = !answered && outgoing.reusedSocket && error.code === "ECONNRESET";
-        if (wasIdle) resolve(this.sendOnce(endpoint, request, signal));
+        if (wasIdle && !request.once) resolve(this.sendOnce(endpoint, request, signal));
         else reject(error);
       });
       outgoing.end(body);
@@ -155,7 +161,7 @@ class Cluster {
         return reply;
       } catch (error) {
         this.avoid(endpoints[index]);
-        if (tried === endpoints.length) throw error;
+        if (tried === endpoints.length || (request.once && request.connected)) throw error;
       }
     }
   }

@@ -102,7 +102,9 @@ class Client extends EventEmitter {
   async request(method, path, body) {
     this.#checkOpen();
     const cluster = this.#cluster;
-    const request = { method, path, body, identity: cluster.identity() };
+    // A flag evaluation is a POST, but changes nothing.
+    const once = !/^(GET|HEAD)$/i.test(method) && !path.startsWith("/ofrep/");
+    const request = { method, path, body, once, identity: cluster.identity() };
     return cluster.failover(request, cluster.settings.timeoutMs).catch((error) => {
       throw wrap(`${method} ${path} failed`, error);
     });

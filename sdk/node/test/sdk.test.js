@@ -305,3 +305,20 @@ test("requests leave a leaderless member only for one that delivers configs", as
   await stream.close();
   assert.deepEqual([...seen, cluster.preferred], [0, 0, 0, 2]);
 });
+
+test("only reads are repeated after an unknown outcome", async (t) => {
+  let attempts, fail;
+  const intercept = ({ url }, response) =>
+    (url.endsWith("/a") && ++attempts === 1 ? fail(response) : response.end());
+  const before = [`unix:${folder(t)}/none`, (await scripted(t, {}, { intercept })).endpoint];
+  const { client } = await scripted(t, {}, { intercept, before });
+  for (fail of [(response) => response.writeHead(504).end(), (response) => response.destroy()]) {
+    for (const [method, path, wanted] of
+      [["GET", "/v1/a", 2], ["POST", "/ofrep/a", 2], ["POST", "/v1/a", 1], ["PUT", "/v1/a", 1]]) {
+      attempts = 0;
+      await client.request("POST", "/"); // skips the member that is down, and leaves a connection
+      const succeeded = await client.request(method, path).then(() => true, () => false);
+      assert.deepEqual([attempts, succeeded], [wanted, wanted === 2], `${method} ${path}`);
+    }
+  }
+});
