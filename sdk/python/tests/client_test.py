@@ -327,6 +327,14 @@ class ConfigTest(Case):
         self.server.on_post = lambda handler: transport.prefer(transport.endpoints[1])
         self.assertEqual([transport.post("/", {}).endpoint for _ in range(2)], transport.endpoints)
 
+    def test_truncated_response_is_a_failure_of_the_member(self):
+        def truncate(handler):
+            handler.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: 9999\r\n\r\n")
+            handler.close_connection = True
+        self.server.on_post = truncate
+        with self.assertRaises(confman.UnavailableError):
+            self.client._transport.post("/", {})
+
     def test_flags_skip_an_endpoint_that_is_down(self):
         unused = self.enterContext(socket.socket())
         unused.bind(("127.0.0.1", 0))

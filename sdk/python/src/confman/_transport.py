@@ -26,8 +26,10 @@ class Response(NamedTuple):
 
     @classmethod
     def read(cls, endpoint: Endpoint, response: http.client.HTTPResponse) -> "Response":
-        return cls(endpoint, response.status, response.getheader("Retry-After", ""),
-                   response.read(_BODY_BYTES_MAX))
+        body = response.read(_BODY_BYTES_MAX)
+        if response.length:     # With a size, read() does not raise if the body ends early.
+            raise http.client.IncompleteRead(body, response.length)
+        return cls(endpoint, response.status, response.getheader("Retry-After", ""), body)
 
     def error(self) -> ConfmanError:
         try:
