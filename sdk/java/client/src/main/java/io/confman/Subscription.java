@@ -182,9 +182,9 @@ final class Subscription {
                 current.reconnectMs = message.path("reconnect_ms").asLong();
                 throw new ConfmanException(Kind.UNAVAILABLE, endpoint + " is shutting down");
             }
-            // A login that has expired is renewed at the next connection.
+            // A password that has changed is read again at the next connection.
             case "denied" -> throw new ConfmanException(
-                    current.delivered && transport.logsIn() ? Kind.UNAVAILABLE : Kind.DENIED,
+                    current.delivered && transport.hasUser() ? Kind.UNAVAILABLE : Kind.DENIED,
                     endpoint + " denied the subscription to this token or login: " + detail);
             case "error" -> {
                 ConfmanException error =

@@ -10,23 +10,22 @@ import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.net.http.HttpTimeoutException;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Base64;
 import java.util.Collections;
 import java.util.List;
-import java.util.Map;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
-import java.util.concurrent.atomic.AtomicReference;
 
-/** HTTP requests to the members, with login and failover. */
+/** HTTP requests to the members, with credentials and failover. */
 final class Transport {
     private static final ScheduledThreadPoolExecutor TIMER =
             new ScheduledThreadPoolExecutor(1, task -> daemon("confman-timer", task));
@@ -40,9 +39,8 @@ final class Transport {
     private final Duration timeout;
     private final List<String> endpoints;
     private final HttpClient http;
-    private final AtomicReference<String> token = new AtomicReference<>();
-    /** The logins in progress, by endpoint. */
-    private final Map<String, CompletableFuture<String>> logins = new ConcurrentHashMap<>();
+    /** The Authorization header; null without credentials, or until the password is read. */
+    private volatile String authorization;
     private volatile String preferred;
 
     /** A complete answer. The body is a missing node if it is not JSON. */
@@ -71,11 +69,11 @@ final class Transport {
         endpoints = options.parsedEndpoints();
         Collections.shuffle(endpoints);
         preferred = endpoints.get(0);
-        token.set(options.has("token") ? options.get("token", null).strip() : null);
-        if (token.get() != null && !token.get().matches("[!-~]+")) {
+        authorization = options.has("token") ? "Bearer " + options.get("token", "").strip() : null;
+        if (authorization != null && !authorization.matches("Bearer [!-~]+")) {
             throw Options.invalid("token", "has characters that no token has");
         }
-        if (logsIn() && !options.get("user", "").contains(":") && !options.has("password-file")) {
+        if (hasUser() && !options.get("user", "").contains(":") && !options.has("password-file")) {
             throw Options.invalid("password-file", "is missing, but a user is set");
         }
         http = options.hasTlsSettings() ? httpBuilder().sslContext(Tls.context(options)).build()
@@ -118,66 +116,15 @@ final class Transport {
         }
     }
 
-    /**
-     * Returns the token, after a login at that member if one is needed; null without any. Requests
-     * to one member share a login, so a member that hangs does not delay those to another.
-     */
-    private String token(String endpoint) {
-        String known = token.get();
-        if (known != null || !logsIn()) {
-            return known;
-        }
-        CompletableFuture<String> own = new CompletableFuture<>();
-        CompletableFuture<String> shared = logins.putIfAbsent(endpoint, own);
-        if (shared != null) {
-            return awaitLogin(endpoint, shared);
-        }
-        try {
-            known = token.get(); // a login may have ended meanwhile
-            String bearer = known != null ? known : login(endpoint);
-            token.compareAndSet(null, bearer);
-            own.complete(bearer);
-            return bearer;
-        } catch (RuntimeException | Error e) {
-            own.completeExceptionally(e);
-            throw e;
-        } finally {
-            logins.remove(endpoint);
-        }
+    /** Unlike a login, Basic authentication also works at a member without a quorum. */
+    private String basicAuthorization() {
+        String user = options.get("user", null);
+        String pair = user.contains(":") ? user
+                : user + ":" + readPassword(Path.of(options.get("password-file", null)));
+        return "Basic " + Base64.getEncoder().encodeToString(pair.getBytes(StandardCharsets.UTF_8));
     }
 
-    private String login(String endpoint) {
-        String[] user = options.get("user", null).split(":", 2);
-        String password = user.length == 2 ? user[1]
-                : readPassword(Path.of(options.get("password-file", null)));
-        JsonNode login = Json.object().put("user", user[0]).put("password", password);
-        Reply reply = read(endpoint, send(endpoint, postRequest(endpoint, "/v1/login", login)));
-        // 409: authentication is off. The first refusal after it is turned on logs in.
-        return reply.status() == 409 ? "" : reply.orThrow().body().path("token").asText();
-    }
-
-    private static String awaitLogin(String endpoint, Future<String> login) {
-        try {
-            return login.get();
-        } catch (ExecutionException e) {
-            throw e.getCause() instanceof ConfmanException cause
-                    ? new ConfmanException(cause.kind(), cause.getMessage())
-                    : unreachable(endpoint, e);
-        } catch (InterruptedException e) {
-            Thread.currentThread().interrupt();
-            throw unreachable(endpoint, e);
-        }
-    }
-
-    /** Forgets a refused token. Returns whether a login can replace it. */
-    private boolean forget(String refused) {
-        if (logsIn()) {
-            token.updateAndGet(current -> refused.equals(current) ? null : current);
-        }
-        return logsIn();
-    }
-
-    boolean logsIn() {
+    boolean hasUser() {
         return !options.has("token") && options.has("user");
     }
 
@@ -235,22 +182,21 @@ final class Transport {
                 .POST(HttpRequest.BodyPublishers.ofString(body.toString()));
     }
 
-    /** Sends with credentials. If a login's token is refused, logs in again once. */
+    /** Sends with credentials. If a password is refused, reads it again and retries once. */
     private HttpResponse<InputStream> sendAs(Identity identity, String endpoint,
             HttpRequest.Builder request) {
         if (identity != null) {
             request.header(Identity.HEADER, identity.header());
         }
         for (boolean again = false;; again = true) {
-            String bearer = token(endpoint);
-            if (bearer != null && !bearer.isEmpty()) {
-                request.setHeader("Authorization", "Bearer " + bearer);
+            if (hasUser() && (again || authorization == null)) {
+                authorization = basicAuthorization();
+            }
+            if (authorization != null) {
+                request.setHeader("Authorization", authorization);
             }
             HttpResponse<InputStream> response = send(endpoint, request);
-            // 403 with a token is a missing permission, which another login does not change.
-            boolean refused = response.statusCode() == 401
-                    || response.statusCode() == 403 && "".equals(bearer);
-            if (!refused || again || !forget(bearer)) {
+            if (response.statusCode() != 401 || again || !hasUser()) {
                 return response;
             }
             close(response.body());

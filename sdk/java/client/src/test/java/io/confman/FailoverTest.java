@@ -16,15 +16,16 @@ import java.net.URI;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Map;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.Semaphore;
-import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 
 /** Members that do not answer, or refuse. */
 class FailoverTest {
@@ -55,26 +56,6 @@ class FailoverTest {
     }
 
     @Test
-    void aLoginThatHangsDoesNotDelayOneAtAnotherMember() throws Exception {
-        try (ServerSocket one = listen(); ServerSocket other = listen()) {
-            other.setSoTimeout(120_000);
-            Transport transport = new Transport(Options.from(Map.of("user", "ann:password",
-                    "timeout", "1h", "endpoint", "127.0.0.1:" + one.getLocalPort())::get));
-            try (Socket first = startLogin(transport, one);
-                    Socket second = startLogin(transport, other)) {
-                assertEquals('P', first.getInputStream().read());
-                assertEquals('P', second.getInputStream().read());
-            }
-        }
-    }
-
-    private static Socket startLogin(Transport transport, ServerSocket member) throws IOException {
-        Transport.daemon("login", new FutureTask<>(() -> transport.get(
-                "http://127.0.0.1:" + member.getLocalPort(), "/", null))).start();
-        return member.accept();
-    }
-
-    @Test
     void aDeniedFlagIsReportedOnce() throws IOException {
         HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
         server.createContext("/", exchange -> {
@@ -94,29 +75,24 @@ class FailoverTest {
         }
     }
 
+    /** A login would need a quorum. */
     @Test
-    void onlyARefusedTokenCausesAnotherLogin() throws IOException {
-        AtomicInteger logins = new AtomicInteger();
-        AtomicInteger status = new AtomicInteger(403);
+    void aPasswordIsSentWithoutALoginAndReadAgainIfRefused(@TempDir Path folder)
+            throws IOException {
         HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
         server.createContext("/", exchange -> {
             exchange.getRequestBody().readAllBytes();
-            boolean login = exchange.getRequestURI().getPath().equals("/v1/login");
-            logins.addAndGet(login ? 1 : 0);
-            exchange.sendResponseHeaders(login ? 200 : status.get(), 0);
-            exchange.getResponseBody().write("{\"token\": \"t\"}".getBytes(StandardCharsets.UTF_8));
+            String header = exchange.getRequestHeaders().getFirst("Authorization");
+            exchange.sendResponseHeaders("Basic YTpi".equals(header) ? 200 : 401, -1); // a:b
             exchange.close();
         });
         server.start();
-        Map<String, String> options = Map.of("user", "ann:password", "timeout", "1m",
-                "endpoint", "127.0.0.1:" + server.getAddress().getPort());
-        try (Confman confman = new Confman(Options.from(options::get).onError(error -> { }))) {
-            confman.postOfrep("checkout", Json.object());
-            confman.postOfrep("checkout", Json.object());
-            assertEquals(1, logins.get());
-            status.set(401);
-            confman.postOfrep("checkout", Json.object());
-            assertEquals(2, logins.get());
+        Path file = Files.writeString(folder.resolve("password"), "old");
+        try (Confman confman = new Confman(options().login("a", file)
+                .endpoints("127.0.0.1:" + server.getAddress().getPort()))) {
+            assertEquals(401, confman.postOfrep("checkout", Json.object()).status());
+            Files.writeString(file, "b\n");
+            assertEquals(200, confman.postOfrep("checkout", Json.object()).status());
         } finally {
             server.stop(0);
         }
