@@ -335,6 +335,14 @@ class ConfigTest(Case):
         with self.assertRaises(confman.UnavailableError):
             self.client._transport.post("/", {})
 
+    def test_registration_and_deregistration_are_retried(self):
+        statuses = [503, 429, 200, 429, 200, 403]
+        self.server.on_post = lambda handler: setattr(self.server, "post_status", statuses.pop(0))
+        with mock.patch("random.uniform", return_value=0):
+            self.client.register("web", "127.0.0.1", 80, ttl=3600).close()
+            with self.assertRaises(confman.AuthError):
+                self.client.register("web", "127.0.0.1", 80)
+
     def test_flags_skip_an_endpoint_that_is_down(self):
         unused = self.enterContext(socket.socket())
         unused.bind(("127.0.0.1", 0))

@@ -97,7 +97,8 @@ class Registration:
 
     def _register(self) -> None:
         if not self._closed.is_set():
-            response = self._transport.post("/v1/register", self._instance, self._headers).check()
+            response = self._transport.post_with_retries("/v1/register", self._instance,
+                                                         self._headers).check()
             self.id, self._registered = json.loads(response.body)["instance_id"], True
 
     def _run(self) -> None:
@@ -132,7 +133,8 @@ class Registration:
             registered, self._registered = self._registered, False
         try:
             if registered:
-                response = self._transport.post("/v1/deregister", {"instance_id": self.id})
+                response = self._transport.post_with_retries("/v1/deregister",
+                                                             {"instance_id": self.id})
                 if response.status != 404:
                     response.check()
         except ConfmanError as e:

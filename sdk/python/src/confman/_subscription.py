@@ -16,14 +16,13 @@ from urllib.parse import quote, urlencode
 
 from ._errors import AuthError, ConfmanError, UnavailableError
 from ._options import Endpoint
-from ._transport import NETWORK_ERRORS, Response, Transport
+from ._transport import BACKOFF_MAX_S, BACKOFF_MIN_S, NETWORK_ERRORS, Response, Transport
 
 Message = dict[str, Any]
 ErrorListener = Callable[[ConfmanError], object]
 
 logger = logging.getLogger("confman")
 
-_BACKOFF_MIN_S, _BACKOFF_MAX_S = 0.1, 5.0
 _SERVER_DELAY_MAX_S = 300
 _LINE_BYTES_MAX = 128 << 20
 _ERRORS_MAX = 32
@@ -111,7 +110,7 @@ class Subscription(ABC):
                                 + causes)
 
     def _run(self) -> None:
-        backoff = _BACKOFF_MIN_S
+        backoff = BACKOFF_MIN_S
         for endpoint in itertools.cycle(self._transport.endpoints):
             began, self._server_delay = time.monotonic(), 0.0
             try:
@@ -124,13 +123,13 @@ class Subscription(ABC):
                 # Only the type is reported, because the text may quote a value.
                 self._on_failure(ConfmanError(
                     f"the subscription at {endpoint} failed with {type(e).__name__}"))
-            if self._reply_to and time.monotonic() - began > _BACKOFF_MAX_S:
-                backoff = _BACKOFF_MIN_S
+            if self._reply_to and time.monotonic() - began > BACKOFF_MAX_S:
+                backoff = BACKOFF_MIN_S
             self._reply_to = None
             delay = min(self._server_delay, _SERVER_DELAY_MAX_S) + random.uniform(0, backoff)
             if self._closed.wait(delay):
                 return
-            backoff = min(2 * backoff, _BACKOFF_MAX_S)
+            backoff = min(2 * backoff, BACKOFF_MAX_S)
 
     def _on_failure(self, error: ConfmanError) -> None:
         """Reports each cause once for an outage. The start reports those from before it."""

@@ -7,6 +7,7 @@ import random
 import re
 import ssl
 import threading
+import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -14,6 +15,7 @@ from ._errors import AuthError, ConfmanError, UnavailableError
 from ._options import Endpoint, Path
 
 NETWORK_ERRORS = (OSError, http.client.HTTPException)
+BACKOFF_MIN_S, BACKOFF_MAX_S = 0.1, 5.0
 _BODY_BYTES_MAX = 16 << 20
 _IDLE_CONNECTIONS_MAX = 8   # for each endpoint
 
@@ -150,6 +152,24 @@ class Transport:
                 return response
             errors.append(str(response.error()))
         raise UnavailableError("; ".join(errors))
+
+    def post_with_retries(self, path: str, body: Any,
+                          headers: Mapping[str, str] | None = None) -> Response:
+        """Retries until the timeout while the cluster is unavailable or limits the rate."""
+        deadline, backoff = time.monotonic() + self.timeout, BACKOFF_MIN_S
+        while True:
+            delay = random.uniform(0, backoff)
+            try:
+                response = self.post(path, body, headers)
+                if response.status != 429:
+                    return response
+                delay += int(response.retry_after) if response.retry_after.isdecimal() else 0
+                raise response.error()
+            except UnavailableError:
+                if time.monotonic() + delay > deadline:
+                    raise
+            time.sleep(delay)
+            backoff = min(2 * backoff, BACKOFF_MAX_S)
 
     def prefer(self, endpoint: Endpoint) -> None:
         self._preferred = self.endpoints.index(endpoint)

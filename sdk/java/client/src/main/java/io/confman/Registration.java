@@ -48,8 +48,8 @@ public final class Registration implements AutoCloseable {
     }
 
     private void register() {
-        JsonNode answer = transport.postToAny("/v1/register", request, identity,
-                transport.timeout()).orThrow().body();
+        JsonNode answer =
+                transport.postWithRetries("/v1/register", request, identity).orThrow().body();
         id = Json.object().set("instance_id", answer.get("instance_id"));
     }
 
@@ -83,8 +83,7 @@ public final class Registration implements AutoCloseable {
         closed.countDown();
         try {
             if (registered) {
-                Transport.Reply reply =
-                        transport.postToAny("/v1/deregister", id, identity, transport.timeout());
+                Transport.Reply reply = transport.postWithRetries("/v1/deregister", id, identity);
                 if (reply.status() != 404) {
                     reply.orThrow();
                 }

@@ -8,7 +8,6 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
@@ -18,8 +17,6 @@ import java.util.function.Supplier;
  * {@link #first}, then its own. Any thread may close it.
  */
 final class Subscription {
-    private static final long BACKOFF_MIN_MS = 100;
-    private static final long BACKOFF_MAX_MS = 5000;
     private static final long LEAVE_POLL_MS = 50;
 
     private final Transport transport;
@@ -220,8 +217,7 @@ final class Subscription {
         }
         List<String> all = transport.endpoints();
         endpoint = all.get((all.indexOf(endpoint) + 1) % all.size());
-        long ceiling = Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS << Math.min(failures++, 10));
-        delayMs = Math.max(atLeastMs, ThreadLocalRandom.current().nextLong(ceiling));
+        delayMs = Math.max(atLeastMs, Transport.backoffMs(failures++));
     }
 
     /** Posts to the current stream. If that fails, the next connection repeats the state. */
@@ -233,7 +229,7 @@ final class Subscription {
                 recovered();
             }
         } catch (ConfmanException e) {
-            drop(BACKOFF_MIN_MS);
+            drop(Transport.BACKOFF_MIN_MS);
             reportOnce(e);
         }
     }

@@ -22,11 +22,14 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 
 /** HTTP requests to the members, with credentials and failover. */
 final class Transport {
+    static final long BACKOFF_MIN_MS = 100;
+    private static final long BACKOFF_MAX_MS = 5000;
     private static final ScheduledThreadPoolExecutor TIMER =
             new ScheduledThreadPoolExecutor(1, task -> daemon("confman-timer", task));
     private static HttpClient sharedHttp;
@@ -164,6 +167,33 @@ final class Transport {
             avoid(endpoint);
         }
         throw last;
+    }
+
+    /** Retries until the timeout while the cluster is unavailable or limits the rate. */
+    Reply postWithRetries(String path, JsonNode body, Identity identity) {
+        long deadline = System.nanoTime() + timeout.toNanos();
+        for (int failures = 0;; failures++) {
+            try {
+                return postToAny(path, body, identity, timeout);
+            } catch (ConfmanException e) {
+                long leftMs = (deadline - System.nanoTime()) / 1_000_000;
+                if (e.kind() != Kind.UNAVAILABLE || leftMs <= 0) {
+                    throw e;
+                }
+                try {
+                    Thread.sleep(Math.min(backoffMs(failures), leftMs));
+                } catch (InterruptedException interrupted) {
+                    Thread.currentThread().interrupt();
+                    throw e;
+                }
+            }
+        }
+    }
+
+    /** Returns a random delay below a limit that doubles with each earlier failure. */
+    static long backoffMs(int failures) {
+        return ThreadLocalRandom.current()
+                .nextLong(Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS << Math.min(failures, 10)));
     }
 
     Reply post(String endpoint, String path, JsonNode body, Identity identity, Duration limit) {

@@ -20,6 +20,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Iterator;
 import java.util.List;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.FutureTask;
@@ -93,6 +94,26 @@ class FailoverTest {
             assertEquals(401, confman.postOfrep("checkout", Json.object()).status());
             Files.writeString(file, "b\n");
             assertEquals(200, confman.postOfrep("checkout", Json.object()).status());
+        } finally {
+            server.stop(0);
+        }
+    }
+
+    @Test
+    void registrationAndDeregistrationAreRetried() throws IOException {
+        Iterator<Integer> statuses = List.of(503, 200, 429, 200, 403).iterator();
+        HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+        server.createContext("/", exchange -> {
+            exchange.getRequestBody().readAllBytes();
+            exchange.sendResponseHeaders(statuses.next(), -1);
+            exchange.close();
+        });
+        server.start();
+        try (Confman confman =
+                new Confman(options().endpoints("127.0.0.1:" + server.getAddress().getPort()))) {
+            confman.register("web", new Instance("127.0.0.1", 80), Duration.ofHours(1)).close();
+            assertEquals(ConfmanException.Kind.DENIED, assertThrows(ConfmanException.class,
+                    () -> confman.register("web", "127.0.0.1", 80)).kind());
         } finally {
             server.stop(0);
         }
