@@ -117,6 +117,9 @@ public final class Confman implements AutoCloseable {
     }
 
     private Service watch(String name) {
+        if (name.isEmpty()) {
+            throw new ConfmanException(Kind.INVALID, "the name of the service is empty");
+        }
         Service service = new Service(name, options, feeds);
         Subscription subscription = new Subscription(transport, options, null, "services",
                 "the service " + name, () -> "topic=services&service=" + Identity.encode(name));

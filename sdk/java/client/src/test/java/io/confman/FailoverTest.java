@@ -119,6 +119,17 @@ class FailoverTest {
         }
     }
 
+    @Test
+    void anEmptyServiceNameIsRefused() throws IOException {
+        HttpServer server = serve(200);
+        try (Confman confman =
+                new Confman(options().endpoints("127.0.0.1:" + server.getAddress().getPort()))) {
+            assertThrows(ConfmanException.class, () -> confman.service(""));
+        } finally {
+            server.stop(0);
+        }
+    }
+
     /** Answers each request with an empty list of instances. */
     private static HttpServer serve(int status) throws IOException {
         HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
