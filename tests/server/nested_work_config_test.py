@@ -32,6 +32,16 @@ class NestedWorkConfigTest(DiscoveryTest):
         conflicts = self.must("GET", f"/v1/drafts/{draft['id']}")["conflicts"]
         self.assertEqual([conflict["key"] for conflict in conflicts], ["f1"])
 
+    def test_a_page_of_drafts_is_full_despite_large_unreadable_drafts(self):
+        ids = [self.must("POST", "/v1/drafts",
+                         {"changes": [{"key": key, "value": "x" * 300_000}]})["id"]
+               for key in "ababba"]
+        self.enable_auth()
+        page = self.call("GET", "/v1/drafts?limit=2", None,
+                         self.add_reader("u", "confman/config/default/a"))[1]
+        self.assertEqual([draft["id"] for draft in page["items"]], [ids[5], ids[2]])
+        self.assertEqual(page["next_before"], ids[2])
+
     def test_a_cycle_is_found_among_large_inherited_values(self):
         self.add_environments()
         self.must("PUT", "/v1/config/a", {"value": "$" * 1_000_000})

@@ -212,6 +212,12 @@ static inline void drive_change(struct drive *d)
     struct rest_call *c = &d->call;
     struct reply reply;
     bool writes;
+    if (c->change->draft && c->change->draft->verb == DRAFT_LIST) {
+        struct draft_listing listing = { 0 };
+        while (!rest_list_drafts_step(c, &listing, d->m.kv, &d->arena, &d->answer))
+            continue;
+        return;
+    }
     rest_prepare_change(c, d->m.kv, &d->arena, &d->answer, &writes);
     if (c->change->large) /* the node takes its time for it */
         http_build_error(ERR_CHANGES, NULL, &d->arena, &d->answer);

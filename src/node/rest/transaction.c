@@ -9,6 +9,7 @@ struct transaction {
     struct call_request request;
     struct request read; /* The initial read, whose rate limits have been applied. */
     struct large_plan *large; /* NULL unless large.c has handled the request */
+    struct draft_listing listing;
 };
 
 struct large_plan *transaction_large_plan(struct call_request *request)
@@ -132,6 +133,18 @@ static void plan(struct call_request *request)
     call_refuse(request, e);
 }
 
+static void list_drafts(struct call_request *request)
+{
+    enum { PAUSE_MS = 1 };
+    struct call *call = request->call;
+    struct transaction *t = request->context;
+    struct http_answer a;
+    if (rest_list_drafts_step(call->rest, &t->listing, call->node->machine.kv, &call->arena, &a))
+        call_answer_http(call, &a);
+    else
+        call_suspend(request, PAUSE_MS);
+}
+
 static void committed(struct call_request *request, const struct reply *reply)
 {
     struct call *call = request->call;
@@ -146,6 +159,7 @@ static void committed(struct call_request *request, const struct reply *reply)
 void transaction_on_rest_reply(struct call *call, const struct reply *reply)
 {
     static const struct call_ops ops = { .run = plan, .committed = committed };
+    static const struct call_ops list_ops = { .run = list_drafts };
     CHECK(call->rest->change);
     if (reply->err != ERR_OK) {
         call_answer_rest(call, reply);
@@ -156,5 +170,7 @@ void transaction_on_rest_reply(struct call *call, const struct reply *reply)
     t->request = (struct call_request){
         .ops = &ops, .context = t, .consistency = CALL_LOCAL, .unmetered = true
     };
+    if (call->rest->change->draft && call->rest->change->draft->verb == DRAFT_LIST)
+        t->request.ops = &list_ops;
     call_submit(call, &t->request);
 }

@@ -176,7 +176,7 @@ void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct are
     c->world = call->world;
     c->consent = &call->consent;
     c->now_ms = call->now_ms;
-    if (c->draft && (c->draft->verb == DRAFT_LIST || c->draft->verb == DRAFT_GET)) {
+    if (c->draft && c->draft->verb == DRAFT_GET) {
         draft_told(call, kv, arena, out);
         return;
     }

@@ -98,7 +98,7 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
 
 enum err draft_call(const struct http_request *http, struct arena *arena, struct rest_call *call,
                     const char **detail) MUST_CHECK;
-/* The answer to a look at a draft, or at the list of them. */
+/* Responds to a request that reads one draft. */
 void draft_told(const struct rest_call *call, const struct kv *kv, struct arena *arena,
                 struct http_answer *out);
 /* The answer to one that was written. */

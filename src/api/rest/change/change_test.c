@@ -119,3 +119,44 @@ TEST(change_files)
     EXPECT(ask(&d, "GET", "/v1/config/y/c", "") == 404);
     EXPECT(drive_close(&d));
 }
+
+/* Denies reading the keys that end with one of the letters in `context`. */
+static enum err deny_by_last_letter(void *context, struct request *r)
+{
+    for (size_t i = 0; i < (r->type == REQUEST_TXN ? r->txn.n_success : 1); i++) {
+        struct span key = r->type == REQUEST_TXN ? r->txn.success[i].range.key : r->range.key;
+        if (strchr(context, key.data[key.len - 1]))
+            return ERR_PERMISSION_DENIED;
+    }
+    return ERR_OK;
+}
+
+TEST(change_lists_drafts_in_steps_and_responds_from_the_last_state)
+{
+    static char body[300100];
+    char denied[] = "bcde";
+    struct config_callbacks reader = { .permits = deny_by_last_letter, .context = denied };
+    struct draft_request request = { .verb = DRAFT_LIST, .limit = 10 };
+    struct rest_call call = { .world = &reader,
+                              .change = &(struct change_set){ .draft = &request } };
+    struct draft_listing listing = { 0 };
+    struct drive d;
+    struct arena arena;
+    drive_open(&d);
+    arena_open(&arena, &d.heap);
+    for (int key = 'a'; key <= 'f'; key++) { /* The IDs are 2 to 7. */
+        (void)snprintf(body, sizeof(body),
+                       "{\"changes\":[{\"key\":\"%c\",\"value\":\"%300000d\"}]}", key, 0);
+        EXPECT(ask(&d, "POST", "/v1/drafts", body) == 201);
+    }
+    for (int step = 0; step < 5; step++)
+        EXPECT(!rest_list_drafts_step(&call, &listing, d.m.kv, &arena, &d.answer));
+    denied[3] = '\0';
+    EXPECT(ask(&d, "PUT", "/v1/drafts/4", "{\"changes\":[{\"key\":\"z\",\"value\":1}]}") == 200);
+    EXPECT(ask(&d, "DELETE", "/v1/drafts/7", "") == 200);
+    EXPECT(rest_list_drafts_step(&call, &listing, d.m.kv, &arena, &d.answer));
+    EXPECT(told(&d, "\"id\":2,") && told(&d, "\"id\":4,") && told(&d, "\"id\":6,"));
+    EXPECT(!told(&d, "\"id\":3,") && !told(&d, "\"id\":5,") && !told(&d, "\"id\":7,"));
+    arena_close(&arena);
+    EXPECT(drive_close(&d));
+}

@@ -148,44 +148,127 @@ static int64_t id_of(struct span key)
     return s.len == 16 && number_read(s, &id) ? id : 0;
 }
 
-static void list(const struct rest_call *call, const struct kv *kv, struct arena *arena,
-                 struct http_answer *out)
+enum {
+    STEP_BYTES = 256 << 10, /* A step ends after parsing this many bytes of hidden drafts. */
+    DENIED_KEY_MAX = 2 * CONFIG_KEY_MAX, /* Only a raw write can store a draft with a longer key. */
+};
+
+/* A draft that a list omits, and the reason, which can be checked again without parsing it. */
+struct hidden_draft {
+    int64_t id, revision;
+    bool malformed;
+    struct span denied_key;
+    struct hidden_draft *next;
+};
+
+/* Loads a draft. Returns false, and fills in `why`, if the caller is not allowed to read it. */
+static bool load_if_readable(const struct rest_call *call, const struct kv *kv, struct draft *d,
+                             struct hidden_draft *why, struct arena *scratch)
+{
+    struct change_set c = *call->change;
+    why->malformed = !draft_find(kv, why->id, scratch, d);
+    if (why->malformed)
+        return false;
+    if (draft_authorize_view(&c, d, scratch) == ERR_OK)
+        return true;
+    c.items = NULL;
+    c.n = c.cap = 0;
+    draft_parse_changes(&c, d, scratch);
+    for (size_t i = 0; i < c.n && !why->denied_key.len; i++)
+        if (c.items[i].key.len <= DENIED_KEY_MAX &&
+            !config_caller_may_read(c.world, c.items[i].key))
+            why->denied_key = c.items[i].key;
+    return false;
+}
+
+static void remember_hidden(struct draft_listing *l, struct hidden_draft why, struct arena *arena)
+{
+    if (!why.malformed && !why.denied_key.len)
+        return;
+    struct hidden_draft *h = ARENA_NEW(arena, struct hidden_draft);
+    *h = why;
+    h->denied_key = arena_copy(arena, why.denied_key);
+    *(l->hidden ? &l->last_hidden->next : &l->hidden) = h;
+    l->last_hidden = h;
+}
+
+/* True if an earlier step's reason to omit the draft still holds. Advances *known to the draft. */
+static bool is_still_hidden(const struct rest_call *call, const struct hidden_draft **known,
+                            int64_t id, int64_t revision)
+{
+    while (*known && (*known)->id > id)
+        *known = (*known)->next;
+    const struct hidden_draft *h = *known;
+    return h && h->id == id && h->revision == revision &&
+           (h->malformed || !config_caller_may_read(call->world, h->denied_key));
+}
+
+/* Writes the drafts among `keys`. Returns true if it has reached the end of the page. */
+static bool write_page(struct jsonw *w, const struct rest_call *call, struct draft_listing *l,
+                       const struct kv *kv, const struct kv_range_result *keys, struct arena *arena)
 {
     const struct draft_request *ask = call->change->draft;
-    struct kv_range r = { .key = keys_prefix(KEYS_DRAFT), .keys_only = true };
-    struct kv_range_result found;
-    size_t bytes = 0;
-    int64_t told = 0, last = 0;
-    r.range_end = ask->before ? draft_key(arena, ask->before, "") : kv_prefix_end(r.key, arena);
-    enum err e = kv_range(kv, &r, arena, &found);
-    CHECK(e == ERR_OK);
-    struct jsonw *w = http_begin_json_response(arena);
-    jsonw_put_array(w, "items");
+    const struct hidden_draft *known = l->final ? l->hidden : NULL;
+    size_t i = keys->n, skipped = 0;
     struct arena scratch;
     arena_open(&scratch, arena->alloc);
-    size_t i = found.n;
-    for (; i > 0 && told < ask->limit && bytes < DRAFT_PAGE_BYTES; i--) {
+    jsonw_put_array(w, "items");
+    for (; i > 0 && l->count < ask->limit && l->bytes < DRAFT_PAGE_BYTES && skipped < STEP_BYTES;
+         i--) {
+        const struct kv_version *v = keys->items[i - 1];
+        struct hidden_draft why = { .id = id_of(kv_key(v)), .revision = v->mod_revision };
         struct draft d;
-        int64_t id = id_of(kv_key(found.items[i - 1]));
-        arena_reset(&scratch); /* those that are passed over may be many, and large */
-        if (!id || !draft_find(kv, id, &scratch, &d) ||
-            draft_authorize_view(call->change, &d, &scratch) != ERR_OK)
+        arena_reset(&scratch);
+        if (!why.id || is_still_hidden(call, &known, why.id, why.revision))
             continue;
-        bytes += d.record->value_size;
-        last = id;
+        l->before = why.id;
+        if (!load_if_readable(call, kv, &d, &why, &scratch)) {
+            if (!l->final) {
+                remember_hidden(l, why, arena);
+                skipped += v->value_size;
+            }
+            continue;
+        }
+        l->bytes += d.record->value_size;
+        l->last = d.id;
         if ((ask->state.len && !span_equal(ask->state, draft_state_name(d.state))) ||
             !draft_matches_environment(&d, ask->environment))
             continue;
         jsonw_object(w);
         head_write(w, call, kv, &d, &scratch);
         jsonw_object_end(w);
-        told++;
+        l->count++;
     }
     arena_close(&scratch);
     jsonw_array_end(w);
-    if (i > 0 && last)
-        jsonw_put_number(w, "next_before", last);
-    http_finish_json_response(w, 200, arena, out);
+    if (i > 0 && l->last)
+        jsonw_put_number(w, "next_before", l->last);
+    return skipped < STEP_BYTES;
+}
+
+/* If the page takes several steps, they only find the hidden drafts, and their output is discarded.
+ * A final step then writes the whole page, so that it comes from one revision. */
+bool rest_list_drafts_step(struct rest_call *call, struct draft_listing *listing,
+                           const struct kv *kv, struct arena *arena, struct http_answer *out)
+{
+    bool from_start = !listing->before;
+    int64_t before = from_start ? call->change->draft->before : listing->before;
+    struct kv_range r = { .key = keys_prefix(KEYS_DRAFT), .keys_only = true };
+    struct kv_range_result keys;
+    struct arena scratch;
+    call->change->world = call->world;
+    call->change->consent = &call->consent;
+    arena_open(&scratch, arena->alloc);
+    r.range_end = before ? draft_key(&scratch, before, "") : kv_prefix_end(r.key, &scratch);
+    enum err e = kv_range(kv, &r, &scratch, &keys);
+    CHECK(e == ERR_OK);
+    struct jsonw *w = http_begin_json_response(&scratch);
+    bool at_end = write_page(w, call, listing, kv, &keys, arena);
+    http_finish_json_response(w, 200, from_start && at_end ? arena : &scratch, out);
+    arena_close(&scratch);
+    if (at_end)
+        *listing = (struct draft_listing){ .final = true, .hidden = listing->hidden };
+    return from_start && at_end;
 }
 
 void draft_told(const struct rest_call *call, const struct kv *kv, struct arena *arena,
@@ -193,9 +276,7 @@ void draft_told(const struct rest_call *call, const struct kv *kv, struct arena 
 {
     struct draft d;
     struct change_outcome o;
-    if (call->change->draft->verb == DRAFT_LIST)
-        list(call, kv, arena, out);
-    else if (draft_find_requested(call->change, kv, arena, &d, &o))
+    if (draft_find_requested(call->change, kv, arena, &d, &o))
         answer(call, kv, 200, arena, out);
     else
         rest_respond_unwritten_change(&o, kv, arena, out);

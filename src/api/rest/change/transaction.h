@@ -10,6 +10,7 @@
  * - *writes is true: call->request is the transaction to propose.
  * - change->large is set: the change must run in steps (node/rest/large.c).
  * - Otherwise *out is the response.
+ * For a list of drafts, call rest_list_drafts_step instead.
  */
 void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct arena *arena,
                          struct http_answer *out, bool *writes);
@@ -23,6 +24,20 @@ enum err rest_parse_import_file(const struct rest_call *call, struct span file, 
 /* Responds to a change that writes nothing: a dry run, a no-op, or a rejected change. */
 void rest_respond_unwritten_change(const struct change_outcome *o, const struct kv *kv,
                                    struct arena *arena, struct http_answer *out);
+
+/* The progress of listing drafts. It must start zeroed. */
+struct draft_listing {
+    int64_t before;      /* the next step begins below this ID; 0 for the start of the page */
+    int64_t count, last; /* the number of listed drafts, and the ID of the last readable one */
+    size_t bytes;        /* the size of the readable drafts */
+    bool final;          /* true if the next step builds the response, whatever it has to parse */
+    struct hidden_draft *hidden, *last_hidden; /* in descending order of ID */
+};
+/* Lists drafts, and returns true if *out is the response. Returns false after parsing many drafts
+ * that the caller cannot read; call it again, with the same arena, once other requests have run.
+ * The response reflects the drafts and permissions at the time of the last step. */
+bool rest_list_drafts_step(struct rest_call *call, struct draft_listing *listing,
+                           const struct kv *kv, struct arena *arena, struct http_answer *out);
 
 struct batch_request {
     enum { BATCHES_LIST, BATCHES_GET, BATCHES_RESUME } verb;
