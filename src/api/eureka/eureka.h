@@ -206,11 +206,24 @@ bool eureka_vip_list_contains(struct span list, struct span vip);
 bool eureka_instance_might_have_vip(const struct catalog_instance *i, struct span vip);
 /* True if the instance cannot have `vip`, in any letter case. Does not read the record's text. */
 bool eureka_index_rules_out_vip(const struct catalog_instance *i, struct span vip);
-/* True if the instance has `vip` as a plain or secure VIP address, ignoring case.
- * eureka_service_has_vip is true if any instance of the service has it. */
+/* True if the instance has `vip` as a plain or secure VIP address, ignoring case. */
 bool eureka_instance_has_vip(const struct catalog_instance *i, struct span vip,
                              struct arena *arena);
-bool eureka_service_has_vip(const struct catalog_service *s, struct span vip, struct alloc *alloc);
+
+/* VIP addresses to search for together. Bit k of a mask stands for names[k]. Must start zeroed. */
+enum { EUREKA_VIP_SET_MAX = 2 * EUREKA_VIPS_MAX };
+struct eureka_vip_set {
+    struct span names[EUREKA_VIP_SET_MAX], lower_case[EUREKA_VIP_SET_MAX];
+    size_t n;
+    uint64_t by_hash[256]; /* masks, by the low byte of the hash of the lower-case name */
+};
+void eureka_vip_set_add(struct eureka_vip_set *set, struct span vip, struct arena *arena);
+/* Returns the mask of the addresses that the service's instances have, reading each instance at
+ * most once. For each of these addresses, sets oldest[k] to the lowest mod revision of an instance
+ * that has it. `s` may be NULL. */
+uint64_t eureka_find_vips_of_service(const struct catalog_service *s,
+                                     const struct eureka_vip_set *set, struct alloc *alloc,
+                                     int64_t oldest[EUREKA_VIP_SET_MAX]);
 
 /* Writes the response to a read. Returns false if the requested application or instance does not
  * exist. */

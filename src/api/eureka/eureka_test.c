@@ -306,3 +306,29 @@ TEST(eureka_delta_reports_host_changes_and_hidden_services)
     kv_close(kv);
     EXPECT(teardown(&w));
 }
+
+TEST(eureka_search_for_many_vips_agrees_with_single_searches)
+{
+    struct fixture w;
+    struct eureka_vip_set set = { .n = 0 };
+    int64_t oldest[EUREKA_VIP_SET_MAX];
+    setup(&w);
+    struct kv *kv = kv_open(&w.heap);
+    struct catalog *c = catalog_open(&w.heap);
+    fill_catalog(&w, kv, c);
+    const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), SPAN("a1"));
+    const struct catalog_instance *first = s->instances.items[0];
+    uint64_t expected = 0;
+    for (int k = 0; k < EUREKA_VIP_SET_MAX; k++) {
+        static const char *const names[] = { "absent", "A0", "h5", "v" };
+        struct span vip = span_text(names[k % 4]);
+        eureka_vip_set_add(&set, vip, &w.arena);
+        expected |= (uint64_t)eureka_instance_has_vip(first, vip, &w.arena) << k;
+        EXPECT(eureka_find_vips_of_service(s, &set, &w.heap, oldest) == expected);
+        EXPECT(k % 2 == 0 || oldest[k] == first->record->mod_revision);
+    }
+    EXPECT(expected == UINT64_C(0xaaaaaaaaaaaaaaaa));
+    catalog_close(c);
+    kv_close(kv);
+    EXPECT(teardown(&w));
+}

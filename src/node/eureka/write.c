@@ -122,24 +122,6 @@ static void explain_foreign_vip(struct eureka_query *q, struct span vip)
                           SPAN_ARG(vip));
 }
 
-/* Returns the lowest mod revision among the instances of `s` that use the Eureka VIP address `vip`,
- * or INT64_MAX if none does. */
-static int64_t claim_revision(const struct catalog_service *s, struct span vip, struct alloc *alloc)
-{
-    int64_t oldest = INT64_MAX;
-    struct arena scratch;
-    arena_open(&scratch, alloc);
-    for (uint32_t k = 0; s && k < s->instances.n; k++) {
-        const struct catalog_instance *i = s->instances.items[k];
-        if (!eureka_index_rules_out_vip(i, vip) && i->record->mod_revision < oldest &&
-            eureka_instance_has_vip(i, vip, &scratch))
-            oldest = i->record->mod_revision;
-        arena_reset(&scratch);
-    }
-    arena_close(&scratch);
-    return oldest;
-}
-
 /* True if this registration lost a race for a VIP address (a Eureka virtual host name) to another
  * service. Sets q->why in that case. Services that the caller may register are ignored. A
  * transaction compare cannot detect the race, because a VIP address has no key in the store. */
@@ -147,18 +129,28 @@ static bool lost_claim(struct eureka_query *q)
 {
     struct node *n = q->owner->node;
     const struct catalog *c = registry_get_catalog_if_ready(n);
-    for (struct span rest = q->claimed, vip; c && eureka_next_vip(&rest, &vip);) {
-        const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
-        int64_t own = claim_revision(s, vip, &n->alloc);
-        struct catalog_iterator walk;
-        catalog_iterate_services(c, SPAN(CATALOG_NS), &walk);
-        while ((s = catalog_next_service(&walk)) != NULL)
-            if (claim_revision(s, vip, &n->alloc) < own && !may_register(q, s->key)) {
-                explain_foreign_vip(q, vip);
-                return true;
-            }
+    struct eureka_vip_set set = { .n = 0 };
+    for (struct span rest = q->claimed, vip; eureka_next_vip(&rest, &vip);)
+        eureka_vip_set_add(&set, vip, &n->turn);
+    if (!c || !set.n)
+        return false;
+    int64_t own_since[EUREKA_VIP_SET_MAX], since[EUREKA_VIP_SET_MAX];
+    const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
+    uint64_t own = eureka_find_vips_of_service(s, &set, &n->alloc, own_since);
+    size_t first_lost = set.n;
+    struct catalog_iterator walk;
+    catalog_iterate_services(c, SPAN(CATALOG_NS), &walk);
+    while (first_lost && (s = catalog_next_service(&walk)) != NULL) {
+        uint64_t used = eureka_find_vips_of_service(s, &set, &n->alloc, since);
+        if (!used || may_register(q, s->key))
+            continue;
+        for (size_t k = 0; k < first_lost; k++)
+            if ((used >> k & 1) && (!(own >> k & 1) || since[k] < own_since[k]))
+                first_lost = k;
     }
-    return false;
+    if (first_lost < set.n)
+        explain_foreign_vip(q, set.names[first_lost]);
+    return first_lost < set.n;
 }
 
 static void on_claim_withdrawn(struct call *call, enum err e)
@@ -229,68 +221,86 @@ static bool owns_vip(struct node *n, const struct catalog_service *s, struct spa
     return owns;
 }
 
-static bool has_foreign_owner(struct eureka_query *q, struct span vip)
-{
-    struct node *n = q->owner->node;
-    struct span escaped = catalog_escape_name(vip, &n->turn);
-    const struct catalog_service *s;
-    struct catalog_iterator walk;
-    struct arena scratch;
-    bool found = false;
-    arena_open(&scratch, &n->alloc);
-    catalog_iterate_services(registry_get_catalog_if_ready(n), SPAN(CATALOG_NS), &walk);
-    while (!found && (s = catalog_next_service(&walk)) != NULL)
-        found = owns_vip(n, s, vip, escaped, &scratch) && !may_register(q, s->key);
-    arena_close(&scratch);
-    return found;
-}
-
-/* True if `vip` is taken by a service that the caller may not register. A VIP address is a name
- * under which Eureka clients look up instances. It is taken if a service has it as its name or as a
- * VIP address. If `vip` is free, it is added to q->claimed.
+/* Returns the index of the first address in `set` that is taken, or set->n. An address is taken if
+ * a service that the caller may not register has it as a VIP address. If the caller's service
+ * already uses it too, the other service must also have a rightful claim (see owns_vip).
  *
- * If the caller's service already uses `vip`, another service counts in only two cases:
- * - That service is named `vip`.
- * - It uses `vip`, and was registered by a user who may register a service of that name. */
-static bool is_foreign_vip(struct eureka_query *q, struct span vip)
+ * Sets q->claimed to the addresses that are new to the caller's service. */
+static size_t find_taken_vip(struct eureka_query *q, const struct eureka_vip_set *set)
 {
     struct node *n = q->owner->node;
     const struct catalog *c = registry_get_catalog_if_ready(n);
-    if (!vip.len || may_register(q, catalog_escape_name(vip, &n->turn)))
-        return false;
-    const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), vip);
-    if (s && s->instances.n)
-        return true;
-    s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
-    if (s && eureka_service_has_vip(s, vip, &n->alloc))
-        return has_foreign_owner(q, vip);
+    const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
+    int64_t since[EUREKA_VIP_SET_MAX];
+    struct span escaped[EUREKA_VIP_SET_MAX];
+    uint64_t own = eureka_find_vips_of_service(s, set, &n->alloc, since);
+    size_t first = set->n;
     struct catalog_iterator walk;
+    struct arena scratch;
+    q->claimed = SPAN_NONE;
+    for (size_t k = 0; k < set->n; k++) {
+        escaped[k] = catalog_escape_name(set->names[k], &n->turn);
+        if (!(own >> k & 1))
+            q->claimed = ARENA_JOIN(&q->owner->arena, q->claimed, set->names[k], SPAN(","));
+    }
+    arena_open(&scratch, &n->alloc);
     catalog_iterate_services(c, SPAN(CATALOG_NS), &walk);
-    while ((s = catalog_next_service(&walk)) != NULL)
-        if (eureka_service_has_vip(s, vip, &n->alloc) && !may_register(q, s->key))
-            return true;
-    q->claimed = ARENA_JOIN(&q->owner->arena, q->claimed, vip, SPAN(","));
-    return false;
+    while (first && (s = catalog_next_service(&walk)) != NULL) {
+        uint64_t used = eureka_find_vips_of_service(s, set, &n->alloc, since);
+        if (!used || may_register(q, s->key))
+            continue;
+        for (size_t k = 0; k < first; k++)
+            if ((used >> k & 1) &&
+                (!(own >> k & 1) || owns_vip(n, s, set->names[k], escaped[k], &scratch)))
+                first = k;
+    }
+    arena_close(&scratch);
+    return first;
 }
 
-/* Checks that the caller may use each Eureka VIP address in `list`. If not, responds with an error
- * and returns false. */
-static bool authorize_vips(struct eureka_query *q, struct span list)
+/* Adds the addresses in `list` to `set`, except those that the caller may register as a service.
+ * Returns false at the first address that exceeds the limit or is the name of another service. In
+ * the latter case, sets *taken to it. */
+static bool collect_vips(struct eureka_query *q, struct span list, struct eureka_vip_set *set,
+                         struct span *taken)
 {
+    struct node *n = q->owner->node;
     size_t count = 0;
     for (struct span vip; q->request.auth_enabled && eureka_next_vip(&list, &vip);) {
-        if (++count > EUREKA_VIPS_MAX) {
-            eureka_refuse(q, ERR_BAD_REQUEST,
-                          "vipAddress and secureVipAddress list at most 32 addresses each");
+        if (++count > EUREKA_VIPS_MAX)
+            return false;
+        if (!vip.len || may_register(q, catalog_escape_name(vip, &n->turn)))
+            continue;
+        const struct catalog_service *s =
+            catalog_find_service(registry_get_catalog_if_ready(n), SPAN(CATALOG_NS), vip);
+        if (s && s->instances.n) {
+            *taken = vip;
             return false;
         }
-        if (is_foreign_vip(q, vip)) {
-            explain_foreign_vip(q, vip);
-            call_refuse(&q->request, ERR_PERMISSION_DENIED);
-            return false;
-        }
+        eureka_vip_set_add(set, vip, &n->turn);
     }
     return true;
+}
+
+/* Checks that the caller may use the registration's VIP addresses, the names under which Eureka
+ * clients look up instances. If not, responds with the first error and returns false. */
+static bool authorize_vips(struct eureka_query *q, const struct eureka_info *info)
+{
+    struct eureka_vip_set set = { .n = 0 };
+    struct span taken = SPAN_NONE;
+    bool complete = collect_vips(q, info->texts[EUREKA_VIP_NAME], &set, &taken) &&
+                    collect_vips(q, info->texts[EUREKA_SVIP_NAME], &set, &taken);
+    size_t first = set.n ? find_taken_vip(q, &set) : 0;
+    if (first < set.n)
+        taken = set.names[first];
+    if (taken.len) {
+        explain_foreign_vip(q, taken);
+        call_refuse(&q->request, ERR_PERMISSION_DENIED);
+    } else if (!complete) {
+        eureka_refuse(q, ERR_BAD_REQUEST,
+                      "vipAddress and secureVipAddress list at most 32 addresses each");
+    }
+    return complete && !taken.len;
 }
 
 /* Returns the host of the instance's `previous` registration, if the instance is moving from
@@ -346,8 +356,7 @@ static void begin_register(struct eureka_query *q)
 {
     const struct eureka_info *info = &q->call.info;
     q->call.id = eureka_instance_id(info);
-    if (!authorize_vips(q, info->texts[EUREKA_VIP_NAME]) ||
-        !authorize_vips(q, info->texts[EUREKA_SVIP_NAME]))
+    if (!authorize_vips(q, info))
         return;
     enum err e = build_record(q, info);
     if (e == ERR_OK)
