@@ -59,15 +59,32 @@ json_t *vault_parse_to_json_with_cache(struct vault_work *w, json_t *cache, stru
     return vault_autorelease(w, value);
 }
 
+/* Empties the caches, except for as many of the current pass's policies as fit. A token whose
+ * policies exceed the cache then parses only the excess on its next request. */
+static void trim_caches(struct vault_state *s)
+{
+    const char *text;
+    size_t len;
+    json_t *rules;
+    void *next;
+    json_object_clear(s->records);
+    s->cached_bytes = 0;
+    json_object_keylen_foreach_safe(s->policies, next, text, len, rules)
+    {
+        bool in_use = rules->refcount > 1; /* The pass's pool holds the other references. */
+        if (in_use && s->cached_bytes + len <= VAULT_CACHE_BYTES_MAX)
+            s->cached_bytes += len;
+        else
+            json_object_deln(s->policies, text, len);
+    }
+}
+
 void vault_release_json(struct vault_work *w)
 {
     struct vault_state *s = w->node->state.vault;
+    if (s->cached_bytes > VAULT_CACHE_BYTES_MAX)
+        trim_caches(s);
     json_decref(w->pool);
-    if (s->cached_bytes > VAULT_CACHE_BYTES_MAX) {
-        json_object_clear(s->records);
-        json_object_clear(s->policies);
-        s->cached_bytes = 0;
-    }
 }
 
 json_t *vault_read_record(struct vault_work *w, const char *key)

@@ -219,7 +219,7 @@ json_t *vault_copy_json(struct vault_work *w,
 json_t *vault_parse_json(struct vault_work *w, struct span text); /* NULL if text is not JSON */
 json_t *vault_parse_to_json_with_cache(struct vault_work *w, json_t *cache, struct span text,
                                        json_t *(*read)(struct span text, char *why));
-/* Releases the JSON values of a pass, and empties the parse caches if they are full. Emptying them
+/* Releases the JSON values of a pass, and trims the parse caches if they are full. Trimming them
  * during the pass would make it parse and hold the same policies many times. */
 void vault_release_json(struct vault_work *w);
 struct span vault_encode_json(struct vault_work *w, json_t *value);
