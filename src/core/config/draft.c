@@ -255,7 +255,7 @@ static void put_state(struct change_set *c, const struct draft *d, enum draft_st
 }
 
 static void put_event(struct change_set *c, const struct draft *d, const struct kv *kv,
-                      const char *type, struct span dependencies, struct arena *arena)
+                      const char *type, bool with_scope, struct arena *arena)
 {
     struct span key = event_key(arena, d->id, next_number(c, kv, d->id, arena));
     struct buf b;
@@ -266,11 +266,8 @@ static void put_event(struct change_set *c, const struct draft *d, const struct 
     jsonw_put_string(&w, "type", type);
     jsonw_put_number(&w, "edit", kv_version(d->record));
     jsonw_put_text(&w, "text", c->draft->text);
-    jsonw_put_text_if_set(&w, "dependencies", dependencies);
-    if (dependencies.len) {
-        jsonw_name(&w, "reached");
-        draft_write_affected_environments_json(&w, c, kv, arena);
-    }
+    if (with_scope && !draft_write_approval_scope_json(&w, c, kv, arena))
+        change_set_add_error(c, ERR_REFERENCE_LIMIT, SPAN_NONE, IMPACT_OVER_MESSAGE);
     jsonw_object_end(&w);
     add_compare(c, key, NULL);
     add_put(c, key, &b, arena);
@@ -702,14 +699,9 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
         check_share_of_events(c, d, kv, arena);
     else
         require_reviewer(c, kv, arena);
-    struct span dependencies = SPAN_NONE;
-    if (good && !c->n_faults && c->world->approval_digests) {
-        dependencies = draft_hash_new_dependencies(c, kv, arena);
-        if (!dependencies.len)
-            add_error(c, ERR_REFERENCE_LIMIT, IMPACT_OVER_MESSAGE);
-    }
+    bool with_scope = good && !c->n_faults && c->world->approval_digests;
     require_draft_unchanged(c, d, arena);
-    put_event(c, d, kv, good ? "approve" : "reject", dependencies, arena);
+    put_event(c, d, kv, good ? "approve" : "reject", with_scope, arena);
     c->n = 0;
     if (!good)
         put_state(c, d, DRAFT_REJECTED, 0, SPAN_NONE, arena);
@@ -822,7 +814,7 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
         draft_load_events(kv, d, arena);
         events = d->n_events;
         require_draft_unchanged(c, d, arena);
-        put_event(c, d, kv, "comment", SPAN_NONE, arena);
+        put_event(c, d, kv, "comment", false, arena);
         break;
     case DRAFT_APPROVE:
     case DRAFT_REJECT:

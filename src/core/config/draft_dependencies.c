@@ -307,31 +307,6 @@ static struct change_set effective_changes(const struct change_set *c, const str
     return changed;
 }
 
-struct span draft_hash_new_dependencies(const struct change_set *c, const struct kv *kv,
-                                        struct arena *arena)
-{
-    struct arena kept;
-    struct closure sides[2];
-    arena_open(&kept, arena->alloc);
-    struct change_set changed = effective_changes(c, kv, &kept);
-    if (!config_count_schemas_or_guards(kv, KEYS_GUARD, &kept))
-        changed.n = 0;
-    struct impact *m = impact_compute_for_change_set(&changed, kv, &kept);
-    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
-        sides[side] = (struct closure){ .impact = m, .side = side };
-        build_closure(&sides[side]);
-    }
-    struct span text = SPAN_NONE;
-    if (!m->over)
-        text = arena_format_span(
-            arena, "%016llx",
-            (unsigned long long)digest_of_new(&sides[IMPACT_BEFORE], &sides[IMPACT_AFTER]));
-    map_close(&sides[IMPACT_BEFORE].by_name);
-    map_close(&sides[IMPACT_AFTER].by_name);
-    arena_close(&kept);
-    return text;
-}
-
 /* A draft's approval lists the values that the draft affects, up to this many. If there are more,
  * it stores only one digest of all the values that need approvals. Any change to that set of values
  * then makes the approval outdated. */
@@ -358,39 +333,28 @@ static struct span format_id(uint64_t id, struct arena *arena)
 
 /* Adds to `out` the configs and flags whose changes need approvals, and everything that they will
  * depend on once the draft is published. */
-static void index_guarded(struct impact *m, struct map *out)
+static void index_guarded(const struct closure *after, struct map *out)
 {
-    struct closure after = { .impact = m, .side = IMPACT_AFTER };
-    build_closure(&after);
-    for (struct dependency *d = after.first; d; d = d->next) {
+    for (struct dependency *d = after->first; d; d = d->next) {
         map_set(out, value_id(d->kind, d->environment, d->name), d);
         map_set(out, value_id(d->reader->kind, d->reader->environment->name, d->reader->name), d);
     }
-    map_close(&after.by_name);
 }
 
 /* Returns the configs and flags that the changes affect, directly or indirectly, and their
- * environments. With `guarded_only`, it returns only those for which a guard requires approvals,
- * and those that they depend on. */
-static struct reached find_reached(const struct change_set *c, const struct kv *kv,
-                                   bool guarded_only, struct arena *arena)
+ * environments. If `guarded` is not NULL, it returns only those in that map. */
+static struct reached find_reached(const struct impact *m, const struct map *guarded,
+                                   struct arena *arena)
 {
-    struct arena kept;
-    struct map found, guarded;
-    arena_open(&kept, arena->alloc);
+    struct map found;
     map_open(&found, arena->alloc);
-    map_open(&guarded, arena->alloc);
-    struct change_set changed = effective_changes(c, kv, &kept);
-    struct impact *m = impact_compute_for_change_set(&changed, kv, &kept);
-    if (guarded_only)
-        index_guarded(m, &guarded);
     struct reached out = { .names = ARENA_ARRAY(arena, struct span, m->n + 1),
                            .values = ARENA_ARRAY(arena, uint64_t, m->n + 1),
                            .places = ARENA_ARRAY(arena, uint64_t, m->n + 1),
                            .over = m->over };
     for (const struct impact_value *v = m->values; v; v = v->next) {
         uint64_t id = value_id(v->kind, v->environment->name, v->name);
-        if (!(v->change || v->direct) || (guarded_only && !map_get(&guarded, id)))
+        if (!(v->change || v->direct) || (guarded && !map_get(guarded, id)))
             continue;
         out.values[out.n_values] = id;
         out.digest += id;
@@ -401,6 +365,42 @@ static struct reached find_reached(const struct change_set *c, const struct kv *
         map_set(&found, id, v->environment);
     }
     map_close(&found);
+    return out;
+}
+
+/* What an approval stores about a draft, and is later compared with. */
+struct approval_scope {
+    struct span digest; /* of the new dependencies; empty if a limit was exceeded */
+    struct reached all;
+    struct reached guarded; /* the values that need approvals, and those that they depend on */
+};
+
+/* Without guards, nothing has dependencies to protect, so the changes are analyzed only if
+ * `needs_all` is set. */
+static struct approval_scope find_scope(const struct change_set *c, const struct kv *kv,
+                                        bool needs_all, struct arena *arena)
+{
+    struct arena kept;
+    struct closure sides[2];
+    struct map guarded;
+    arena_open(&kept, arena->alloc);
+    map_open(&guarded, arena->alloc);
+    struct change_set changed = effective_changes(c, kv, &kept);
+    bool has_guards = config_count_schemas_or_guards(kv, KEYS_GUARD, &kept) > 0;
+    if (!has_guards && !needs_all)
+        changed.n = 0;
+    struct impact *m = impact_compute_for_change_set(&changed, kv, &kept);
+    struct approval_scope out = { .all = find_reached(m, NULL, arena) };
+    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
+        sides[side] = (struct closure){ .impact = m, .side = side };
+        build_closure(&sides[side]);
+    }
+    if (!m->over || !has_guards)
+        out.digest = format_id(digest_of_new(&sides[IMPACT_BEFORE], &sides[IMPACT_AFTER]), arena);
+    index_guarded(&sides[IMPACT_AFTER], &guarded);
+    out.guarded = find_reached(m, &guarded, arena);
+    map_close(&sides[IMPACT_BEFORE].by_name);
+    map_close(&sides[IMPACT_AFTER].by_name);
     map_close(&guarded);
     arena_close(&kept);
     return out;
@@ -424,12 +424,15 @@ static void write_groups(struct jsonw *w, const struct reached *guarded, struct 
     jsonw_array_end(w);
 }
 
-void draft_write_affected_environments_json(struct jsonw *w, const struct change_set *c,
-                                            const struct kv *kv, struct arena *arena)
+bool draft_write_approval_scope_json(struct jsonw *w, const struct change_set *c,
+                                     const struct kv *kv, struct arena *arena)
 {
-    struct reached all = find_reached(c, kv, false, arena);
-    struct reached guarded = find_reached(c, kv, true, arena);
-    jsonw_array(w);
+    struct approval_scope scope = find_scope(c, kv, true, arena);
+    struct reached all = scope.all, guarded = scope.guarded;
+    if (!scope.digest.len)
+        return false;
+    jsonw_put_text(w, "dependencies", scope.digest);
+    jsonw_put_array(w, "reached");
     for (size_t i = 0; i < all.n; i++)
         jsonw_text(w, all.names[i]);
     /* Append the affected values as an object. Older releases expect only environment names in this
@@ -446,6 +449,7 @@ void draft_write_affected_environments_json(struct jsonw *w, const struct change
     }
     jsonw_object_end(w);
     jsonw_array_end(w);
+    return true;
 }
 
 bool draft_json_array_contains(const struct jdoc *list, struct span name)
@@ -520,23 +524,18 @@ static bool approval_is_split(const struct jdoc *reached, const struct reached *
 bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *kv,
                                    const struct draft *d, struct arena *arena)
 {
-    struct span digest = SPAN_NONE;
-    struct reached guarded = { 0 }, all = { 0 };
+    struct approval_scope now = { 0 };
     bool computed = false, any = false;
     for (size_t i = 0; i < d->n_events; i++) {
         struct draft_event *v = &d->events[i];
         if (!v->dependencies.len || v->edit != kv_version(d->record) || d->state == DRAFT_PUBLISHED)
             continue;
         if (!computed)
-            digest = draft_hash_new_dependencies(c, kv, arena);
-        if (!computed && config_count_schemas_or_guards(kv, KEYS_GUARD, arena))
-            guarded = find_reached(c, kv, true, arena);
-        if (!computed && guarded.n_values)
-            all = find_reached(c, kv, false, arena);
+            now = find_scope(c, kv, false, arena);
         computed = true;
-        v->outdated = !span_equal(v->dependencies, digest) ||
-                      (v->reached && !approval_covers(v->reached, &guarded, arena)) ||
-                      approval_is_split(v->reached, &all, arena);
+        v->outdated = !span_equal(v->dependencies, now.digest) ||
+                      (v->reached && !approval_covers(v->reached, &now.guarded, arena)) ||
+                      (now.guarded.n_values && approval_is_split(v->reached, &now.all, arena));
         any = any || v->outdated;
     }
     return any;

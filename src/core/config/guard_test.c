@@ -1,5 +1,6 @@
 /* Tests the parsing of guards and how several guards of one config combine. */
 #include "base/check.h"
+#include "base/format.h"
 #include "base/test.h"
 #include "core/config/impact.h"
 
@@ -82,4 +83,45 @@ TEST(guard_numbers_have_bounds)
         }
     arena_close(&arena);
     EXPECT(heap.used == 0);
+}
+
+struct counting_alloc {
+    struct alloc alloc, heap; /* `alloc` must be first */
+    size_t total_bytes;
+};
+
+static void *count_resize(struct alloc *self, void *ptr, size_t size_old, size_t size_new)
+{
+    struct counting_alloc *c = (struct counting_alloc *)self;
+    c->total_bytes += size_new;
+    return c->heap.resize(&c->heap, ptr, size_old, size_new);
+}
+
+TEST(guard_approval_is_checked_with_one_impact_analysis)
+{
+    static const struct config_callbacks world;
+    struct counting_alloc counter = { .alloc.resize = count_resize };
+    struct change_set c = { .world = &world };
+    struct arena arena;
+    alloc_heap(&counter.heap);
+    arena_open(&arena, &counter.alloc);
+    struct kv *kv = kv_open(&counter.alloc);
+    put(kv, &arena, "k0000", "{\"approvals\":1}");
+    for (int i = 0; i < 2000; i++) {
+        struct span key =
+            config_build_store_key(&arena, SPAN("e"), arena_format_span(&arena, "k%04d", i));
+        *change_set_add_item(&c, &arena) = (struct change){ .key = key, .value = SPAN("1") };
+    }
+    /* Only the version of the draft's record is read, so any key can stand in for it. */
+    struct span record = config_build_schema_or_guard_key(KEYS_GUARD, SPAN("k0000"), &arena);
+    struct draft_event approval = { .edit = 1, .dependencies = SPAN("0000000000000000") };
+    struct draft d = { .record = kv_get(kv, record, 0), .events = &approval, .n_events = 1 };
+    counter.total_bytes = 0;
+    EXPECT(impact_compute_for_change_set(&c, kv, &arena)->n == c.n);
+    size_t one_analysis = counter.total_bytes;
+    counter.total_bytes = 0;
+    EXPECT(!draft_mark_outdated_approvals(&c, kv, &d, &arena));
+    EXPECT(counter.total_bytes < 3 * one_analysis);
+    kv_close(kv);
+    arena_close(&arena);
 }

@@ -341,16 +341,15 @@ const char *draft_explain_missing_admin_permission(const struct change_set *c,
 
 /* ---- draft_dependencies.c ---- */
 
-/* Returns a hash of the values that guarded configs and flags would start to depend on after the
- * changes, for example the target of a new reference. An approval stores this hash, and is valid
- * only while the hash stays the same. Returns an empty span if a limit was exceeded. */
-struct span draft_hash_new_dependencies(const struct change_set *c, const struct kv *kv,
-                                        struct arena *arena);
-/* Writes a JSON array of the environments that the changes affect, to be stored with an approval.
- * The last item is an object that identifies the affected values. If a limit is exceeded, the array
- * is incomplete. That is safe: at worst the approval is later treated as outdated. */
-void draft_write_affected_environments_json(struct jsonw *w, const struct change_set *c,
-                                            const struct kv *kv, struct arena *arena);
+/* Writes two JSON fields of an approval, or returns false if a limit was exceeded:
+ * - "dependencies" is a hash of the values that guarded configs and flags would start to depend on
+ *   after the changes, for example the target of a new reference. The approval is valid only while
+ *   the hash stays the same.
+ * - "reached" is an array of the environments that the changes affect. The last item is an object
+ *   that identifies the affected values. Without guards, exceeding a limit only leaves the array
+ *   incomplete. That is safe: at worst the approval is later treated as outdated. */
+bool draft_write_approval_scope_json(struct jsonw *w, const struct change_set *c,
+                                     const struct kv *kv, struct arena *arena);
 /* True if the stored JSON value is an array that contains the name. `list` may be NULL. */
 bool draft_json_array_contains(const struct jdoc *list, struct span name);
 /* Marks the loaded approvals that are outdated, and returns true if there are any. An approval is
