@@ -31,6 +31,12 @@ class TokenTest(Shared):
         self.assertEqual(a.json["code"], "auth_token")
         self.assertGreater(self.metric("confman_oidc_refused_total"), before)
 
+    def test_a_stream_with_an_expired_token_is_counted_once(self):
+        before = self.metric("confman_oidc_refused_total")
+        curl(self.node.url + "/v3/maintenance/snapshot", "-H",
+             "authorization: Bearer " + self.issuer.token(sub="late", exp=1), body=b"{}")
+        self.assertEqual(self.metric("confman_oidc_refused_total"), before + 1)
+
     def test_every_door(self):
         token = self.issuer.token(sub="doors", groups=["g-dev", "else"])
         me = self.ask("GET", "me", token=token).json

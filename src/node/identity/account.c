@@ -112,7 +112,8 @@ enum err account_authenticate(struct call *call, struct span token)
     int64_t wall_ms = loop_wall_ms(n->loop);
     const struct account_key *key = key_of(n, token, &a, &name);
     if (!key || !fits_listener(call, name, key)) {
-        n->metrics.accounts_refused++;
+        n->metrics.accounts_refused += !call->caller.key_refusal_counted;
+        call->caller.key_refusal_counted = true;
         return ERR_AUTH_TOKEN;
     }
     if (awaits_roles(n, name, key))

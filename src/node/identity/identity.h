@@ -146,6 +146,8 @@ struct caller {
     bool by_login;
     bool ticket;   /* authenticated by a signed URL parameter (ticket.h) */
     bool informed; /* the issuer's userinfo endpoint has been queried */
+    /* A credential may be checked several times, but each metric counts it once per call. */
+    bool token_refusal_counted, key_refusal_counted, oidc_refusal_counted;
     bool long_lived; /* The call is a stream or a waiting request (call_expect_wait). */
     /* The credential's expiry as of its last recheck, in Unix milliseconds. It is 0 before the
      * first recheck. */

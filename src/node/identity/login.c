@@ -643,7 +643,8 @@ enum err login_set_request_author(struct call *call, struct request *r)
         c->err = ERR_AUTH_TOKEN;
     /* As in etcd, an invalid credential fails only requests that need permissions. */
     if (c->err != ERR_OK && r->type != REQUEST_AUTHENTICATE && r->type != REQUEST_HEALTH) {
-        n->metrics.tokens_refused++;
+        n->metrics.tokens_refused += !c->token_refusal_counted;
+        c->token_refusal_counted = true;
         return c->err;
     }
     if (!c->who && c->err == ERR_OK)

@@ -17,6 +17,10 @@ bool oidc_token_looks_like_jwt(const struct node *n, struct span token)
  * tokens. */
 void oidc_refused(struct node *n, struct call *call, enum oidc_fault f, const char *why)
 {
+    if (call && call->caller.oidc_refusal_counted)
+        return;
+    if (call)
+        call->caller.oidc_refusal_counted = true;
     struct oidc *o = call ? oidc_get_caller_issuer(call) : n->state.identity->oidc;
     int64_t now = loop_now_ms(n->loop);
     if (!o->told_ms || now - o->told_ms >= REFUSALS_MS) {
