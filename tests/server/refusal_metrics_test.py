@@ -3,8 +3,8 @@ import contextlib
 import unittest
 
 from lib.node import Node, confman_only
-from lib.protocols import add_listeners
-from lib.route_client import Client
+from lib.protocols import Exchange, add_listeners, b64
+from lib.route_client import SECONDS, Client
 from lib.seal import make_key
 
 
@@ -48,3 +48,8 @@ class RefusalMetrics(unittest.TestCase):
         for path in ("/ofrep/v1/evaluate/flags", "/v3/maintenance/snapshot"):
             with self.counts(tokens_refused=1, service_keys_refused=1):
                 self.client.http("wrong", "POST", path, {}).read()
+
+    def test_a_wrong_password(self):
+        with self.counts(requests_denied=1, logins_failed=1):
+            Exchange(self.client.ports["rest"], "GET", "/v1/keys/a", None,
+                     dict(Authorization="Basic " + b64("ann:no")), SECONDS).read()

@@ -431,7 +431,8 @@ void call_count_refusal(struct call *call, enum err e)
     call->refusal_counted = true;
     m->requests_refused++;
     m->requests_denied += e == ERR_PERMISSION_DENIED || e == ERR_USER_EMPTY ||
-                          e == ERR_AUTH_TOKEN || e == ERR_AUTH_OLD_REVISION || e == ERR_MESH_PROOF;
+                          e == ERR_AUTH_TOKEN || e == ERR_AUTH_FAILED ||
+                          e == ERR_AUTH_OLD_REVISION || e == ERR_MESH_PROOF;
     m->auth_full += e == ERR_AUTH_LIMIT;
 }
 
