@@ -53,3 +53,29 @@ class RefusalMetrics(unittest.TestCase):
         with self.counts(requests_denied=1, logins_failed=1):
             Exchange(self.client.ports["rest"], "GET", "/v1/keys/a", None,
                      dict(Authorization="Basic " + b64("ann:no")), SECONDS).read()
+
+    def test_rejected_vault_logins(self):
+        for kind in ("jwt", "kubernetes"):
+            self.client.root("POST", "/v1/sys/auth/" + kind, dict(type=kind), "vault")
+        self.client.root("POST", "/v1/auth/kubernetes/config", dict(
+            kubernetes_host="http://127.0.0.1:%d" % self.client.ports["rest"],
+            disable_local_ca_jwt=True), "vault")
+        for kind in ("approle", "jwt", "kubernetes"):
+            self.expect(400, None, "POST", "/v1/auth/%s/login" % kind, dict(role="r", jwt="x"),
+                        "vault", logins_failed=1, logins=0)
+
+    def test_a_vault_login_counts_when_its_token_is_stored(self):
+        role, login = "/v1/auth/approle/role/r", "/v1/auth/approle/login"
+        self.client.root("POST", role, dict(role_id="r", token_policies="default",
+                                            secret_id_num_uses=0), "vault")
+        made = self.client.root("POST", role + "/secret-id", {}, "vault")
+        body = dict(role_id="r", secret_id=made["data"]["secret_id"])
+        for headers in ({}, {"X-Vault-Wrap-TTL": "60"}):
+            with self.counts(logins=1, logins_failed=0):
+                Exchange(self.client.ports["vault"], "POST", login, body, headers, SECONDS).read()
+        alarm = dict(alarm="CORRUPT", memberID="1")
+        self.client.root("POST", "/v3/maintenance/alarm", dict(alarm, action="ACTIVATE"))
+        self.addCleanup(self.client.root, "POST", "/v3/maintenance/alarm",
+                        dict(alarm, action="DEACTIVATE"))
+        with self.counts(logins=0, logins_failed=0, requests_refused=1):
+            self.client.http(None, "POST", login, body, "vault").read()

@@ -632,7 +632,6 @@ bool vault_handle_secret_id_request(struct vault_work *w)
 
 static bool refuse_login(struct vault_work *w, const char *why)
 {
-    w->node->metrics.logins_failed++;
     return VAULT_BAD(w, "%s", why);
 }
 

@@ -208,11 +208,8 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
         return false;
     if (!l->by_password)
         bind_to_mount(w, t);
-    if (!l->dry_run) {
+    if (!l->dry_run)
         vault_set_caller(w, t);
-        /* Do not count userpass logins here, because node/identity has already counted them. */
-        w->node->metrics.logins += w->mount.engine != VAULT_ENGINE_USERPASS;
-    }
     return issue_token(w, &h, jsonr_get_integer(role, "token_ttl"),
                        jsonr_get_integer(role, "token_max_ttl"));
 }

@@ -484,6 +484,5 @@ bool vault_handle_jwt_login_request(struct vault_work *w)
         why = "the token was revoked by a logout; get a new one from the issuer";
     else if (!(why = check_bound_claims(w, config, l.role, claims)))
         why = map_claims(w, claims, &l);
-    w->node->metrics.logins_failed += why != NULL;
     return why ? VAULT_BAD(w, "error validating token: %s", why) : vault_login(w, &l);
 }

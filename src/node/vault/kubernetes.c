@@ -92,7 +92,6 @@ struct review {
 
 static bool reject_login(struct vault_work *w, const char *why)
 {
-    w->node->metrics.logins_failed++;
     return VAULT_FAIL(w, 403, "%s", why);
 }
 

@@ -306,8 +306,17 @@ static void audit_no_op_deletion(struct vault_work *w)
     }
 }
 
+/* Logins by password are counted in node/identity. */
+static bool is_login_without_password(const struct vault_work *w)
+{
+    return w->route && (w->route->op == VAULT_APPROLE_LOGIN || w->route->op == VAULT_JWT_LOGIN ||
+                        w->route->op == VAULT_KUBERNETES_LOGIN);
+}
+
 static void send_error(struct vault_work *w)
 {
+    bool invalid = w->err_status == 400 || w->err_status == 403 || w->err == ERR_USER_EMPTY;
+    w->node->metrics.logins_failed += invalid && !w->applied && is_login_without_password(w);
     w->resource.key = audited_key(w);
     if (w->pipeline.call)
         call_refuse(&w->pipeline, w->err_status == 403 ? ERR_PERMISSION_DENIED : w->err);
@@ -383,6 +392,7 @@ static void complete_token(struct vault_work *w)
     w->answer.body = span_text(VAULT_TEXT(w, "%.*s%llu%s", (int)(at - 1 - body), body,
                                           (unsigned long long)w->node->machine.applied_index, at));
     w->node->metrics.vault_tokens_given++;
+    w->node->metrics.logins += is_login_without_password(w) && !w->out.wrap_info;
 }
 
 static void committed(struct call_request *request, const struct reply *reply)
