@@ -79,3 +79,16 @@ class RefusalMetrics(unittest.TestCase):
                         dict(alarm, action="DEACTIVATE"))
         with self.counts(logins=0, logins_failed=0, requests_refused=1):
             self.client.http(None, "POST", login, body, "vault").read()
+
+    def test_failed_secret_requests(self):
+        data = dict(data=dict(a="b"))
+        for protocol, path in dict(rest="/v1/secrets/s?namespace=team",
+                                   vault="/v1/team/data/s").items():
+            self.client.root("PUT", path, data, protocol)
+            self.expect(200, "root", "GET", path, None, protocol, secrets_refused=0, secrets_read=1)
+            self.expect(403, "none", "GET", path, None, protocol, secrets_refused=1)
+            self.expect(403, "none", "PUT", path, data, protocol, secrets_refused=1)
+            self.client.root("DELETE", path, None, protocol)
+            self.expect(404, "root", "GET", path, None, protocol, secrets_refused=1)
+        self.expect(404, "root", "GET", "/v1/team/data/no", None, "vault", secrets_refused=1)
+        self.expect(204, "root", "DELETE", "/v1/team/data/no", None, "vault", secrets_refused=0)

@@ -433,6 +433,7 @@ void call_count_refusal(struct call *call, enum err e)
     m->requests_denied += e == ERR_PERMISSION_DENIED || e == ERR_USER_EMPTY ||
                           e == ERR_AUTH_TOKEN || e == ERR_AUTH_FAILED ||
                           e == ERR_AUTH_OLD_REVISION || e == ERR_MESH_PROOF;
+    m->secrets_refused += call->rest && call->rest->secret;
     m->auth_full += e == ERR_AUTH_LIMIT;
 }
 

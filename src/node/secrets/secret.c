@@ -26,9 +26,7 @@ struct secret_work {
 
 void secrets_refuse(struct call *call, enum err e, const char *detail)
 {
-    struct node *n = call->node;
     struct secret_ask *a = call->rest->secret;
-    n->metrics.secrets_refused++;
     cipher_wipe((void *)(uintptr_t)a->data.data, a->data.len);
     struct span id = call_request_id(call);
     if (e == ERR_CORRUPT || e == ERR_FORMAT)
@@ -365,7 +363,6 @@ static bool check_references(struct call *call, const struct secret *s, const st
     struct http_answer out;
     if (!removes_newest(s, a) || rest_secret_can_be_deleted(call->rest, &call->arena, &out))
         return true;
-    call->node->metrics.secrets_refused++;
     call_answer_http(call, &out);
     return false;
 }

@@ -286,6 +286,9 @@ static void send_answer(struct vault_work *w)
 static void refused(struct call_request *request, enum err e)
 {
     struct vault_work *w = request->context;
+    /* Once rest.secret is set, call_count_refusal counts the request. */
+    w->node->metrics.secrets_refused +=
+        !w->rest.secret && w->route && w->route->access & VAULT_SECRET;
     if (!w->err_status || w->call->handler.ops == &after_write_ops) {
         call_refuse_http(w->call, e, w->detail);
         return;
