@@ -92,3 +92,14 @@ class RefusalMetrics(unittest.TestCase):
             self.expect(404, "root", "GET", path, None, protocol, secrets_refused=1)
         self.expect(404, "root", "GET", "/v1/team/data/no", None, "vault", secrets_refused=1)
         self.expect(204, "root", "DELETE", "/v1/team/data/no", None, "vault", secrets_refused=0)
+
+    def test_schema_violations(self):
+        path, bad = "/v1/config/port", dict(value="text")
+        self.client.root("PUT", path, dict(value=1))
+        self.client.root("PUT", "/v1/schemas/port", dict(type="integer"))
+        self.expect(422, "root", "PUT", path, bad, checks_refused=1)
+        for route in ("txn", "drafts", "rollouts"):
+            self.expect(422, "root", "POST", "/v1/" + route, dict(changes=[dict(bad, key="port")]),
+                        checks_refused=1)
+        self.expect(422, "root", "PUT", path + "?dry_run=true", bad, checks_refused=0)
+        self.expect(403, "none", "PUT", path, bad, checks_refused=0)

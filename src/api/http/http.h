@@ -18,6 +18,7 @@ enum { HTTP_ANSWER_HEADERS_MAX = 12 };
 struct http_answer {
     int status;
     enum err problem; /* the error that http_build_error reported, otherwise ERR_OK */
+    bool rule_violated; /* a schema, guard or reference refused the write */
     struct http_header headers[HTTP_ANSWER_HEADERS_MAX]; /* point into the arena or to constants */
     size_t header_count;
     struct span body; /* allocated in the arena */

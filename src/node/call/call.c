@@ -366,6 +366,15 @@ static enum err error_of(const struct http_answer *a)
     return a->status == 404 ? ERR_NOT_FOUND : ERR_BAD_REQUEST;
 }
 
+static void count_rule_violation(struct call *call, const struct http_answer *a)
+{
+    const struct rest_call *rest = call->rest;
+    if (!a->rule_violated || !rest)
+        return;
+    bool dry_run = call->waiter.dry_run || rest->dry_run || (rest->change && rest->change->dry_run);
+    call->node->metrics.checks_refused += !dry_run;
+}
+
 void call_answer_http(struct call *call, const struct http_answer *a)
 {
     struct conn *c = call->conn;
@@ -382,6 +391,7 @@ void call_answer_http(struct call *call, const struct http_answer *a)
     bool succeeded = a->status < 400;
     if (!succeeded) {
         call_count_refusal(call, error_of(a));
+        count_rule_violation(call, a);
         call_audit_refusal(call, error_of(a));
     }
     call->provisional &= succeeded;

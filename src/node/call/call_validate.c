@@ -133,7 +133,6 @@ bool call_validate_write(struct call *call)
     struct http_answer a;
     if (!call->rest || rest_check(call->rest, n->machine.kv, &call->arena, &a))
         return true;
-    n->metrics.checks_refused += a.status >= 400; /* a status below 400 is a dry run */
     call_answer_http(call, &a);
     return false;
 }

@@ -365,7 +365,6 @@ static void validate_some(struct large *x)
     enum err e = batch_planner_validate(x->gather, x->node->machine.kv, BATCH_VALIDATED_KEYS,
                                         &x->faults, &more);
     if (e != ERR_OK && x->faults.n) {
-        x->node->metrics.checks_refused++;
         respond_with_outcome(x, &(struct change_outcome){
                                     .kind = OUTCOME_RULE_VIOLATED, .err = e, .faults = x->faults });
     } else if (e != ERR_OK) {

@@ -85,6 +85,7 @@ void rest_respond_unwritten_change(const struct change_outcome *o, const struct 
         http_build_error_with_resource_version(o->err, o->detail, o->version, arena, out);
     else
         http_build_error(o->err, o->detail, arena, out);
+    out->rule_violated = o->kind == OUTCOME_RULE_VIOLATED;
 }
 
 /* Reports the reach too, for a client that will remove the cause with an earlier request. */
