@@ -2,9 +2,10 @@
 import contextlib
 import unittest
 
+from lib.etcd_api import pb
 from lib.node import Node, confman_only
 from lib.protocols import Exchange, add_listeners, b64
-from lib.route_client import SECONDS, Client
+from lib.route_client import SECONDS, Client, GrpcCall
 from lib.seal import make_key
 
 
@@ -103,3 +104,11 @@ class RefusalMetrics(unittest.TestCase):
                         checks_refused=1)
         self.expect(422, "root", "PUT", path + "?dry_run=true", bad, checks_refused=0)
         self.expect(403, "none", "PUT", path, bad, checks_refused=0)
+
+    def test_a_dry_run_bypasses_no_guard(self):
+        self.client.root("PUT", "/v1/guards/strict", dict(refuse_raw=True))
+        put = pb.PutRequest(key=b"confman/config/default/strict", value=b"1").SerializeToString()
+        for prefix, count in (("", 1), ("/dry-run", 0)):
+            with self.counts(guard_raw_overridden=count):
+                GrpcCall(self.client.channel, prefix + "/etcdserverpb.KV/Put", put,
+                         self.client.keys["root"]).read()

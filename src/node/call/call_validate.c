@@ -249,13 +249,14 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
     if (fence.condition.n_compares && n->machine.level >= MACHINE_LEVEL_RAW_FENCE)
         *out = copy_fence(fence, &n->turn);
     arena_close(&scratch);
-    n->metrics.guard_raw_overridden += verdict == GUARD_RAW_OVERRIDDEN && !call->overrides_guard;
+    n->metrics.guard_raw_overridden +=
+        verdict == GUARD_RAW_OVERRIDDEN && !call->overrides_guard && !call->waiter.dry_run;
     call->overrides_guard = verdict == GUARD_RAW_OVERRIDDEN;
     if (verdict != GUARD_RAW_REFUSED)
         return *out ? keep_for_retry(call, r) : ERR_OK;
     /* A caller who cannot write the key anyway learns nothing about guards. */
     enum err e = call_reauthorize_kv_request(call, r);
-    n->metrics.guard_raw_refused += e == ERR_OK;
+    n->metrics.guard_raw_refused += e == ERR_OK && !call->waiter.dry_run;
     return e == ERR_OK ? ERR_GUARD_RAW : e;
 }
 
