@@ -149,7 +149,8 @@ stage_conformance() {
     done
     for suite in sink/real_peers cluster/geodns server/consul_clients server/vault_clients \
         server/vault_terraform server/consul_terraform server/ansible_modules \
-        server/eureka_clients server/spring server/spring_differ sdk/spring_starter; do
+        server/eureka_clients server/spring server/spring_differ sdk/spring_starter \
+        cluster/release_differ; do
         step "${suite#*/}" $serial "tests/$suite.py"
     done
     step mesh $serial tests/mesh

@@ -4,29 +4,14 @@ CONFMAN_RELEASED_BIN names a binary of that release. Without it, one is built fr
 import http.client
 import itertools
 import os
-import subprocess
 import threading
 from unittest import mock
 
 import pytest
 
-from lib.node import ROOT
 from lib.region_secrets import Readable, encrypt, put, rotate_all, take_home, transit
 from lib.regions import PATIENCE, Federation, eventually
-
-RELEASE = "48ab6058"
-
-
-def released_binary():
-    if "CONFMAN_RELEASED_BIN" in os.environ:
-        return os.environ["CONFMAN_RELEASED_BIN"]
-    folder = os.path.join(ROOT, "build", RELEASE)
-    os.makedirs(folder, exist_ok=True)
-    source = subprocess.run(["git", "archive", RELEASE], cwd=ROOT, check=True, capture_output=True)
-    subprocess.run(["tar", "-x"], cwd=folder, input=source.stdout, check=True)
-    subprocess.run(["make", "-s", "-j2", "O=build/old", "build/old/confman"], cwd=folder,
-                   check=True, stdout=subprocess.DEVNULL)
-    return os.path.join(folder, "build/old/confman")
+from lib.release import released_binary
 
 
 class Writer(threading.Thread):

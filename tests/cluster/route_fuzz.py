@@ -23,11 +23,11 @@ import types
 import urllib.parse
 
 import grpc
-from routes_test import FOREIGN, HIDDEN, Routes, create_resources, create_users
 
 from lib.regions import Federation
 from lib.route_client import GRPC_PROTOCOLS, Client, etcd_message, substitute
 from lib.route_mutator import Mutator, Request
+from lib.route_setup import FOREIGN, HIDDEN, RowSender, create_resources, create_users
 from lib.routes import DOWNLOADS, ROWS, STREAMS, Selection, label
 
 THREADS = 6
@@ -105,8 +105,8 @@ class Run:
         """Returns the row's request, or None if what it needs could never be created."""
         if self.has_quorum:
             with contextlib.suppress(AssertionError, OSError):
-                self.originals[i] = original(ROWS[i], Routes.prepare(types.SimpleNamespace(
-                    client=client, words=Routes.words, numbers=self.numbers), ROWS[i]))
+                self.originals[i] = original(ROWS[i], RowSender.prepare(types.SimpleNamespace(
+                    client=client, words=RowSender.words, numbers=self.numbers), ROWS[i]))
         return self.originals.get(i)
 
     def burst(self, client, one, mutator, user, first):

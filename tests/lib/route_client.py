@@ -125,7 +125,8 @@ class GrpcCall:
         except StopIteration:
             return None
         except grpc.RpcError as e:
-            return Answer(HTTP_STATUS.get(e.code(), 400), e.details() or "", {})
+            return Answer(HTTP_STATUS.get(e.code(), 400), e.details() or "",
+                          {"grpc-status": e.code().name})
 
     def close(self):
         self.requests.put(None)
