@@ -1,5 +1,5 @@
 // Requests as whoever has signed in. The session is a cookie that scripts cannot read.
-import { h, button, field, dialog } from "./dom.js";
+import { h, button, field, dialog, note } from "./dom.js";
 import { faultsOf, messageOf } from "./refusal.js";
 
 /** @type {{user: string | null, authentication: boolean, admin: boolean, roles: any[]}} */
@@ -44,6 +44,8 @@ export const onAge = (f) => agers.add(f);
 function hearAge(answer) {
   const age = answer.headers.get("x-confman-age-ms");
   if (age !== null) for (const f of agers) f(Number(age));
+  if (answer.headers.has("x-confman-replication"))
+    note("Warning: the home region has the change, but this region still serves the old state.");
   return answer;
 }
 

@@ -238,8 +238,8 @@ int cli_check_environment_typo(const struct options *o)
 
 /* ---- local overrides of flags ---- */
 
-void cli_warn_if_flag_overridden_in_region(const struct options *o, const char *environment,
-                                           const char *name)
+bool cli_flag_is_overridden_in_region(const struct options *o, const char *environment,
+                                      const char *name)
 {
     struct buf path;
     buf_open(&path, &cli_heap);
@@ -247,14 +247,21 @@ void cli_warn_if_flag_overridden_in_region(const struct options *o, const char *
     path_add(&path, name, "");
     path_query(&path, "environment", environment);
     json_t *flag = door_try(o, "GET", &path, SPAN_NONE);
-    if (jsonr_get_bool(flag, "local_override"))
+    bool overridden = jsonr_get_bool(flag, "local_override");
+    json_decref(flag);
+    buf_close(&path);
+    return overridden;
+}
+
+void cli_warn_if_flag_overridden_in_region(const struct options *o, const char *environment,
+                                           const char *name)
+{
+    if (cli_flag_is_overridden_in_region(o, environment, name))
         cli_error(EXIT_DONE,
                   "warning: flag %s was written, but a local override keeps it off in this region. "
                   "To switch it on, run confman flag disable in the home region, which ends the "
                   "override, and then write the flag again",
                   terminal_escape_single_line(name));
-    json_decref(flag);
-    buf_close(&path);
 }
 
 static bool region_has_local_overrides(const struct options *o)

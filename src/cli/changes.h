@@ -31,6 +31,8 @@ void cli_print_batch_result(const struct options *o, const json_t *batch);
  * this region's overrides. */
 void cli_warn_if_flag_overridden_in_region(const struct options *o, const char *environment,
                                            const char *name);
+bool cli_flag_is_overridden_in_region(const struct options *o, const char *environment,
+                                      const char *name);
 /* Warns about each flag in `changes` that a local override keeps switched off in this region.
  * `environment` is the default for changes that name no environment. Set `incomplete` if the array
  * lists only some of the written changes. */

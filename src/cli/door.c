@@ -53,6 +53,14 @@ int door_text(const struct options *o, const char *method, struct buf *path, str
 
 enum { PRINT_ANSWER = 1, REPORT_UNCERTAIN = 2 };
 
+/* Stands in for an error response that is not JSON, such as a proxy's. */
+static json_t *problem_from_status(int http)
+{
+    return http < 300 ? NULL
+                      : json_pack("{siso}", "status", http, "detail",
+                                  json_sprintf("HTTP status %d", http));
+}
+
 static int read_answer(const struct options *o, const char *method, struct buf *path,
                        struct span body, unsigned flags, json_t **out)
 {
@@ -66,7 +74,7 @@ static int read_answer(const struct options *o, const char *method, struct buf *
     else if (status == EXIT_DONE && answer.len && jsonr_read_response(answer, out, why) != ERR_OK)
         status = cli_report_malformed_response();
     else if (status == EXIT_REFUSED && o->quiet && jsonr_read_response(answer, out, why) != ERR_OK)
-        *out = NULL;
+        *out = problem_from_status(client_http_status(c));
     if (c && flags & REPORT_UNCERTAIN && client_write_is_uncertain(c, status))
         status = cli_error(EXIT_UNREACHABLE,
                            "there was no definite response, so the changes may have been "
@@ -97,6 +105,31 @@ int door_read(const struct options *o, const char *method, struct buf *path, str
               json_t **out)
 {
     return read_answer(o, method, path, body, 0, out);
+}
+
+int door_read_latest(const struct options *o, struct buf *path, json_t **out)
+{
+    enum { HOME_TIMEOUT_MS = 2000 };
+    if (o->consistency)
+        return door_read(o, "GET", path, SPAN_NONE, out);
+    struct options home = *o;
+    home.consistency = "home";
+    struct options attempt = home;
+    attempt.quiet = true;
+    attempt.timeout_ms = o->timeout_ms < HOME_TIMEOUT_MS ? o->timeout_ms : HOME_TIMEOUT_MS;
+    size_t path_len = path->len;
+    bool muted = cli_mute_errors(true);
+    int status = door_read(&attempt, "GET", path, SPAN_NONE, out);
+    cli_mute_errors(muted);
+    /* The home region's session token would make later reads wait for replication. */
+    cli_clear_session_token_unless_user_set(o);
+    bool missing = status != EXIT_DONE && jsonr_get_integer(*out, "status") == 404;
+    if (status == EXIT_DONE || (missing && o->quiet))
+        return status;
+    /* After a 404, the request is only repeated to print the error. */
+    json_decref(*out);
+    path->len = path_len;
+    return door_read(missing ? &home : o, "GET", path, SPAN_NONE, out);
 }
 
 int door_write(const struct options *o, struct buf *path, struct span body, bool print,

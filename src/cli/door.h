@@ -21,6 +21,10 @@ int door_ask(const struct options *o, const char *method, struct buf *path, stru
  * door_ask. If o->quiet is set, a JSON error response is returned in *out too. */
 int door_read(const struct options *o, const char *method, struct buf *path, struct span body,
               json_t **out);
+/* Like door_read, for the GET that a write is based on. It asks the home region, because this
+ * member may lack the caller's earlier writes. If the home region does not answer quickly, it reads
+ * this member's copy, so that a flag can still be switched off. */
+int door_read_latest(const struct options *o, struct buf *path, json_t **out);
 /* Sends a POST and parses the response into *out. If `print` is set, the response is printed under
  * --output json, as in door_ask. If the outcome of the write is unknown, this reports that and
  * returns EXIT_UNREACHABLE. */

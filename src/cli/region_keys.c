@@ -62,6 +62,20 @@ void cli_update_session_token(const struct options *o, const struct http_header 
         cli_error(EXIT_DONE, "the session token cannot be written to %s", o->session);
 }
 
+void cli_warn_if_not_replicated(const struct http_header *headers, size_t n)
+{
+    static bool warned;
+    struct http_request answer = { .headers = headers, .header_count = n };
+    struct span state;
+    if (warned || dry_run_is_active() ||
+        !http_header_find(&answer, "x-confman-replication", &state))
+        return;
+    warned = true;
+    fputs("warning: the change has taken effect in the home region, but this region has not "
+          "received it and still serves the old state; see confman region status\n",
+          stderr);
+}
+
 void cli_clear_session_token_unless_user_set(const struct options *o)
 {
     if (!o->session)

@@ -190,6 +190,29 @@ class FullStore(unittest.TestCase):
 
 
 @confman_only
+class LaggingRegion(unittest.TestCase):
+    def test_commands_use_the_state_of_the_home_and_warn_of_the_lag(self):
+        eu, us = self.enterContext(Federation(eu=1, us=2)).join()
+        eu.do("PUT", "environments/prod", dict(parent="default"))
+        self.assertNotIn("warning", us.cli("flag", "set", "f", '{"percentage": 100}'))
+        next(m for m in us.members if m is not us.door).kill()
+        for name in "f", "new":
+            eu.do("PUT", "flags/" + name, dict(percentage=5))
+        eu.do("PUT", "config/n", dict(value=5))
+        eu.do("PUT", "service-accounts/ci", dict(roles=[]))
+        with ThreadPoolExecutor() as pool:
+            for output in pool.map(lambda line: us.cli(*line.split()), (
+                    "flag disable f --environment prod", "flag disable new", "config set n 6",
+                    "service-account set ci --disabled", "role add r")):
+                self.assertIn("still serves the old state", output)
+        for path in "f?environment=prod", "new":
+            self.assertEqual(eu.get("flags/" + path)["definition"],
+                             dict(percentage=5, state="DISABLED"))
+        self.assertEqual(eu.get("config/n")["value"], 6)
+        self.assertTrue(eu.get("service-accounts/ci")["disabled"])
+
+
+@confman_only
 class Refusals(unittest.TestCase):
     @classmethod
     def setUpClass(cls):

@@ -110,6 +110,18 @@ module.exports = {
     await close(page);
   },
 
+  async regions_warn_of_a_write_that_has_not_replicated() {
+    const page = await open("#/overview", {}, BASE);
+    const headers = { "x-confman-replication": "pending" };
+    await page.route(/\/v1\/conflicts/, (route) =>
+      route.fulfill({ headers, json: { items: [], unreachable: [] } }),
+    );
+    await page.visit("#/regions");
+    await page.getByText("this region still serves the old state").first().waitFor();
+    await page.unrouteAll({ behavior: "ignoreErrors" });
+    await close(page);
+  },
+
   async regions_values_that_merge() {
     for (const [policy, action, text, result] of [
       ["bounded-counter", "Add", "12", "Share of us"],

@@ -91,7 +91,7 @@ static int read_account(const struct options *o, const char *name, json_t **out)
     quiet.quiet = true;
     buf_open(&path, &cli_heap);
     buf_format(&path, "/v1/service-accounts/%s", name);
-    int status = door_read(&quiet, "GET", &path, SPAN_NONE, out);
+    int status = door_read_latest(&quiet, &path, out);
     buf_close(&path);
     if (status != EXIT_REFUSED)
         return status;

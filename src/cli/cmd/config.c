@@ -134,29 +134,34 @@ static int delete (const struct options *o, struct arena *arena)
 
 /* What a shell gives is text: a string, unless it fits the number, boolean or JSON that the config
  * is now, as with an import. Who may not read it sets strings. */
-static const char *type_of(const struct options *o, const char *text, struct arena *arena)
+static int choose_type(const struct options *o, const char *text, struct arena *arena,
+                       const char **type)
 {
     struct options quiet = *o;
     struct jdoc_fault fault;
-    struct jdoc *item, *value;
-    struct span answer;
+    struct jdoc *value;
     struct buf path;
-    const char *type = "string";
+    json_t *item;
+    *type = "string";
+    if (jdoc_read(span_text(text), arena, &value, &fault) != ERR_OK)
+        return EXIT_DONE;
     quiet.quiet = true;
     buf_open(&path, arena->alloc);
     path_of(&path, o, "config", o->args[1]);
-    bool hushed = cli_mute_errors(true); /* the write reports a failed login or connection */
-    int status = door_text(&quiet, "GET", &path, SPAN_NONE, arena, &answer);
-    cli_mute_errors(hushed);
-    if (status == EXIT_DONE && jdoc_read(answer, arena, &item, &fault) == ERR_OK &&
-        jdoc_read(span_text(text), arena, &value, &fault) == ERR_OK) {
-        struct span now = text_of(item, "type");
-        if (span_is(now, "json") || (span_is(now, "number") && value->type == JDOC_NUMBER) ||
-            (span_is(now, "boolean") && value->type == JDOC_BOOL))
-            type = arena_text(arena, now);
-    }
+    int status = door_read_latest(&quiet, &path, &item);
+    struct span now = jsonr_get_text(item, "type");
+    long long http = jsonr_get_integer(item, "status");
+    if (span_is(now, "json") || (span_is(now, "number") && value->type == JDOC_NUMBER) ||
+        (span_is(now, "boolean") && value->type == JDOC_BOOL))
+        *type = arena_text(arena, now);
+    else if (http == 412 || http == 429 || http >= 500)
+        cli_error(status, "the type of config %s cannot be read: %s; try again, or give --type",
+                  o->args[1], terminal_escape_single_line(jsonr_get_string(item, "detail")));
+    else if (http) /* Other refusals are permanent; the write reports those that affect it. */
+        status = EXIT_DONE;
+    json_decref(item);
     buf_close(&path);
-    return type;
+    return status;
 }
 
 /* "-" is standard input, to the last byte, as for put. */
@@ -192,9 +197,10 @@ int cli_value_put(const struct options *o, struct jsonw *w, const char *type, bo
     int read = read_value(o->args[2], arena, &text);
     if (read == EXIT_DONE)
         read = cli_check_environment_typo(o);
+    if (read == EXIT_DONE && !type)
+        read = choose_type(o, text, arena, &type);
     if (read != EXIT_DONE)
         return read;
-    type = type ? type : type_of(o, text, arena);
     bool quoted = strcmp(type, "string") == 0 || strcmp(type, "bytes") == 0;
     if (!quoted && jdoc_read(span_text(text), arena, &value, &fault) != ERR_OK)
         return cli_error(EXIT_USAGE,

@@ -126,7 +126,7 @@ static int run_history(const struct options *o, struct arena *arena)
 
 /* For editing: the stored definition, not the mix that a rollout serves. Older servers do not know
  * "stable", so it is asked for only when it is needed. */
-static int read_stored(const struct options *o, struct arena *arena, json_t **out)
+static int read_stored(const struct options *o, bool latest, struct arena *arena, json_t **out)
 {
     int status = EXIT_DONE;
     *out = NULL;
@@ -137,7 +137,8 @@ static int read_stored(const struct options *o, struct arena *arena, json_t **ou
         path_of(&path, o, o->args[1], "");
         path_query(&path, "own", option_flag(o, "own") ? "true" : NULL);
         path_query(&path, "stable", again ? "true" : NULL);
-        status = door_read(o, "GET", &path, SPAN_NONE, out);
+        status =
+            latest ? door_read_latest(o, &path, out) : door_read(o, "GET", &path, SPAN_NONE, out);
         buf_close(&path);
     }
     return status;
@@ -150,7 +151,8 @@ static int run_get_one(const struct options *o, struct arena *arena)
     buf_open(&path, arena->alloc);
     path_of(&path, o, o->args[1], "");
     path_query(&path, "own", option_flag(o, "own") ? "true" : NULL);
-    int status = o->json ? door_ask(o, "GET", &path, SPAN_NONE, &f) : read_stored(o, arena, &f);
+    int status =
+        o->json ? door_ask(o, "GET", &path, SPAN_NONE, &f) : read_stored(o, false, arena, &f);
     buf_close(&path);
     if (status == EXIT_DONE && f) {
         door_print(json_object_get(f, "definition"), true);
@@ -482,9 +484,9 @@ static int send_change(const struct options *o, json_t *change, const char *expe
 }
 
 /* "kill" and "enabled" switch a flag off too, whatever its state is. */
-static int lift_switches(const struct options *o, const json_t *flag, json_t *definition)
+static int lift_switches(const struct options *o, json_t *definition)
 {
-    if (jsonr_get_bool(flag, "local_override"))
+    if (cli_flag_is_overridden_in_region(o, option_text(o, "environment"), o->args[1]))
         return cli_error(EXIT_REFUSED,
                          "flag enable %s: it is switched off in this region only, and stays off "
                          "until the home region has that change. When the home is reachable, run "
@@ -507,14 +509,14 @@ static int64_t own_version(const json_t *flag)
 static int rewrite_state(const struct options *o, struct arena *arena, bool enables, bool *conflict)
 {
     json_t *flag;
-    int status = read_stored(o, arena, &flag);
+    int status = read_stored(o, true, arena, &flag);
     json_t *definition = json_object_get(flag, "definition");
     *conflict = false;
     if (status == EXIT_DONE && !json_is_object(definition))
         status = cli_error(EXIT_REFUSED,
                            "flag: its definition is damaged; write it again with confman flag set");
     if (status == EXIT_DONE && enables)
-        status = lift_switches(o, flag, definition);
+        status = lift_switches(o, definition);
     if (status == EXIT_DONE) {
         json_object_set_new(definition, "state", json_string(enables ? "ENABLED" : "DISABLED"));
         json_t *change = change_of("flag", o->args[1], definition);

@@ -130,6 +130,8 @@ struct routing_call_state {
     /* True if the write is being retried because the home region did not yet know the instance that
      * its mesh route leads to (ERR_ROUTE_NOWHERE). */
     bool awaited_catalog;
+    /* True if the home region has applied the write, but this member did not receive it in time. */
+    bool replication_pending;
     /* The responding member declined the request without any effect, and another member of its
      * region may be able to serve it (DECLINED_HEADER). */
     bool declined;

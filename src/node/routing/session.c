@@ -412,7 +412,9 @@ size_t session_build_response_headers(struct call *call, struct http_header *out
         out[n++] = (struct http_header){ SPAN(REGION_HEADER), region };
     if (token.len)
         out[n++] = (struct http_header){ SPAN(SESSION_HEADER), token };
-    if (copy || call->tells_age) {
+    if (x->replication_pending) {
+        out[n++] = (struct http_header){ SPAN("x-confman-replication"), SPAN("pending") };
+    } else if (copy || call->tells_age) {
         snprintf(text, sizeof(text), "%lld", (long long)(age > own ? age : own));
         out[n].name = SPAN("x-confman-age-ms");
         out[n++].value = arena_copy(&call->arena, span_text(text));
