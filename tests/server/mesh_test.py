@@ -213,6 +213,18 @@ class Xds(ServerTest):
         s.take(CLUSTERS)
         wait_until(lambda: not self.api.overview()["rejections"], PATIENCE, "it is gone")
 
+    def test_a_rejection_does_not_blame_a_shorter_name(self):
+        s = self.stream("cart", "cart-api")
+        s.fetch(CLUSTERS)
+        self.api.configure("traffic", "cart-api", pick="hash")
+        s.take(CLUSTERS, acknowledge=False)
+        s.send(CLUSTERS, error="Error adding/updating cluster(s) default/cart-api: no rings")
+        shown = wait_until(lambda: self.api.overview()["rejections"], PATIENCE, "it is shown")
+        self.assertEqual([one["config"] for one in shown], ["mesh/traffic/default/cart-api"])
+        self.api.configure("traffic", "cart-api")
+        s.take(CLUSTERS)
+        wait_until(lambda: not self.api.overview()["rejections"], PATIENCE, "it is gone")
+
     def test_bad_requests_end_the_stream(self):
         for upstreams, names, why in ((["a b"], [], "upstreams must"), ([], ["x" * 513], "512"),
                                       (map(str, range(1025)), [], "1024"),

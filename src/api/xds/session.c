@@ -2,6 +2,7 @@
  * rejected. */
 #include "api/xds/xds_int.h"
 #include "base/number.h"
+#include "base/text.h"
 
 struct xds_session *xds_session_open(struct xds *x, bool delta, uint64_t seed,
                                      const struct xds_session_ops *ops, void *context)
@@ -144,11 +145,28 @@ static void apply_delta_request(struct xds_session *s, const struct xds_request 
     }
 }
 
+static bool is_name_byte(uint8_t c)
+{
+    c = ascii_lower(c);
+    return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '-' || c == '_';
+}
+
+/* True if the text has the resource's whole name: "web-api" does not mention "web". */
 static bool reason_mentions(struct span reason, const struct xds_session_resource *e)
 {
     struct span name = e->named.name;
-    return reason.len && name.len > strlen(XDS_APP) &&
-           memmem(reason.data, reason.len, name.data, name.len);
+    for (size_t from = 0; from < reason.len && name.len > strlen(XDS_APP);) {
+        const uint8_t *at = memmem(reason.data + from, reason.len - from, name.data, name.len);
+        if (!at)
+            break;
+        size_t start = (size_t)(at - reason.data);
+        from = start + name.len;
+        size_t next = from + (from < reason.len && reason.data[from] == '.');
+        if ((!start || !is_name_byte(at[-1])) &&
+            (next == reason.len || !is_name_byte(reason.data[next])))
+            return true;
+    }
+    return false;
 }
 
 /* Handles an ACK or NACK. A NACK covers a whole response. It is attributed to the resources named
