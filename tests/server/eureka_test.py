@@ -87,7 +87,9 @@ class EurekaTest(unittest.TestCase):
                 b'<ipAddr>10.0.0.9</ipAddr><status>UP</status><port enabled="true">81</port>'
                 b'<dataCenterInfo class="com.netflix.appinfo.InstanceInfo$DefaultDataCenterInfo">'
                 b'<name>MyOwn</name></dataCenterInfo><metadata><a>b</a></metadata></instance>')
-        self.ask("POST", "apps/XML", body, 204, "-H", "content-type: application/xml")
+        self.ask("POST", "apps/XML", body, 204, "-H", "content-type: Application/XML")
+        self.assertIn(b'{"application"', self.ask("GET", "apps/XML", None, 200, "-H",
+                                                  "accept: Application/JSON").body)
         app = tree.fromstring(self.ask("GET", "apps/XML", None, 200, "-H", "accept: */*").body)
         one = app.find("instance")
         self.assertEqual((app.tag, one.findtext("instanceId"), one.findtext("port"),

@@ -173,12 +173,11 @@ static void remember(struct api_request *q, const struct http1_response *r)
 /* True if "Cache-Control: stale-if-error=SECONDS" excludes an answer of this age (RFC 5861 4). */
 static bool is_too_old(const struct api_request *q, int64_t age_ms)
 {
-    struct span value, word = SPAN("stale-if-error=");
+    struct span value;
     uint64_t seconds;
-    if (!http_header_find(&q->http, "cache-control", &value) || !value.len)
-        return false;
-    const uint8_t *at = memmem(value.data, value.len, word.data, word.len);
-    return at && number_digits(span_from(value, (size_t)(at - value.data) + word.len), &seconds) &&
+    return http_header_find(&q->http, "cache-control", &value) &&
+           http_find_text(value, "stale-if-error=", &value) &&
+           number_digits(span_from(value, span_starts(value, SPAN("\""))), &seconds) &&
            (uint64_t)age_ms / 1000 >= seconds;
 }
 

@@ -180,18 +180,13 @@ static enum err read_query(const struct http_request *http, struct arena *arena,
 
 /* ---- the request ---- */
 
-static bool has_word(struct span s, const char *word)
-{
-    return s.len && memmem(s.data, s.len, word, strlen(word)) != NULL;
-}
-
 enum err eureka_parse_request(const struct http_request *http, struct arena *arena,
                               struct eureka_call *out, const char **detail)
 {
     struct span accept, eureka;
     *out = (struct eureka_call){ .op = EUREKA_APPS };
     if (http_header_find(http, "accept", &accept))
-        out->json = has_word(accept, "json");
+        out->json = http_find_text(accept, "json", NULL);
     if (http_header_find(http, "x-eureka-accept", &eureka))
         out->compact = http_is_word(eureka, "compact");
     enum err e = read_path(http, arena, out, detail);

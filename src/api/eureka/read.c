@@ -188,7 +188,7 @@ static enum err read_document(const struct http_request *http, struct arena *are
     (void)http_header_find(http, "content-type", &type);
     enum err e = ERR_OK;
     *detail = "the body must be application/json or application/xml";
-    if (type.len >= 3 && memmem(type.data, type.len, "xml", 3)) {
+    if (http_find_text(type, "xml", NULL)) {
         buf_open(&json, arena->alloc);
         e = xml_to_json(text, &json, why);
         text = arena_take(arena, &json);

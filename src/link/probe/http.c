@@ -187,7 +187,7 @@ static struct head read_head(struct span answer)
         else if (probe_header_has_name(line, "location"))
             h.location = value_of(line);
         else if (probe_header_has_name(line, "transfer-encoding"))
-            h.chunked = memmem(line.data, line.len, "chunked", 7) != NULL;
+            h.chunked = http_find_text(line, "chunked", NULL);
     }
     h.body = answer;
     return h;

@@ -122,7 +122,7 @@ TEST(probe_http_answers)
           false },
         { "HTTP/1.1 302 Found\r\nLocation: http://b/\r\nContent-Length: 0\r\n\r\n",
           "302 Found Output: ", PROBE_FAILS, false },
-        { "HTTP/1.1 200 OK\r\ntransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\nA;x\r\n0123456789\r\n"
+        { "HTTP/1.1 200 OK\r\ntransfer-Encoding: Chunked\r\n\r\n3\r\nabc\r\nA;x\r\n0123456789\r\n"
           "0\r\n\r\n",
           "200 OK Output: abc0123456789", PROBE_PASSES, false },
         { "HTTP/1.1 100 Continue\r\nContent-Length: 0\r\n\r\nHTTP/1.1 103 Early Hints\r\n"

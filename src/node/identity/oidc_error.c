@@ -21,8 +21,7 @@ static void append_escaped(struct buf *out, const char *text)
 static bool wants_page(const struct http_request *r)
 {
     struct span accept;
-    return http_header_find(r, "accept", &accept) && accept.len &&
-           memmem(accept.data, accept.len, "text/html", 9);
+    return http_header_find(r, "accept", &accept) && http_find_text(accept, "text/html", NULL);
 }
 
 void oidc_send_login_error(struct call *call, enum err e, const char *detail)

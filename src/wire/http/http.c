@@ -12,6 +12,18 @@ bool http_is_word(struct span s, const char *word)
     return true;
 }
 
+bool http_find_text(struct span s, const char *text, struct span *rest)
+{
+    for (size_t len = strlen(text); s.len >= len; s = span_from(s, 1)) {
+        if (!http_is_word(span_of(s.data, len), text))
+            continue;
+        if (rest)
+            *rest = span_from(s, len);
+        return true;
+    }
+    return false;
+}
+
 static bool is_blank(uint8_t c)
 {
     return c == ' ' || c == '\t';

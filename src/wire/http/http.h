@@ -45,6 +45,9 @@ static inline bool http_header_find(const struct http_request *r, const char *na
 bool http_header_lists(const struct http_request *r, const char *name, const char *word);
 bool http_lists(struct span value, const char *word); /* the same for one value */
 bool http_is_word(struct span s, const char *word);   /* equal but for the case of letters */
+/* True if s contains the (lower case) text, in any case. Sets *rest, unless it is NULL, to what
+ * follows the first match. */
+bool http_find_text(struct span s, const char *text, struct span *rest);
 struct span http_trim(struct span s);                 /* without blanks and tabs around it */
 
 /* What may stand in "host:port" (RFC 3986 3.2.2, 3.2.3), as characters. No user name, and no
