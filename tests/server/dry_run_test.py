@@ -172,6 +172,9 @@ class Routes(CommandTest):
                 self.assertEqual(answer.status, 400, answer)
                 self.assertIn("dry_run", str(answer.json))
         self.assertEqual(self.http("PUT", "/v1/users/x", ["dry_run"]).status, 400)
+        for path in "/v1/config/x", "/v1/vault/sys/policy/x":
+            answer = curl(self.node.url + path, "-X", "DELETE", body=rb'{"dry\u005frun": true}')
+            self.assertIn("dry_run", str(answer.json))
 
     def test_parameters_that_would_be_ignored(self):
         before = self.state()

@@ -1,5 +1,6 @@
-/* Finds dry_run in the query and the headers of a request. */
+/* Finds dry_run in the query, the headers and the body of a request. */
 #include "api/http/dry_run.h"
+#include "wire/jdoc/jdoc.h"
 
 static enum err note_dry_run(void *context, struct span name, struct span value)
 {
@@ -27,4 +28,19 @@ bool http_wants_dry_run(const struct http_request *http, struct arena *arena)
     if (http_query_each(http->query, arena, note_dry_run, &wanted) != ERR_OK)
         return wanted || memmem(http->query.data, http->query.len, "dry", 3);
     return wanted;
+}
+
+bool http_body_wants_dry_run(struct span body, struct arena *arena)
+{
+    struct jdoc *doc;
+    struct jdoc_fault fault;
+    /* memchr is much faster than a search for the name, which can also be spelled with escapes. */
+    bool possible =
+        body.len &&
+        ((memchr(body.data, '_', body.len) && span_contains(body, SPAN("\"dry_run\""))) ||
+         (memchr(body.data, '\\', body.len) && span_contains(body, SPAN("\\u00"))));
+    if (!possible || jdoc_read(body, arena, &doc, &fault) != ERR_OK)
+        return false;
+    const struct jdoc *field = jdoc_get(doc, "dry_run");
+    return field && (field->type != JDOC_BOOL || field->truth);
 }

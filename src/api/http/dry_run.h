@@ -10,3 +10,5 @@ bool http_strip_dry_run_prefix(struct span *path);
 
 /* True if the query or a header sets dry_run or dry-run to anything but false or 0. */
 bool http_wants_dry_run(const struct http_request *http, struct arena *arena);
+/* True if the body is a JSON object whose field dry_run is anything but false. */
+bool http_body_wants_dry_run(struct span body, struct arena *arena);

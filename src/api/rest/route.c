@@ -106,22 +106,13 @@ static enum err reject_preconditions(const struct http_request *http, const char
 static enum err check_body_dry_run(const struct http_request *http, const struct rest_call *c,
                                    struct arena *arena, const char **detail)
 {
-    static const char name[] = "\"dry_run\"";
     bool document = c->route == ROUTE_KEY || c->route == ROUTE_CONFIG || c->route == ROUTE_SCHEMA ||
                     c->route == ROUTE_IMPORT;
-    struct jdoc *body;
-    struct jdoc_fault fault;
-    if ((document && !c->deletes) || !http->body.len ||
-        !memchr(http->body.data, '_', http->body.len) || /* a cheap test that often avoids memmem */
-        !memmem(http->body.data, http->body.len, name, sizeof(name) - 1) ||
-        jdoc_read(http->body, arena, &body, &fault) != ERR_OK || body->type != JDOC_OBJECT)
+    if ((document && !c->deletes) || !http_body_wants_dry_run(http->body, arena))
         return ERR_OK;
-    const struct jdoc *dry_run = jdoc_get(body, "dry_run");
-    return !dry_run || (dry_run->type == JDOC_BOOL && !dry_run->truth)
-               ? ERR_OK
-               : http_refuse(detail, ERR_BAD_REQUEST,
-                             "dry_run is not a field of the body; a route that supports it takes "
-                             "?dry_run=true");
+    return http_refuse(detail, ERR_BAD_REQUEST,
+                       "dry_run is not a field of the body; a route that supports it takes "
+                       "?dry_run=true");
 }
 
 /* Rejects a write that has dry_run as an HTTP header but not as a query parameter. Routes ignore

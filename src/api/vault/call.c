@@ -192,10 +192,9 @@ static enum err read_headers(const struct http_request *http, struct arena *aren
 static bool wants_dry_run(const struct http_request *http, enum vault_method method,
                           struct arena *arena)
 {
-    static const char field[] = "\"dry_run\"";
     return http_wants_dry_run(http, arena) ||
-           (method == VAULT_DEL && http->body.len &&
-            memmem(http->body.data, http->body.len, field, sizeof(field) - 1));
+           (method == VAULT_DEL && (span_contains(http->body, SPAN("\"dry_run\"")) ||
+                                    http_body_wants_dry_run(http->body, arena)));
 }
 
 enum err vault_request_read(const struct http_request *http, bool native, struct arena *arena,
