@@ -50,6 +50,11 @@ class RefusalMetrics(unittest.TestCase):
             with self.counts(tokens_refused=1, service_keys_refused=1):
                 self.client.http("wrong", "POST", path, {}).read()
 
+    def test_a_health_status_is_not_a_refusal(self):
+        self.expect(429, "root", "GET", "/v1/sys/health?activecode=429", None, "vault",
+                    requests_refused=0)
+        self.expect(404, "root", "GET", "/v1/secret/data/none", None, "vault", requests_refused=1)
+
     def test_a_wrong_password(self):
         with self.counts(requests_denied=1, logins_failed=1):
             Exchange(self.client.ports["rest"], "GET", "/v1/keys/a", None,

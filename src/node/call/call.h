@@ -130,7 +130,9 @@ struct call {
     unsigned abandoned_reads;
     bool head_only;      /* the HTTP method is HEAD */
     bool answer_refused; /* already counted in the metric answers_refused */
-    bool refusal_counted; /* already counted in the metric requests_refused */
+    /* True if already counted in the metric requests_refused. Health checks set it too, because
+     * their status is a result and not a refusal. */
+    bool refusal_counted;
     /* True if the response is served from this member's local state and reports how stale that
      * state is. */
     bool tells_age;

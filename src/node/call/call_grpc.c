@@ -171,6 +171,7 @@ static void open_grpc(struct call *call, const struct http_request *head,
         snprintf(text, sizeof(text),
                  served ? "unknown method %.*s" : "no gRPC at this address: %.*s", len,
                  (const char *)head->path.data);
+        call_count_refusal(call, ERR_NOT_FOUND);
         net_grpc_finish(call->stream, &(struct net_status){ .code = 12, .text = text });
         call->ended = true;
         return;

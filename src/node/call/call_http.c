@@ -210,7 +210,9 @@ static bool serve_non_api_path(struct call *call, const struct http_request *r)
     bool all = call->conn->serves & SERVES_HTTP;
     if (health_page_respond(call, r))
         return true;
-    if (status_page_respond(n, r, &n->turn, &a) || (all && web_ui_respond(n, r, &n->turn, &a)))
+    bool is_status = status_page_respond(n, r, &n->turn, &a);
+    call->refusal_counted |= is_status;
+    if (is_status || (all && web_ui_respond(n, r, &n->turn, &a)))
         call_answer_http(call, &a);
     else if (all && gateway_takes(r->path))
         call_start_json_gateway(call, r);

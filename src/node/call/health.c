@@ -97,6 +97,7 @@ static void send_response(struct call *call, bool well, const char *type, struct
     a.headers[1] = (struct http_header){ SPAN("cache-control"), SPAN("no-store") };
     a.header_count = 2;
     buf_close(b);
+    call->refusal_counted = true;
     call_answer_http(call, &a);
 }
 

@@ -45,6 +45,7 @@ bool vault_handle_health_request(struct vault_work *w)
     struct secret_answer s;
     const char *name;
     json_t *code;
+    w->call->refusal_counted = true;
     json_object_foreach(w->in, name, code)
     {
         if (json_integer_value(code) < 200 || json_integer_value(code) > 599)
