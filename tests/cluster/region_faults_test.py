@@ -475,6 +475,41 @@ class Alarms(Regions):
         eu.do("DELETE", "secrets/db?all=true")
         eventually(lambda: us.ask("GET", "secrets/db").status == 404)
 
+        def vault(region, method, path, body=None):
+            return request(region.vault, method, "/v1/" + path, body, {"X-Vault-Token": "any"})
+
+        def read(region, path):
+            return vault(region, "GET", path).json.get("data")
+
+        def replicates(method, path, body=None, shown_at=None):
+            shown_at = shown_at or path
+            before = read(eu, shown_at)
+            self.assertLess(vault(eu, method, path, body).status, 300, path)
+            self.assertNotEqual(read(eu, shown_at), before)
+            eventually(lambda: read(us, shown_at) == read(eu, shown_at), path)
+
+        vault(eu, "POST", "sys/auth/userpass", dict(type="userpass"))
+        vault(eu, "POST", "sys/mounts/transit", dict(type="transit"))
+        policy, rule = "sys/policies/acl/p", 'path "secret/*" {capabilities = ["%s"]}'
+        for word in ("read", "deny"):
+            replicates("PUT", policy, dict(policy=rule % word))
+            replicates("POST", "auth/userpass/users/u", dict(password=word, token_policies=word))
+            replicates("POST", "auth/approle/role/app", dict(token_policies=word))
+        replicates("POST", "transit/keys/k", {})
+        replicates("POST", "transit/keys/k/config", dict(deletion_allowed=True), "transit/keys/k")
+
+        # Repeatable edits stop at 4 MiB, and leave the rest of the reserve for deletions.
+        for i in range(4):
+            put(eu, "large", "x" * 1000000)
+            replicates("PUT", policy, dict(policy=rule % "deny" + " # %d" % i))
+        put(eu, "large", "y" * 300000)
+        vault(eu, "PUT", policy, dict(policy=rule % "list"))
+        us.sees("r/large", "y" * 300000)
+        alarm(us, "no_space")
+        self.assertNotEqual(read(us, policy), read(eu, policy))
+        replicates("DELETE", "transit/keys/k")
+        replicates("DELETE", "sys/mounts/transit", shown_at="sys/mounts")
+
     def test_emergency_commands_reach_a_full_home(self):
         eu, us = self.regions(eu=1, us=1)
         eu.cli("flag", "set", "checkout", '{"percentage": 100}')

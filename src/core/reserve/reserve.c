@@ -511,7 +511,6 @@ static enum log_priority priority_of_delete(const struct kv *kv, const struct kv
         return LOG_PRIORITY_OTHER;
     switch (keys_find_reserved_prefix(d->key)) {
     case KEYS_TOKEN:
-    case KEYS_MOUNT:
     case KEYS_CLUSTER_TOKEN:
     case KEYS_MESH_JOIN:
         return LOG_PRIORITY_EMERGENCY;
@@ -550,7 +549,7 @@ static enum log_priority priority_of_txn(const struct kv *kv, const struct kv_tx
 }
 
 /* Records from other regions get emergency priority. They are already filtered: a region that is
- * out of space proposes them only if they include an emergency write. */
+ * out of space proposes them only while an urgent record is waiting. */
 static enum log_priority priority_of_region_command(const struct region_command *c)
 {
     if (c->kind == REGION_DO_RECORD)
@@ -621,8 +620,8 @@ enum log_priority request_priority_for_log_space_on_full_disk(const struct machi
 
 /* ---- writes from other regions ---- */
 
-bool replicated_put_might_be_emergency_write(const struct kv *kv, struct span key,
-                                             struct span value, struct arena *arena)
+static bool might_be_emergency_write(const struct kv *kv, struct span key, struct span value,
+                                     struct arena *arena)
 {
     switch (keys_find_reserved_prefix(key)) {
     case KEYS_FLAG:
@@ -638,15 +637,32 @@ bool replicated_put_might_be_emergency_write(const struct kv *kv, struct span ke
     case KEYS_MESH_ROOT:
     case KEYS_MESH_CA:
     case KEYS_MESH_REVOKED:
+    case KEYS_CLUSTER_CA:
         return true;
+    case KEYS_VAULT:
+        return span_starts(key, SPAN(BEARER_MOUNT_MARKERS)) && !kv_get(kv, key, 0);
     default:
         return false;
     }
+}
+
+enum reserve_class space_reserve_class_of_replicated_put(const struct kv *kv, struct span key,
+                                                         struct span value, struct arena *arena)
+{
+    if (might_be_emergency_write(kv, key, value, arena))
+        return RESERVE_EMERGENCY;
+    /* Edits of Vault's objects may revoke access, but a client can repeat them indefinitely.
+     * Secret IDs are left out, because they are written often and are revoked by deletion. */
+    int keys = keys_find_reserved_prefix(key);
+    if (keys == KEYS_APPROLE || keys == KEYS_POLICY || keys == KEYS_TRANSIT ||
+        (keys == KEYS_VAULT && !span_starts(key, SPAN(KEYS_SECRET_IDS))))
+        return RESERVE_LOGIN;
+    return RESERVE_NONE;
 }
 
 bool deleting_key_might_revoke_access(struct span key)
 {
     int keys = keys_find_reserved_prefix(key);
     return keys == KEYS_ACCOUNT || keys == KEYS_APPROLE || keys == KEYS_POLICY ||
-           keys == KEYS_VAULT || keys == KEYS_SECRET;
+           keys == KEYS_VAULT || keys == KEYS_SECRET || keys == KEYS_MOUNT || keys == KEYS_TRANSIT;
 }

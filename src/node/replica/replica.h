@@ -232,6 +232,9 @@ bool replica_is_out_of_disk_or_memory(const struct node *n);
 /* True if this member refuses ordinary writes for lack of space. A follower with a full disk still
  * forwards writes for as long as it can keep up with the log. */
 bool replica_refuses_writes_for_lack_of_space(const struct node *n);
+/* False if disks are full and the remaining log space is kept for writes that are more urgent than
+ * logins. */
+bool replica_has_log_space_for_logins(const struct node *n);
 /* True if the full disks of other members are the only reason why ordinary writes are refused. */
 bool replica_writes_blocked_by_full_peer_disks(const struct node *n);
 /* True if nothing can be committed, because too many voters are down or do not store entries. */

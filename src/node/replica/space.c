@@ -167,6 +167,18 @@ int64_t store_space_log_bytes_left(const struct node *n)
     return left > 0 ? left : 0;
 }
 
+static bool log_has_space_for(const struct node *n, enum log_priority priority)
+{
+    int64_t kept = (int64_t)n->state.replica->spare_bytes / LOG_PRIORITY_PARTS * priority;
+    return store_space_log_bytes_left(n) >= kept;
+}
+
+bool replica_has_log_space_for_logins(const struct node *n)
+{
+    return (!space_of(n)->disk_low && !space_of(n)->quorum_low) ||
+           log_has_space_for(n, LOG_PRIORITY_LOGIN);
+}
+
 enum err store_space_require_log_space_for_request(struct node *n, const struct request *r)
 {
     if (!space_of(n)->disk_low && !space_of(n)->quorum_low)
@@ -176,9 +188,9 @@ enum err store_space_require_log_space_for_request(struct node *n, const struct 
     if ((replica_leader_id(n) && !replica_is_leader(n)) || transfer_is_loading_snapshot(n))
         return ERR_OK;
     enum reserve_class class = store_space_classify_write_for_full_store(n, r).class;
-    int64_t kept = (int64_t)n->state.replica->spare_bytes / LOG_PRIORITY_PARTS *
-                   request_priority_for_log_space_on_full_disk(&n->machine, r, class, &n->turn);
-    return store_space_log_bytes_left(n) >= kept ? ERR_OK : ERR_NOSPACE;
+    enum log_priority priority =
+        request_priority_for_log_space_on_full_disk(&n->machine, r, class, &n->turn);
+    return log_has_space_for(n, priority) ? ERR_OK : ERR_NOSPACE;
 }
 
 /* ---- measuring ---- */

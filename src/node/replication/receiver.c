@@ -39,8 +39,9 @@ struct replication_receiver {
     int64_t credit, granted;
     /* A member that is out of space searches `queue` for emergency writes (core/reserve).
      * `examined` is the number of the last record searched. `emergency` is the number of the last
-     * record that contained such a write. */
-    uint64_t examined, emergency;
+     * record that contained such a write, and `access_edit` that of the last record with a
+     * repeatable edit that might revoke access. */
+    uint64_t examined, emergency, access_edit;
     struct region_relay relay;
     enum alarm_kind trouble;
     /* A number for the text of the alarm `trouble`. It is the operation kind, epoch or timestamp of
@@ -282,15 +283,21 @@ static bool pause_for(struct replication_receiver *in, enum alarm_kind trouble, 
  *
  * A full region must still accept emergency writes (core/reserve). Such a write can be applied only
  * after the records that it depends on, which may be in any stream. So while one is queued, all
- * records are accepted, up to RESERVE_BYTES in total. */
+ * records are accepted, up to RESERVE_BYTES in total. A repeatable edit has the same effect, but
+ * only within the lower limits for logins, so that it leaves space for emergency writes. */
 static bool has_space(const struct replication *r)
 {
     const struct intakes *all = &r->intakes;
     if (!replica_refuses_writes_for_lack_of_space(r->n))
         return true;
-    for (size_t i = 0; i < all->all.n && all->reserve_used_bytes < RESERVE_BYTES; i++)
-        if (all->all.items[i]->emergency > all->all.items[i]->logged)
+    bool edits_fit =
+        (int64_t)all->reserve_used_bytes < space_reserve_limit_for_write_priority(RESERVE_LOGIN) &&
+        replica_has_log_space_for_logins(r->n);
+    for (size_t i = 0; i < all->all.n && all->reserve_used_bytes < RESERVE_BYTES; i++) {
+        const struct replication_receiver *in = all->all.items[i];
+        if (in->emergency > in->logged || (edits_fit && in->access_edit > in->logged))
             return true;
+    }
     return false;
 }
 
@@ -332,16 +339,20 @@ static bool read_queued_record(struct replication *r, struct span *rest, struct 
            region_record_decode(c->bytes, &r->arena, rec) == ERR_OK;
 }
 
-static bool is_emergency(struct replication *r, const struct region_record *rec)
+static enum reserve_class class_of_op(struct replication *r, const struct region_op *op)
 {
-    for (const struct region_op *op = rec->ops; op < rec->ops + rec->n_ops; op++)
-        if (op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ||
-            (op->kind == REGION_OP_DELETE && deleting_key_might_revoke_access(op->put.key)) ||
-            (op->kind == REGION_OP_PUT &&
-             replicated_put_might_be_emergency_write(r->n->machine.kv, op->put.key, op->put.value,
-                                                     &r->arena)))
-            return true;
-    return false;
+    switch (op->kind) {
+    case REGION_OP_PUT:
+        return space_reserve_class_of_replicated_put(r->n->machine.kv, op->put.key, op->put.value,
+                                                     &r->arena);
+    case REGION_OP_DELETE:
+        return deleting_key_might_revoke_access(op->put.key) ? RESERVE_EMERGENCY : RESERVE_NONE;
+    case REGION_OP_USER:
+    case REGION_OP_ROLE:
+        return RESERVE_EMERGENCY;
+    default:
+        return RESERVE_NONE;
+    }
 }
 
 static void find_emergencies(struct replication *r, struct replication_receiver *in)
@@ -355,8 +366,13 @@ static void find_emergencies(struct replication *r, struct replication_receiver 
         if (!span_u64(&rest, &c.chain) || !region_batch_next_record(&rest, &skipped))
             return;
     while (read_queued_record(r, &rest, &c, &rec))
-        if (is_emergency(r, &rec))
-            in->emergency = rec.number;
+        for (size_t i = 0; i < rec.n_ops && in->emergency != rec.number; i++) {
+            enum reserve_class class = class_of_op(r, &rec.ops[i]);
+            if (class == RESERVE_EMERGENCY)
+                in->emergency = rec.number;
+            else if (class == RESERVE_LOGIN)
+                in->access_edit = rec.number;
+        }
     in->examined = in->received;
 }
 
