@@ -534,6 +534,12 @@ class Alarms(Regions):
         self.assertTrue(eu.get("service-accounts/ci")["disabled"])
         self.assertIn("destroyed", eu.cli("secret", "versions", "db"))
 
+        # The full region learns of the new home, and forwards its emergency commands there.
+        eu.cli("region", "home", "confman/", "us")
+        self.assertEqual(home(eu), "us")
+        eu.do("DELETE", "service-accounts/ci")
+        self.assertEqual(us.ask("GET", "service-accounts/ci").status, 404)
+
 
 @pytest.mark.check
 class Origins(Regions):

@@ -349,6 +349,9 @@ static enum reserve_class class_of_op(struct replication *r, const struct region
         return deleting_key_might_revoke_access(op->put.key) ? RESERVE_EMERGENCY : RESERVE_NONE;
     case REGION_OP_USER:
     case REGION_OP_ROLE:
+    /* A region must know the current home to forward its own emergency writes there. */
+    case REGION_OP_HAND:
+    case REGION_OP_HOME:
         return RESERVE_EMERGENCY;
     default:
         return RESERVE_NONE;
