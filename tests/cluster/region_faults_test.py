@@ -510,6 +510,10 @@ class Alarms(Regions):
         replicates("DELETE", "transit/keys/k")
         replicates("DELETE", "sys/mounts/transit", shown_at="sys/mounts")
 
+        # The heartbeat that confirms these records also reports the lack of space.
+        eventually(lambda: not any(r.get("unconfirmed") for r in eu.get("regions")["regions"]))
+        self.assertIn("us is out of space", eu.cli("region", "home", "confman/", "us", status=1))
+
     def test_emergency_commands_reach_a_full_home(self):
         eu, us = self.regions(eu=1, us=1)
         eu.cli("flag", "set", "checkout", '{"percentage": 100}')

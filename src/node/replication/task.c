@@ -437,6 +437,12 @@ static void home_begin(struct replication *r, struct region_admin_task_run *t)
         region_admin_task_finish(t, reached ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
         return;
     }
+    if (!here && x->fault == REGION_FAULT_NO_SPACE) {
+        EXPLAIN(t, "%s is out of space, so the home was not moved. Free disk or memory there first",
+                x->channel.name);
+        region_admin_task_finish(t, ERR_NOSPACE);
+        return;
+    }
     if (!here && region_peer_has_auth_disabled(r, x->name)) {
         region_admin_task_finish(t, ERR_REGION_AUTH_OFF);
         return;
