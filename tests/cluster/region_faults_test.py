@@ -507,6 +507,7 @@ class Alarms(Regions):
         us.sees("r/large", "y" * 300000)
         alarm(us, "no_space")
         self.assertNotEqual(read(us, policy), read(eu, policy))
+        self.assertIn(b"this region has no space", vault(us, "DELETE", policy).body)
         replicates("DELETE", "transit/keys/k")
         replicates("DELETE", "sys/mounts/transit", shown_at="sys/mounts")
 

@@ -29,6 +29,10 @@ static void on_replicated(struct routing_call_state *x)
 {
     if (session_can_skip_wait_for_replication(x))
         x->caught_up(x->call);
+    else if (replica_refuses_writes_for_lack_of_space(x->call->node))
+        routing_reject_call(x->call, ERR_NOSPACE,
+                            "this region has no space to catch up with the home region %.*s",
+                            TEXT(x->target));
     else
         reject(x->call, ERR_REGION_UNREACHABLE);
 }
@@ -38,9 +42,12 @@ static void on_replicated(struct routing_call_state *x)
  * reported as a definite failure. */
 static void on_home_response(struct routing_call_state *x)
 {
+    /* A full region applies only urgent records, so a long wait would not help. */
+    int64_t wait_ms =
+        replica_refuses_writes_for_lack_of_space(x->call->node) ? SESSION_WAIT_MS : FORWARD_MS;
     x->answerer = SPAN_NONE;
     if (x->answer && (x->answer->status == 200 || x->answer->status == 404))
-        routing_wait_until(x, session_can_skip_wait_for_replication, FORWARD_MS, on_replicated);
+        routing_wait_until(x, session_can_skip_wait_for_replication, wait_ms, on_replicated);
     else if (x->answer && x->answer->status == 401 && !auth_enabled(x->call->node->machine.auth))
         reject(x->call, ERR_REGION_AUTH_OFF);
     else if (x->answer)
