@@ -434,8 +434,10 @@ class HostTest(AgentTest):
         self.assertEqual(self.must("GET", "health/state/critical"), [])
 
     def test_a_check_with_the_id_of_a_maintenance_can_be_deregistered(self):
+        node = self.must("GET", "agent/self")["Config"]["NodeName"]
         for id in "_node_maintenance", "_service_maintenance:none":
-            self.must("PUT", "agent/check/register", dict(ID=id, Name="own", TTL="1h"))
+            self.must("PUT", "catalog/register",
+                      dict(Node=node, SkipNodeUpdate=True, Check=dict(CheckID=id, Name="own")))
             self.must("PUT", "agent/check/deregister/" + id)
             self.assertEqual(self.must("GET", "agent/checks"), {})
 

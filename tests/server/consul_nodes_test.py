@@ -73,6 +73,22 @@ class NodesTest(DiscoveryTest):
             checks = self.must("GET", "health/checks/" + name)
             self.assertEqual([(c["Status"], c["Notes"]) for c in checks], [("critical", "disk")])
 
+    def test_the_ids_of_maintenance_checks_are_reserved(self):
+        self.must("PUT", "agent/service/register", {"Name": "web"})
+        entry = {"Node": "n", "Address": "192.0.2.1", "Service": {"Service": "web"}}
+        own = "_service_maintenance:web"
+        for id in "_node_maintenance", "_service_maintenance:db", own:
+            service = {"Name": "web", "Check": {"CheckID": id, "TTL": "1h"}}
+            check = {"Name": id, "ServiceID": "web"}
+            for path, body in (("agent/service/register", service),
+                               ("agent/check/register", {"Name": id, "TTL": "1h"}),
+                               ("agent/check/register", {**check, "TTL": "1h"}),
+                               ("catalog/register", {**entry, "Service": service}),
+                               ("catalog/register", {**entry, "Check": check})):
+                expected = 200 if (path, id) == ("catalog/register", own) else 400
+                self.assertEqual(self.call("PUT", path, body)[0], expected, (path, body))
+        self.must("PUT", "catalog/register", {**entry, "Check": {"Name": "_node_maintenance"}})
+
     def test_an_oversized_registration_is_told_the_limit(self):
         tags = ["%0200d" % i for i in range(400)]
         with self.assertRaisesRegex(AssertionError, "64 KiB"):

@@ -204,10 +204,12 @@ static bool read_checks(struct consul_request_parser *r, const struct given_serv
     return true;
 }
 
-static bool check_checks(struct consul_request_parser *r, const struct parsed_check *list, size_t n)
+static bool check_checks(struct consul_request_parser *r, struct span service_id,
+                         const struct parsed_check *list, size_t n)
 {
     for (size_t i = 0; i < n; i++)
-        if (!consul_validate_check(r, &list[i]) || !consul_validate_service_check_id(r, list[i].id))
+        if (!consul_validate_check(r, &list[i]) ||
+            !consul_validate_check_id(r, list[i].id, service_id))
             return false;
     for (size_t i = 0; i < n; i++)
         if (!consul_is_valid_check_status(list[i].status))
@@ -264,10 +266,12 @@ bool consul_decode_service_registration(struct consul_request_parser *r, const s
                                      CATALOG_CHECKS_MAX);
     if (n)
         checks = ARENA_ARRAY(r->arena, struct parsed_check, n);
-    if (!read_checks(r, &s, n, checks) || !check_service(r, &s) || !check_checks(r, checks, n))
+    if (!read_checks(r, &s, n, checks) || !check_service(r, &s))
         return false;
     if (!s.id.len)
         s.id = s.name;
+    if (!check_checks(r, s.id, checks, n))
+        return false;
     r->call->id = s.id;
     r->call->record = (struct catalog_record){ .name = s.name,
                                                .address = s.address,
@@ -307,8 +311,7 @@ bool consul_parse_check(struct consul_request_parser *r)
     if (c.id.len > CATALOG_ID_MAX)
         return consul_reject_request(r, 400, "Invalid check: an ID has at most %d bytes",
                                      CATALOG_ID_MAX);
-    if (!consul_validate_check(r, &c) ||
-        (c.service_id.len && !consul_validate_service_check_id(r, c.id)))
+    if (!consul_validate_check(r, &c) || !consul_validate_check_id(r, c.id, c.service_id))
         return false;
     r->call->check = consul_convert_to_catalog_check(&c);
     r->call->service_id = c.service_id;

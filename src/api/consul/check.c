@@ -190,11 +190,21 @@ static const char *unsupported_error(const struct consul_request_parser *r,
                : "a number of results in a row is from 0 to 65535";
 }
 
-bool consul_validate_service_check_id(struct consul_request_parser *r, struct span id)
+bool consul_validate_check_id(struct consul_request_parser *r, struct span id,
+                              struct span service_id)
 {
-    return !span_is(id, CONSUL_HOST_CHECK) ||
-           consul_reject_request(
-               r, 400, "Invalid check: the ID \"" CONSUL_HOST_CHECK "\" is reserved for the node");
+    struct span prefix = SPAN("_service_maintenance:");
+    bool of_service = span_starts(id, prefix);
+    if (service_id.len && span_is(id, CONSUL_HOST_CHECK))
+        return consul_reject_request(
+            r, 400, "Invalid check: the ID \"" CONSUL_HOST_CHECK "\" is reserved for the node");
+    if (!of_service && !span_is(id, "_node_maintenance"))
+        return true;
+    bool is_own = of_service && span_equal(span_from(id, prefix.len), service_id);
+    if (r->call->op == CONSUL_CATALOG_REGISTER && (is_own || !service_id.len))
+        return true;
+    return consul_reject_request(
+        r, 400, "Invalid check: the ID \"%.*s\" is reserved for maintenance mode", SPAN_ARG(id));
 }
 
 /* Applies the rules of Consul's CheckType.Validate, then rejects unsupported features. */

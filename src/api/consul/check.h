@@ -31,8 +31,11 @@ bool consul_decode_check_fields(struct consul_request_parser *r, const struct jd
 /* Validates a check definition. On error, stores the error response in r and returns false. */
 bool consul_validate_check(struct consul_request_parser *r,
                            const struct parsed_check *c) MUST_CHECK;
-/* Rejects "serfHealth" as the ID of a service's check, because it is reserved for the node. */
-bool consul_validate_service_check_id(struct consul_request_parser *r, struct span id) MUST_CHECK;
+/* Rejects reserved check IDs. service_id is empty for a node's check. "serfHealth" is reserved for
+ * the node. Only catalog/register accepts the IDs of maintenance checks, so that tools can copy
+ * them from Consul, and there an instance can use only its own. */
+bool consul_validate_check_id(struct consul_request_parser *r, struct span id,
+                              struct span service_id) MUST_CHECK;
 /* True if s is empty, "passing", "warning" or "critical". */
 bool consul_is_valid_check_status(struct span s);
 /* Converts a validated check to the catalog's form. */

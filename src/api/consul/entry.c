@@ -89,7 +89,7 @@ static bool read_external_check(struct consul_request_parser *r, const struct jd
         return consul_reject_request(r, 400, "Missing check name");
     if (!consul_is_valid_check_status(c.is.status))
         return consul_reject_request(r, 400, "Bad check status");
-    if (c.is.service_id.len && !consul_validate_service_check_id(r, c.is.id))
+    if (!consul_validate_check_id(r, c.is.id, c.is.service_id))
         return false;
     out->check = consul_convert_to_catalog_check(&c.is);
     out->check.type = SPAN_NONE;
