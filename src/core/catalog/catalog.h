@@ -379,8 +379,6 @@ struct catalog_list catalog_service_instances_with_id(const struct catalog_servi
                                                       struct span id, struct span agent);
 /* Returns the agent's newest instance with this ID, even if it is hidden, or NULL. */
 const struct catalog_instance *catalog_find_instance(const struct catalog_agent *a, struct span id);
-/* True if the host has instances of several services with this ID. */
-bool catalog_agent_has_duplicate_instance_id(const struct catalog_agent *a, struct span id);
 
 /* Returns any instance with this address, whichever agent registered it, or NULL. */
 const struct catalog_instance *
@@ -689,6 +687,15 @@ enum err catalog_build_external_registration_txn(const struct catalog_write_cont
                                                  struct span id, const struct catalog_record *r,
                                                  const struct catalog_check *checks, size_t n,
                                                  struct txn *out) MUST_CHECK;
+/* Builds a transaction that removes duplicates of an instance's ID and check IDs from the other
+ * instances on its host. Returns false if there is none that can be removed now. One transaction
+ * may not remove them all, so call this again after the commit. `service` is escaped. */
+bool catalog_build_remove_duplicates_txn(const struct catalog_write_context *context,
+                                         struct span service, struct span id, struct txn *out);
+/* Builds the transaction that reverts the write of `keys` at `revision`. Returns false if one of
+ * them has changed since, or if their previous values have been compacted. */
+bool catalog_build_revert_txn(const struct catalog_write_context *context, const struct span *keys,
+                              size_t n_keys, int64_t revision, struct txn *out);
 /* Builds the transaction that deregisters an instance, or the host's own record if id is empty.
  * Returns ERR_INSTANCE_NOT_FOUND for an unknown id. */
 enum err catalog_build_deregister_txn(const struct catalog_write_context *context, struct span id,

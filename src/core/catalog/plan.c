@@ -389,6 +389,54 @@ enum err catalog_build_overwrite_instance_txn(const struct catalog_write_context
     return e == ERR_OK ? save(context, &d, out) : e;
 }
 
+bool catalog_build_remove_duplicates_txn(const struct catalog_write_context *context,
+                                         struct span service, struct span id, struct txn *out)
+{
+    const struct catalog_instance *i = catalog_find_instance_by_key(
+        context->catalog, &(struct catalog_key_parts){ context->ns, service, context->agent, id });
+    struct catalog_record r;
+    if (!i || !i->record)
+        return false;
+    *out = (struct txn){ .arena = context->arena };
+    /* Without this compare, two instances could each remove the other's copy. */
+    guard_key(out, arena_copy(context->arena, kv_key(i->record)), i->record);
+    enum err e = deregister_duplicates(context, service, id, out);
+    catalog_read_instance_record(i, context->arena, &r);
+    for (size_t k = 0; k < r.n_checks && !out->n_ops; k++) {
+        struct previous_owners others;
+        others.n = catalog_find_other_check_owners(
+            context->catalog, i, r.checks[k].id, others.items, CATALOG_CHECKS_MAX, context->arena);
+        e = remove_adopted_checks(context, &others, &r, out);
+    }
+    /* The compare of a key with a provisional value would fail until that value is merged. */
+    for (size_t k = 0; k < out->n_compares; k++)
+        if (out->compares[k].number == INT64_MAX)
+            return false;
+    return out->n_ops && (e == ERR_OK || e == ERR_CHANGES);
+}
+
+bool catalog_build_revert_txn(const struct catalog_write_context *context, const struct span *keys,
+                              size_t n_keys, int64_t revision, struct txn *out)
+{
+    *out = (struct txn){ .arena = context->arena };
+    if (revision <= kv_compact_revision(context->kv))
+        return false;
+    for (size_t k = 0; k < n_keys; k++) {
+        const struct kv_version *now = kv_get(context->kv, keys[k], 0),
+                                *before = kv_get(context->kv, keys[k], revision - 1);
+        if (now != kv_get(context->kv, keys[k], revision))
+            return false;
+        guard_key(out, keys[k], now);
+        if (before)
+            put(out, keys[k], kv_value(before));
+        else if (span_starts(keys[k], SPAN(CATALOG_SERVICES)))
+            put(out, keys[k], SPAN(CATALOG_GONE));
+        else
+            delete_if_present(out, keys[k], now);
+    }
+    return out->n_ops > 0;
+}
+
 static const struct catalog_instance *find_instance(const struct catalog_write_context *x,
                                                     struct span id)
 {

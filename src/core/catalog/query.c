@@ -243,12 +243,6 @@ const struct catalog_instance *catalog_find_instance(const struct catalog_agent 
     return found;
 }
 
-bool catalog_agent_has_duplicate_instance_id(const struct catalog_agent *a, struct span id)
-{
-    const struct catalog_instance *const *all;
-    return catalog_find_instances_by_id(a, id, &all) > 1;
-}
-
 const struct catalog_instance *catalog_find_instance_by_key(const struct catalog *c,
                                                             const struct catalog_key_parts *p)
 {

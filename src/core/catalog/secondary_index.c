@@ -231,3 +231,25 @@ catalog_find_instance_by_check_id(const struct catalog *c, const struct catalog_
         n = n->next;
     return n ? n->instance : NULL;
 }
+
+size_t catalog_find_other_check_owners(const struct catalog *c, const struct catalog_instance *i,
+                                       struct span check, const struct catalog_instance **out,
+                                       size_t max, struct arena *arena)
+{
+    struct span id;
+    size_t found = 0, at;
+    const struct catalog_instance *unindexed[2] = { NULL, NULL };
+    if (parse_instance_id(check, &id))
+        unindexed[0] = catalog_find_instance(i->agent, id);
+    if (parse_numbered_id(check, &id))
+        unindexed[1] = catalog_find_instance(i->agent, id);
+    for (size_t k = 0; k < 2 && found < max; k++)
+        if (unindexed[k] != i && has(unindexed[k], check, &at, arena))
+            out[found++] = unindexed[k];
+    const struct catalog_named *n = map_get(&c->named, hash_of(i->agent, check));
+    for (; n && found < max; n = n->next)
+        if (n->instance != i && n->instance->agent == i->agent &&
+            has(n->instance, check, &at, arena))
+            out[found++] = n->instance;
+    return found;
+}

@@ -25,9 +25,13 @@ struct registry_work {
      * not extend it. */
     int64_t limit_ms;
     int64_t accepted_ms, stamp;
-    /* True if the write was run again because a concurrent request had registered the same instance
-     * ID under another service. That happens at most once. */
-    bool replanned;
+    /* The later phases follow a successful write; see resolve_duplicates. */
+    enum { WRITING, REMOVING_DUPLICATES, REVERTING } phase;
+    /* The revision at which the write has committed, or 0 if it has changed nothing. */
+    int64_t revision;
+    /* The keys that the write changes, or none if it must not be reverted. */
+    struct span *revertible;
+    size_t n_revertible;
     /* True if a heartbeat is writing only the check's new output. The heartbeat succeeds even if
      * that write fails. */
     bool output_only;
@@ -53,6 +57,8 @@ static enum err describe(struct call_request *request)
     struct arena *arena = &w->call->arena;
     if (!c)
         return ERR_UNHEALTHY;
+    if (w->phase != WRITING)
+        return ERR_OK;
     const struct catalog_key_parts *p = &w->place;
     w->place = catalog_get_store_key_parts_for_write(c, &w->ask, arena);
     w->instance = call_acl_resource_for_key(
@@ -361,9 +367,19 @@ static bool found_no_quorum(const struct node *n, enum err e)
             replica_quorum_is_stalled(n));
 }
 
+static void succeed(struct registry_work *w);
+
 static void refused(struct call_request *request, enum err e)
 {
     struct registry_work *w = request->context;
+    if (w->phase == REMOVING_DUPLICATES) {
+        succeed(w);
+        return;
+    }
+    if (w->phase == REVERTING) {
+        finish(w, w->may_take_effect ? ERR_TIMEOUT : e);
+        return;
+    }
     if (e != ERR_TIMEOUT && e != ERR_LEADER_FAILED)
         w->may_take_effect = false;
     if (w->output_only)
@@ -376,7 +392,7 @@ static void refused(struct call_request *request, enum err e)
 
 /* ---- with a quorum ---- */
 
-static void succeed(struct registry_work *w, bool repeat)
+static void succeed(struct registry_work *w)
 {
     struct node *n = w->call->node;
     /* Drop the instance record that the `revise` callback has built. The conflict tracking below
@@ -387,35 +403,77 @@ static void succeed(struct registry_work *w, bool repeat)
     if (w->ask.op != CATALOG_CHECK_UPDATE && registry_supports_writes_without_quorum(n) &&
         registry_get_catalog_if_ready(n) && !w->call->waiter.dry_run)
         registry_record_write_time_for_conflict_check(n, &w->ask, &w->place, w->accepted_ms,
-                                                      repeat);
+                                                      !w->revision);
     finish(w, ERR_OK);
 }
 
-/* True if a concurrent request has registered the same instance ID under another service. A compare
- * in the transaction cannot detect that, because the service name is part of the key, so the two
- * registrations write different keys. */
-static bool registered_duplicate(const struct registry_work *w)
+static bool claims_ids(const struct registry_work *w)
 {
-    const struct catalog *c = registry_get_catalog_if_ready(w->call->node);
-    if (!c || (w->ask.op != CATALOG_REGISTER && w->ask.op != CATALOG_PUT))
-        return false;
-    const struct catalog_agent *a = catalog_find_agent(c, w->ask.ns, w->ask.agent);
-    return a && catalog_agent_has_duplicate_instance_id(a, w->ask.id);
+    return !w->call->waiter.dry_run && (w->ask.op == CATALOG_REGISTER || w->ask.op == CATALOG_PUT ||
+                                        w->ask.op == CATALOG_CHECK_ADD);
 }
 
-/* Called when the write has committed. If a concurrent request has registered the same instance ID
- * under another service, this runs the registration once more. The second run removes the
- * duplicate, as if this request had come last. */
+static bool plan_duplicate_removal(const struct registry_work *w, struct txn *out)
+{
+    struct catalog_write_context x = scope_of(w);
+    return x.catalog && catalog_build_remove_duplicates_txn(&x, w->place.service, w->place.id, out);
+}
+
+/* Saves the keys of `t` for resolve_duplicates. A write is not reverted for a duplicate that
+ * existed before it, because neither owner could then update its instance. */
+static void save_revertible_keys(struct registry_work *w, const struct txn *t)
+{
+    struct txn removal;
+    w->n_revertible = 0;
+    if (!w->commit.auth_enabled || !claims_ids(w) || plan_duplicate_removal(w, &removal))
+        return;
+    w->revertible = ARENA_ARRAY(&w->call->arena, struct span, t->n_ops);
+    for (const struct kv_op *op = t->ops; op < t->ops + t->n_ops; op++)
+        w->revertible[w->n_revertible++] = op->type == KV_OP_PUT ? op->put.key : op->del.key;
+}
+
+/* Completes a successful write. Instance IDs and check IDs are unique on a host, but concurrent
+ * registrations of one ID write different keys, so both commit. A compare that prevented this would
+ * have to cover the whole namespace, and all registrations would conflict.
+ *
+ * Instead, the later request removes the other copies before it responds. If the caller is not
+ * allowed to do that, its write is reverted and refused. */
+static void resolve_duplicates(struct registry_work *w)
+{
+    struct txn t;
+    if (!claims_ids(w) || !plan_duplicate_removal(w, &t)) {
+        succeed(w);
+        return;
+    }
+    loop_timer_clear(w->call->node->loop, &w->timer);
+    w->phase = REMOVING_DUPLICATES;
+    struct request r = txn_to_request(&t, false);
+    if (call_authorize_kv_request(w->call, &r) != ERR_OK) {
+        struct catalog_write_context x = scope_of(w);
+        if (!w->revision ||
+            !catalog_build_revert_txn(&x, w->revertible, w->n_revertible, w->revision, &t)) {
+            succeed(w);
+            return;
+        }
+        w->phase = REVERTING;
+    }
+    r = txn_to_request(&t, false);
+    call_commit(&w->commit, &r);
+}
+
 static void committed(struct call_request *request, const struct reply *reply)
 {
     struct registry_work *w = request->context;
-    (void)reply;
-    if (!w->replanned && registered_duplicate(w)) {
-        w->replanned = true;
-        call_resume(request);
-    } else {
-        succeed(w, false);
+    if (w->phase == REVERTING) {
+        w->may_take_effect = false;
+        call_refuse(request, ERR_PERMISSION_DENIED);
+        return;
     }
+    if (w->phase == WRITING)
+        w->revision = reply->revision;
+    else
+        w->n_revertible = 0; /* Reverting would not restore the removed copies. */
+    resolve_duplicates(w);
 }
 
 /* Called when the transaction's compares have failed, so that this attempt can never take effect.
@@ -427,7 +485,7 @@ static bool on_conflict(struct call_request *request, const struct reply *reply)
     (void)reply;
     loop_timer_clear(w->call->node->loop, &w->timer);
     w->stamp = 0;
-    w->may_take_effect = false;
+    w->may_take_effect = w->phase != WRITING;
     return true;
 }
 
@@ -444,6 +502,7 @@ static void commit(struct registry_work *w, const struct txn *t)
         loop_timer_set(n->loop, &w->timer, w->began_ms + PARTITION_WAIT_MS);
     w->stamp = loop_wall_ms(n->loop);
     w->may_take_effect = true;
+    save_revertible_keys(w, t);
     call_commit(&w->commit, &r);
 }
 
@@ -523,6 +582,10 @@ static void run(struct call_request *request)
     struct registry_work *w = request->context;
     bool heartbeat = w->ask.op == CATALOG_CHECK_UPDATE;
     struct txn t;
+    if (w->phase != WRITING) {
+        resolve_duplicates(w);
+        return;
+    }
     w->output_only = false;
     if (must_await_merge(w)) {
         await_merge_of_instance(w);
@@ -555,7 +618,7 @@ static void run(struct call_request *request)
     else if ((e = authorize_instance(w)) != ERR_OK)
         call_refuse(request, e);
     else
-        succeed(w, true);
+        resolve_duplicates(w);
 }
 
 static enum call_consistency consistency_of(const struct registry_work *w)

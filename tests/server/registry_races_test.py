@@ -1,0 +1,80 @@
+"""Instance IDs and check IDs stay unique on a host when registrations are concurrent."""
+from base64 import b64decode
+
+from lib.discovery import SECONDS, DiscoveryTest, b64
+from lib.hung_disk import hung_disk
+from lib.node import wait_until
+
+
+def service(name, check="X", **more):
+    return "agent/service/register", {"Name": name, "Check": {"CheckID": check, "TTL": "1h"},
+                                      **more}
+
+
+class RegistryRaces(DiscoveryTest):
+    args = ("--election-timeout-ms", "50000")
+
+    def race(self, *requests):
+        """Has the requests proposed in order before any is applied, and returns their statuses."""
+        def pending():
+            return self.metric("etcd_server_proposals_pending")
+        sent = []
+        wait_until(lambda: not pending(), SECONDS, "no write is pending")
+        with hung_disk(self.node):
+            for request in requests:
+                before = pending()
+                sent.append(self.send("PUT", *request))
+                wait_until(lambda: pending() > before, SECONDS, "the request is proposed")
+        return [request.result()[0] for request in sent]
+
+    def owners(self, check="X"):
+        return sorted(c["ServiceName"] for c in self.must("GET", "health/state/any")
+                      if c["CheckID"] == check)
+
+    def add_writers(self, *names):
+        self.enable_auth()
+        for name in names:
+            self.add_reader(name)
+            self.must("PUT", "/v1/roles/" + name, {"permissions": [
+                {"right": "readwrite", "prefix": "confman/%s/default/%s/" % (kind, name)}
+                for kind in ("service", "health", "maintenance")]})
+        return [self.login(name) for name in names]
+
+    def test_one_owner_keeps_a_check_id(self):
+        node = self.must("GET", "agent/self")["Config"]["NodeName"]
+        catalog = "catalog/register", {
+            "Node": node, "SkipNodeUpdate": True, "Service": {"Service": "c"},
+            "Check": {"Name": "Z", "ServiceID": "c"}}
+        for check, later in (("X", service("b")),
+                             ("Y", ("agent/check/register", {"Name": "Y", "TTL": "1h"})),
+                             ("Z", catalog),
+                             ("service:d", service("d", ""))):
+            self.assertEqual(self.race(service("a", check), later), [200, 200])
+            self.assertEqual(len(self.owners(check)), 1, check)
+
+    def test_the_registration_of_a_second_user_is_reverted(self):
+        a, b = self.add_writers("a", "b")
+        self.assertEqual(self.race((*service("a"), a), (*service("b"), b)), [200, 403])
+        self.assertEqual(self.owners(), ["a"])
+        self.assertEqual(self.race((*service("a", "", ID="i"), a), (*service("b", "", ID="i"), b)),
+                         [200, 403])
+        self.assertEqual(self.must("GET", "catalog/service/b"), [])
+        self.must("PUT", *service("b", "own", Port=1), b)
+        self.assertEqual(self.race((*service("a", "Y"), a), (*service("b", "Y", Port=2), b)),
+                         [200, 403])
+        self.assertEqual((self.owners("Y"), self.owners("own")), (["a"], ["b"]))
+        self.assertEqual(self.must("GET", "agent/service/b")["Port"], 1)
+
+    def test_registering_again_removes_stored_duplicates(self):
+        a, = self.add_writers("a")
+        self.must("PUT", *service("a"))
+        stored, = self.must("POST", "/v3/kv/range", {
+            "key": b64("confman/service/default/a/"),
+            "range_end": b64("confman/service/default/a0")})["kvs"]
+        key, value = b64decode(stored["key"]).decode(), b64decode(stored["value"])
+        self.put_raw({key.replace("/a", "/b%d" % i): value.replace(b'"a"', b'"b%d"' % i)
+                      for i in range(80)})
+        self.must("PUT", *service("a", Port=1), a)
+        self.assertEqual(len(self.owners()), 81)
+        self.must("PUT", *service("a", Port=1))
+        self.assertEqual(self.owners(), ["a"])
