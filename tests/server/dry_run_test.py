@@ -8,6 +8,7 @@ import unittest
 
 from lib.command import CommandTest, run
 from lib.node import ROOT, confman_only
+from lib.web import curl
 
 FLAG = '{"variants": {"on": true, "off": false}, "defaultVariant": "%s"}'
 # These declare --dry-run themselves.

@@ -2,6 +2,7 @@
 #include "link/probe/probe_int.h"
 #include "base/check.h"
 #include "base/text.h"
+#include "wire/http/http.h"
 
 /* ---- the request ---- */
 
