@@ -228,6 +228,7 @@ static bool owns_vip(struct node *n, const struct catalog_service *s, struct spa
  * Sets q->claimed to the addresses that are new to the caller's service. */
 static size_t find_taken_vip(struct eureka_query *q, const struct eureka_vip_set *set)
 {
+    enum { FEW_VIPS = 8 };
     struct node *n = q->owner->node;
     const struct catalog *c = registry_get_catalog_if_ready(n);
     const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
@@ -245,13 +246,18 @@ static size_t find_taken_vip(struct eureka_query *q, const struct eureka_vip_set
     }
     arena_open(&scratch, &n->alloc);
     catalog_iterate_services(c, SPAN(CATALOG_NS), &walk);
+    /* Usually there are a few addresses, and none is new. owns_vip alone is then faster, because it
+     * rarely has to read a record. */
+    bool search_records = q->claimed.len || set->n > FEW_VIPS;
     while (first && (s = catalog_next_service(&walk)) != NULL) {
-        uint64_t used = eureka_find_vips_of_service(s, set, &n->alloc, since);
-        if (!used || may_register(q, s->key))
+        uint64_t used =
+            search_records ? eureka_find_vips_of_service(s, set, &n->alloc, since) : own;
+        if (search_records && (!used || may_register(q, s->key)))
             continue;
         for (size_t k = 0; k < first; k++)
             if ((used >> k & 1) &&
-                (!(own >> k & 1) || owns_vip(n, s, set->names[k], escaped[k], &scratch)))
+                (!(own >> k & 1) || owns_vip(n, s, set->names[k], escaped[k], &scratch)) &&
+                !may_register(q, s->key))
                 first = k;
     }
     arena_close(&scratch);
