@@ -157,6 +157,16 @@ TEST(change_lists_drafts_in_steps_and_responds_from_the_last_state)
     EXPECT(rest_list_drafts_step(&call, &listing, d.m.kv, &arena, &d.answer));
     EXPECT(told(&d, "\"id\":2,") && told(&d, "\"id\":4,") && told(&d, "\"id\":6,"));
     EXPECT(!told(&d, "\"id\":3,") && !told(&d, "\"id\":5,") && !told(&d, "\"id\":7,"));
+
+    /* Draft 4 fills the page, and is then deleted. Draft 3 below it must get a step of its own. */
+    listing = (struct draft_listing){ 0 };
+    request.limit = 2;
+    while (!listing.final)
+        EXPECT(!rest_list_drafts_step(&call, &listing, d.m.kv, &arena, &d.answer));
+    EXPECT(ask(&d, "DELETE", "/v1/drafts/4", "") == 200);
+    for (int step = 0; step < 3; step++)
+        EXPECT(rest_list_drafts_step(&call, &listing, d.m.kv, &arena, &d.answer) == (step == 2));
+    EXPECT(told(&d, "\"id\":2,") && told(&d, "\"id\":6,"));
     arena_close(&arena);
     EXPECT(drive_close(&d));
 }

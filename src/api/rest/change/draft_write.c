@@ -222,6 +222,11 @@ static bool write_page(struct jsonw *w, const struct rest_call *call, struct dra
         if (!why.id || is_still_hidden(call, &known, why.id, why.revision))
             continue;
         l->before = why.id;
+        /* The page reaches further than in the earlier steps if one of its drafts has gone. */
+        if (!l->final || why.id < l->lowest_examined) {
+            l->final = false;
+            l->lowest_examined = why.id;
+        }
         if (!load_if_readable(call, kv, &d, &why, &scratch)) {
             if (!l->final) {
                 remember_hidden(l, why, arena);
@@ -267,7 +272,10 @@ bool rest_list_drafts_step(struct rest_call *call, struct draft_listing *listing
     http_finish_json_response(w, 200, from_start && at_end ? arena : &scratch, out);
     arena_close(&scratch);
     if (at_end)
-        *listing = (struct draft_listing){ .final = true, .hidden = listing->hidden };
+        *listing = (struct draft_listing){ .final = true,
+                                           .lowest_examined = listing->lowest_examined,
+                                           .hidden = listing->hidden,
+                                           .last_hidden = listing->last_hidden };
     return from_start && at_end;
 }
 

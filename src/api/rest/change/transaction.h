@@ -30,7 +30,8 @@ struct draft_listing {
     int64_t before;      /* the next step begins below this ID; 0 for the start of the page */
     int64_t count, last; /* the number of listed drafts, and the ID of the last readable one */
     size_t bytes;        /* the size of the readable drafts */
-    bool final;          /* true if the next step builds the response, whatever it has to parse */
+    bool final;          /* true if the next step builds the response */
+    int64_t lowest_examined;                   /* the lowest ID that any step has reached */
     struct hidden_draft *hidden, *last_hidden; /* in descending order of ID */
 };
 /* Lists drafts, and returns true if *out is the response. Returns false after parsing many drafts
