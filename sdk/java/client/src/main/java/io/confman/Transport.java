@@ -212,7 +212,7 @@ final class Transport {
                 .POST(HttpRequest.BodyPublishers.ofString(body.toString()));
     }
 
-    /** Sends with credentials. If a password is refused, reads it again and retries once. */
+    /** Sends with credentials. If a password is refused, retries once if its file has changed. */
     private HttpResponse<InputStream> sendAs(Identity identity, String endpoint,
             HttpRequest.Builder request) {
         if (identity != null) {
@@ -222,11 +222,13 @@ final class Transport {
             if (hasUser() && (again || authorization == null)) {
                 authorization = basicAuthorization();
             }
-            if (authorization != null) {
-                request.setHeader("Authorization", authorization);
+            String sent = authorization;
+            if (sent != null) {
+                request.setHeader("Authorization", sent);
             }
             HttpResponse<InputStream> response = send(endpoint, request);
-            if (response.statusCode() != 401 || again || !hasUser()) {
+            if (response.statusCode() != 401 || again || !hasUser()
+                    || basicAuthorization().equals(sent)) {
                 return response;
             }
             close(response.body());
