@@ -2,6 +2,7 @@
 import base64
 import json
 import os
+import socket
 import subprocess
 import unittest
 import urllib.parse
@@ -104,6 +105,10 @@ class SearchTest(unittest.TestCase):
         keys = ["k%05d" % i for i in range(12000)]
         self.put_raw([("confman/config/default/" + k, "v") for k in keys + ["last"]])
         self.assertEqual(self.page(q="11999")["items"][0]["name"], "k11999")
+        with socket.create_connection(("127.0.0.1", self.node.port), 60) as half_closed:
+            half_closed.sendall(b"GET /v1/search?q=11999 HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            half_closed.shutdown(socket.SHUT_WR)
+            self.assertIn(b"k11999", half_closed.makefile("rb").read())
         self.assertEqual([x["name"] for x in self.items(q="k", limit=1000)], keys)
         bounds = [base64.b64encode(b"confman/config/default/" + x).decode() for x in (b"k", b"k1")]
         self.call("POST", "/v3/kv/deleterange", dict(key=bounds[0], range_end=bounds[1]))

@@ -9,7 +9,7 @@
 /* After this long without a leader, CALL_AVAILABLE requests stop waiting for one. */
 enum { LEADERLESS_MS = 1000 };
 
-static const struct work_ops busy_ops, waiting_ops;
+static const struct work_ops busy_ops, waiting_ops, yielded_ops;
 
 static struct serve *serve_of(const struct call_request *request)
 {
@@ -559,6 +559,12 @@ void call_suspend(struct call_request *request, int64_t timeout_ms)
         set_timer(request, timeout_ms);
 }
 
+void call_yield(struct call_request *request)
+{
+    call_suspend(request, 1);
+    request->work.ops = &yielded_ops;
+}
+
 void call_resume(struct call_request *request)
 {
     /* A suspended request is normally woken by a commit, and then stays linearizable without a new
@@ -611,6 +617,7 @@ static const struct work_ops busy_ops = { .read = on_read_index,
 static const struct work_ops waiting_ops = { .replied = on_reply,
                                              .gone = on_gone,
                                              .endless = true };
+static const struct work_ops yielded_ops = { .replied = on_reply, .gone = on_gone };
 
 void call_authenticate_and_decode_http(struct call *call, const struct http_request *http,
                                        const struct work_ops *protocol)

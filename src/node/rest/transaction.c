@@ -135,14 +135,13 @@ static void plan(struct call_request *request)
 
 static void list_drafts(struct call_request *request)
 {
-    enum { PAUSE_MS = 1 };
     struct call *call = request->call;
     struct transaction *t = request->context;
     struct http_answer a;
     if (rest_list_drafts_step(call->rest, &t->listing, call->node->machine.kv, &call->arena, &a))
         call_answer_http(call, &a);
     else
-        call_suspend(request, PAUSE_MS);
+        call_yield(request);
 }
 
 static void committed(struct call_request *request, const struct reply *reply)

@@ -20,7 +20,6 @@ enum {
     COST_BYTES = 64,
     RESULT_COST = 4,
     KEYS_PER_PAGE = 256,
-    PAUSE_MS = 1,             /* pause between two search steps */
     PAGE_BYTES_MAX = 1 << 20, /* a page ends early once its results are this large */
     /* Maximum number of a secret's past writes that are searched for the author of a version. */
     WRITES_MAX = 16,
@@ -392,7 +391,7 @@ static void run(struct call_request *request)
     if (e != ERR_OK) {
         call_refuse(request, e);
     } else if (!s->full && s->kind <= s->query->last) {
-        call_suspend(request, PAUSE_MS);
+        call_yield(request);
     } else {
         struct http_answer a;
         search_build_json_results_page(s->results, s->n_results, s->last_kind,
