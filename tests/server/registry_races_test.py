@@ -65,6 +65,15 @@ class RegistryRaces(DiscoveryTest):
         self.assertEqual((self.owners("Y"), self.owners("own")), (["a"], ["b"]))
         self.assertEqual(self.must("GET", "agent/service/b")["Port"], 1)
 
+    def test_a_revert_does_not_undo_or_fail_a_third_request(self):
+        a, b = self.add_writers("a", "b")
+        for check, third, status in (("X", (*service("b"), b), 403),
+                                     ("Y", (*service("a", "Y", ID="a2"), a), 200),
+                                     ("Z", service("b", "Z"), 200)):
+            self.assertEqual(self.race((*service("a", check), a), (*service("b", check), b), third),
+                             [200, 403, status])
+            self.assertEqual(self.owners(check), ["b" if check == "Z" else "a"])
+
     def test_registering_again_removes_stored_duplicates(self):
         a, = self.add_writers("a")
         self.must("PUT", *service("a"))

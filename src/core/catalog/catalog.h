@@ -689,7 +689,8 @@ enum err catalog_build_external_registration_txn(const struct catalog_write_cont
                                                  struct txn *out) MUST_CHECK;
 /* Builds a transaction that removes duplicates of an instance's ID and check IDs from the other
  * instances on its host. Returns false if there is none that can be removed now. One transaction
- * may not remove them all, so call this again after the commit. `service` is escaped. */
+ * may not remove them all, so call this again after the commit. `service` is escaped. The first
+ * compare is that of the instance's own stored record. */
 bool catalog_build_remove_duplicates_txn(const struct catalog_write_context *context,
                                          struct span service, struct span id, struct txn *out);
 /* Builds the transaction that reverts the write of `keys` at `revision`. Returns false if one of

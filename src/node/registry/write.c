@@ -27,6 +27,7 @@ struct registry_work {
     int64_t accepted_ms, stamp;
     /* The later phases follow a successful write; see resolve_duplicates. */
     enum { WRITING, REMOVING_DUPLICATES, REVERTING } phase;
+    bool was_reverted;
     /* The revision at which the write has committed, or 0 if it has changed nothing. */
     int64_t revision;
     /* The keys that the write changes, or none if it must not be reverted. */
@@ -450,8 +451,7 @@ static void resolve_duplicates(struct registry_work *w)
     struct request r = txn_to_request(&t, false);
     if (call_authorize_kv_request(w->call, &r) != ERR_OK) {
         struct catalog_write_context x = scope_of(w);
-        if (!w->revision ||
-            !catalog_build_revert_txn(&x, w->revertible, w->n_revertible, w->revision, &t)) {
+        if (!catalog_build_revert_txn(&x, w->revertible, w->n_revertible, w->revision, &t)) {
             succeed(w);
             return;
         }
@@ -466,7 +466,15 @@ static void committed(struct call_request *request, const struct reply *reply)
     struct registry_work *w = request->context;
     if (w->phase == REVERTING) {
         w->may_take_effect = false;
-        call_refuse(request, ERR_PERMISSION_DENIED);
+        if (w->was_reverted) {
+            call_refuse(request, ERR_PERMISSION_DENIED);
+            return;
+        }
+        /* The other copy may have been reverted too, so the request gets one more attempt. */
+        w->was_reverted = true;
+        w->phase = WRITING;
+        w->revision = w->stamp = 0;
+        call_resume(request);
         return;
     }
     if (w->phase == WRITING)
@@ -504,6 +512,29 @@ static void commit(struct registry_work *w, const struct txn *t)
     w->may_take_effect = true;
     save_revertible_keys(w, t);
     call_commit(&w->commit, &r);
+}
+
+/* Completes a write that would change nothing. If the instance has a duplicate, another request may
+ * be about to revert its record. The record is then written again, so that one of the two fails its
+ * compare. */
+static void complete_unchanged(struct registry_work *w)
+{
+    struct txn t;
+    const struct kv *kv = w->call->node->machine.kv;
+    bool has_duplicate = claims_ids(w) && plan_duplicate_removal(w, &t);
+    const struct kv_version *record = has_duplicate ? kv_get(kv, t.compares[0].key, 0) : NULL;
+    if (!record) {
+        succeed(w);
+        return;
+    }
+    struct span key = t.compares[0].key;
+    struct buf value;
+    buf_open(&value, w->call->arena.alloc);
+    buf_span(&value, kv_value(record));
+    t = (struct txn){ .arena = t.arena };
+    txn_require_unchanged(&t, kv, key);
+    txn_put(&t, key, &value);
+    commit(w, &t);
 }
 
 /* True if this member's state is recent enough to handle the heartbeat. That normally takes a read
@@ -618,7 +649,7 @@ static void run(struct call_request *request)
     else if ((e = authorize_instance(w)) != ERR_OK)
         call_refuse(request, e);
     else
-        resolve_duplicates(w);
+        complete_unchanged(w);
 }
 
 static enum call_consistency consistency_of(const struct registry_work *w)
