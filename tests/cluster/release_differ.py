@@ -14,7 +14,7 @@ from unittest import mock
 
 from lib import routes
 from lib.node import ROOT, confman_bin, wait_until
-from lib.protocols import add_listeners
+from lib.protocols import LISTEN_FLAGS, add_listeners
 from lib.regions import Federation
 from lib.release import RELEASE, released_binary
 from lib.response_fields import flatten, response_fields
@@ -72,6 +72,8 @@ OPAQUE = re.compile("confman/(seal|secret/|token/|transit/|mesh/join/)")
 # The leader rewrites these records in the background.
 BACKGROUND = re.compile("confman/(services/|probes|transit-count/|mesh/(?!join/))")
 
+NEW_LISTENERS = set(LISTEN_FLAGS) - {"consul", "vault", "dns"}     # The release lacks these.
+
 TEXT = 'a\nb\tc\r\b\f\x01\x7f"\\/<&\'é\u2028😀'
 QUOTED, META = urllib.parse.quote(TEXT), dict(a=TEXT)
 # These requests store TEXT in each kind of record. Later rows read it back.
@@ -104,8 +106,8 @@ def released_rows():
     # The whole timeline is ordered by milliseconds, which vary, so only a part is compared.
     rows = [one._replace(path=one.path + "?prefix=app.json&" + E) if one.route == "TIMELINE"
             else one for one in ROWS]
-    return [one for one in rows
-            if one.protocol not in tables or f"({one.route}," in tables[one.protocol]]
+    return [one for one in rows if one.protocol not in NEW_LISTENERS
+            and (one.protocol not in tables or f"({one.route}," in tables[one.protocol])]
 
 
 class Recording(RowSender):
@@ -114,7 +116,7 @@ class Recording(RowSender):
     def __init__(self, binary):
         self.seen, self.numbers, self.revision = {}, itertools.count(100), 0
         node = sealed_node()
-        add_listeners(node)
+        add_listeners(node, omit=NEW_LISTENERS)
         with mock.patch.dict(os.environ, CONFMAN_BIN=binary), node, \
                 contextlib.closing(Client(node, {})) as self.client:
             create_resources(self.client)

@@ -16,12 +16,13 @@ def b64(data):
     return base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
 
 
-def add_listeners(node, ports=None):
+def add_listeners(node, ports=None, omit=()):
     """Gives a node that has not started yet the Consul, Vault and DNS listeners, in node.ports."""
     node.ports = ports or dict(rest=node.port, consul=free_port(), vault=free_port(),
                                dns=free_both())
     for api, flag in LISTEN_FLAGS.items():
-        node.args += [flag, f"{HOST}:{node.ports[api]}"]
+        if api not in omit:
+            node.args += [flag, f"{HOST}:{node.ports[api]}"]
 
 
 class Exchange:
