@@ -1,6 +1,7 @@
 /* REST requests, downloads and event streams over the command line's connection. */
 #include <string.h>
 #include <time.h>
+#include <unistd.h>
 #include "cli/client_int.h"
 #include "cli/door.h"
 #include "cli/dry_run.h"
@@ -108,6 +109,24 @@ static bool move_after_refusal(struct client *c, const char *method)
            (refuses_token(c) && (client_try_next_member(c) || client_renew_token(c)));
 }
 
+static int rate_retries_left;
+
+void client_retry_when_rate_limited(void)
+{
+    rate_retries_left = 3;
+}
+
+/* A request that a rate limit has refused has had no effect, so it is safe to repeat. */
+static bool wait_for_rate_limit(const struct client *c)
+{
+    if (!rate_retries_left || c->http != 429 ||
+        !span_contains(buf_all(&c->in), SPAN("\"rate_limited\"")))
+        return false;
+    rate_retries_left--;
+    sleep(1);
+    return true;
+}
+
 int client_http(struct client *c, const char *method, const char *path, struct span body,
                 struct span *answer)
 {
@@ -120,7 +139,7 @@ int client_http(struct client *c, const char *method, const char *path, struct s
     int status;
     do
         status = exchange(c, method, (const char *)target.data, body, answer);
-    while (status == EXIT_DONE && move_after_refusal(c, method));
+    while (status == EXIT_DONE && (move_after_refusal(c, method) || wait_for_rate_limit(c)));
     buf_close(&target);
     if (status != EXIT_DONE)
         return status;

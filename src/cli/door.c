@@ -112,6 +112,7 @@ int door_read_latest(const struct options *o, struct buf *path, json_t **out)
     enum { HOME_TIMEOUT_MS = 2000 };
     if (o->consistency)
         return door_read(o, "GET", path, SPAN_NONE, out);
+    client_retry_when_rate_limited(); /* This read may use up the rate that the write needs. */
     struct options home = *o;
     home.consistency = "home";
     struct options attempt = home;
@@ -147,18 +148,30 @@ int door_post_expecting(const struct options *o, struct buf *path, struct span b
     return status;
 }
 
-json_t *door_try(const struct options *o, const char *method, struct buf *path, struct span body)
+static json_t *try_request(const struct options *o, bool latest, const char *method,
+                           struct buf *path, struct span body)
 {
     json_t *answer;
     struct options quiet = *o;
     bool hushed = cli_mute_errors(true);
     quiet.quiet = true;
-    int status = door_read(&quiet, method, path, body, &answer);
+    int status = latest ? door_read_latest(&quiet, path, &answer)
+                        : door_read(&quiet, method, path, body, &answer);
     cli_mute_errors(hushed);
     if (status == EXIT_DONE)
         return answer;
     json_decref(answer);
     return NULL;
+}
+
+json_t *door_try(const struct options *o, const char *method, struct buf *path, struct span body)
+{
+    return try_request(o, false, method, path, body);
+}
+
+json_t *door_try_latest(const struct options *o, struct buf *path)
+{
+    return try_request(o, true, "GET", path, SPAN_NONE);
 }
 
 bool door_is_missing(const struct options *o, struct buf *path)

@@ -194,22 +194,38 @@ class LaggingRegion(unittest.TestCase):
     def test_commands_use_the_state_of_the_home_and_warn_of_the_lag(self):
         eu, us = self.enterContext(Federation(eu=1, us=2)).join()
         eu.do("PUT", "environments/prod", dict(parent="default"))
+        eu.do("PUT", "roles/r2", {})
+        grant = "--environment", "prod", "--verbs", "read", "--prefix"
+        for prefix in "a", "ab":
+            eu.cli("role", "grant", "r2", *grant, prefix)
         self.assertNotIn("warning", us.cli("flag", "set", "f", '{"percentage": 100}'))
         next(m for m in us.members if m is not us.door).kill()
         for name in "f", "new":
             eu.do("PUT", "flags/" + name, dict(percentage=5))
         eu.do("PUT", "config/n", dict(value=5))
         eu.do("PUT", "service-accounts/ci", dict(roles=[]))
-        with ThreadPoolExecutor() as pool:
+        eu.cli("role", "revoke", "r2", *grant, "a")
+        eu.cli("role", "grant", "r2", *grant, "ac")
+        with ThreadPoolExecutor(8) as pool:
+            preview = pool.submit(us.do, "POST", "txn?dry_run=true",
+                                  dict(changes=[dict(key="k", value=1)]))
             for output in pool.map(lambda line: us.cli(*line.split()), (
                     "flag disable f --environment prod", "flag disable new", "config set n 6",
-                    "service-account set ci --disabled", "role add r")):
+                    "service-account set ci --disabled", "role add r",
+                    "role revoke r2 %s ac" % " ".join(grant))):
                 self.assertIn("still serves the old state", output)
+        self.assertNotIn("x-confman-replication", preview.result().headers)
         for path in "f?environment=prod", "new":
             self.assertEqual(eu.get("flags/" + path)["definition"],
                              dict(percentage=5, state="DISABLED"))
         self.assertEqual(eu.get("config/n")["value"], 6)
         self.assertTrue(eu.get("service-accounts/ci")["disabled"])
+
+    def test_the_read_does_not_make_the_write_exceed_a_rate_limit(self):
+        eu, = self.enterContext(Federation(eu=1)).ready()
+        eu.do("PUT", "flags/f", dict(percentage=5))
+        eu.cli("quota", "set", "prefix", "confman/flag/", "--rate", "1", "--burst", "1")
+        self.assertEqual(eu.cli("flag", "disable", "f"), "OK\n")
 
 
 @confman_only

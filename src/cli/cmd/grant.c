@@ -187,7 +187,7 @@ static int check_revocation(const struct options *o, const char *scope, const ch
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/roles/");
     path_add(&path, o->args[1], "");
-    json_t *role = door_try(o, "GET", &path, SPAN_NONE);
+    json_t *role = door_try_latest(o, &path);
     buf_close(&path);
     bool exists = check_admin_revocation(o, role, place, prefix);
     json_array_foreach(json_object_get(role, "grants"), i, grant)

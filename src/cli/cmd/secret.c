@@ -253,7 +253,7 @@ static json_t *read_metadata(const struct options *o, const char *name)
 {
     struct buf path;
     metadata_path(o, name, &path);
-    json_t *metadata = door_try(o, "GET", &path, SPAN_NONE);
+    json_t *metadata = door_try_latest(o, &path);
     buf_close(&path);
     return metadata;
 }

@@ -81,7 +81,7 @@ static size_t existing_name_length(const struct options *o, struct span text)
         return 0;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/users");
-    json_t *list = door_try(o, "GET", &path, SPAN_NONE);
+    json_t *list = door_try_latest(o, &path);
     json_array_foreach(json_object_get(list, "users"), i, user)
     {
         struct span name = span_text(jsonr_get_string(user, "name"));

@@ -205,7 +205,7 @@ static int set_default_parent(struct import_state *m, const char *environment)
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/environments/");
     path_add(&path, environment, "");
-    int status = door_read(&quiet, "GET", &path, SPAN_NONE, &record);
+    int status = door_read_latest(&quiet, &path, &record);
     const char *parent = json_string_value(json_object_get(record, "parent"));
     if (status == EXIT_DONE || jsonr_get_integer(record, "status") == 404) {
         status = EXIT_DONE;

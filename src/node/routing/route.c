@@ -141,10 +141,11 @@ static bool retry_after_catalog_is_published(struct routing_call_state *x)
 static void send_home_response(struct routing_call_state *x)
 {
     struct call *call = x->call;
+    const struct rest_call *rest = call->rest;
+    bool dry_run = rest && (rest->dry_run || (rest->change && rest->change->dry_run));
     bool succeeded = x->answer && (x->answer->status < 300 || x->answer->status == RELAY_GRPC_OK);
-    x->replication_pending = succeeded && !x->reads && !x->hops &&
-                             !(call->rest && call->rest->dry_run) &&
-                             !session_can_skip_wait_for_replication(x);
+    x->replication_pending =
+        succeeded && !x->reads && !x->hops && !dry_run && !session_can_skip_wait_for_replication(x);
     if (x->answer && call->rest && !x->reads)
         rest_translate_draft_revision_to_local_region(call->rest, call->node->machine.kv,
                                                       &call->arena, x->answer);
