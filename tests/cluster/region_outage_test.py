@@ -240,6 +240,8 @@ class WithoutFailover(ThreeRegions):
         self.all.settle()
         self.cut(eu, us, self.ap)
         eventually(lambda: "home_away" in alarms(us))
+        for definition in KILLED, ON:   # This precedes the override, so it does not end it.
+            eu.do("PUT", "flags/kept", definition)
         for name in names:
             self.assertEqual(us.do("PUT", "flags/" + name, KILLED).status, 202)
         eu.do("DELETE", "flags/gone")
@@ -247,6 +249,7 @@ class WithoutFailover(ThreeRegions):
             eu.do("PUT", "flags/toggled", definition)
         self.heal()
         eventually(lambda: not us.door.metrics()["confman_flag_overrides"])
+        self.assertFalse(is_on(eu, "kept"))
         self.restart(us)
         for name, cause in ("toggled", "off and on again"), ("gone", "deleted"):
             eventually(lambda name=name: "default/" + name in alarms(us).get("lost", ""))

@@ -234,10 +234,12 @@ static bool is_obsolete(struct node *n, struct kill_switch_check *check,
         return true;
     size_t count = kv_versions(n->machine.kv, key, 0, history, HISTORY_MAX);
     for (size_t i = 0; i < count && history[i]->mod_revision > override->mod_revision; i++) {
-        /* The current version gets no margin, because switching it off again does no harm. */
-        int64_t margin_ms = history[i] == now ? 0 : CLOCK_MARGIN_MS;
-        if (!history[i]->tombstone && stays_off(kv_value(history[i]), override, &n->turn) &&
-            kv_updated_ms(history[i]) + margin_ms >= kv_updated_ms(override))
+        /* The margin applies only to switching off. The version that replaced it must be newer than
+         * the override, or an earlier edit would cancel a kill switch. */
+        const struct kv_version *off = history[i], *next = history[i ? i - 1 : 0];
+        if (!off->tombstone && stays_off(kv_value(off), override, &n->turn) &&
+            kv_updated_ms(off) + CLOCK_MARGIN_MS >= kv_updated_ms(override) &&
+            kv_updated_ms(next) >= kv_updated_ms(override))
             return true;
     }
     return false;
