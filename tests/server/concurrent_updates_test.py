@@ -59,6 +59,13 @@ class ConcurrentUpdatesTest(ConcurrentCase):
         self.assertEqual(statuses, [204, 200, 200])
         self.assertEqual(self.instances("web")[0]["health"], "maintenance")
 
+    def test_registration_during_maintenance_replaces_the_checks(self):
+        web = {"service": "web", "id": "w", "port": 80, "ttl_s": 600}
+        name = {"instance_id": self.must("POST", "/v1/register", web)["instance_id"]}
+        self.must("PUT", "/v1/maintenance", {**name, "on": True})
+        self.must("POST", "/v1/register", {**web, "ttl_s": 0})
+        self.assertEqual(list(self.must("GET", "agent/checks")), ["_service_maintenance:w"])
+
     def test_a_moving_node_restores_no_deregistered_service(self):
         move = ("PUT", "catalog/register", {"Node": "db", "Address": "127.0.0.3"})
         remove = ("PUT", "catalog/deregister", {"Node": "db", "ServiceID": "pg"})

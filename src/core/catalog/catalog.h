@@ -660,8 +660,13 @@ struct catalog_write_context {
     struct arena *arena; /* holds the transaction that is built */
 };
 
-/* Builds the transaction that registers or re-registers an instance. Existing checks that r omits
- * are kept, unless `replace` is set; `replace` also ends maintenance. Checks keep their status and
+/* What a registration removes from an existing instance. */
+enum catalog_replacement {
+    CATALOG_KEEP_CHECKS,
+    CATALOG_REPLACE_CHECKS, /* removes the checks that the new record omits */
+    CATALOG_REPLACE_CHECKS_AND_MAINTENANCE,
+};
+/* Builds the transaction that registers or re-registers an instance. Checks keep their status and
  * output, matched by ID.
  *
  * IDs are unique on a host. An instance of another service with the same ID is deregistered, and a
@@ -671,8 +676,8 @@ struct catalog_write_context {
  * CATALOG_CHECKS_MAX or is not valid UTF-8, and ERR_CHANGES if the transaction would be too
  * large. */
 enum err catalog_build_register_txn(const struct catalog_write_context *context, struct span id,
-                                    const struct catalog_record *r, bool replace,
-                                    struct txn *out) MUST_CHECK;
+                                    const struct catalog_record *r,
+                                    enum catalog_replacement replace, struct txn *out) MUST_CHECK;
 /* Builds the transaction that registers an instance and replaces its whole record with `r`. Each
  * check gets the status given in `r`. If its old status differs, the change is added to the status
  * history. Maintenance mode is kept. */
@@ -798,7 +803,7 @@ struct catalog_write {
     struct span moved_from;
     /* True if the write must fail without a quorum instead of being accepted provisionally. */
     bool strict;
-    /* For CATALOG_REGISTER: remove the existing checks that the record omits, and end
+    /* For CATALOG_REGISTER: remove the existing checks that the record omits. With `on`, also end
      * maintenance. */
     bool replace;
     /* For CATALOG_REGISTER: overwrite the old record completely, including the statuses of its

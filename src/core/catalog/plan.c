@@ -306,8 +306,10 @@ static bool open_by_id(const struct catalog_write_context *x, struct span id, st
 }
 
 enum err catalog_build_register_txn(const struct catalog_write_context *context, struct span id,
-                                    const struct catalog_record *r, bool replace, struct txn *out)
+                                    const struct catalog_record *r,
+                                    enum catalog_replacement replace, struct txn *out)
 {
+    bool ends_maintenance = replace == CATALOG_REPLACE_CHECKS_AND_MAINTENANCE;
     struct span service = catalog_escape_name(r->name, context->arena);
     struct draft d;
     *out = (struct txn){ .arena = context->arena };
@@ -322,16 +324,16 @@ enum err catalog_build_register_txn(const struct catalog_write_context *context,
         d.r = former.r;
     enum err e = deregister_duplicates(context, service, id, out);
     if (e == ERR_OK)
-        e = merge(context, id, r, replace, &d, out);
+        e = merge(context, id, r, replace != CATALOG_KEEP_CHECKS, &d, out);
     d.h.hidden = false;
     d.h.alive = 0;
     if (e == ERR_OK)
         e = save(context, &d, out);
     struct span reason;
-    if (e == ERR_OK && inherits && !replace && former.was[MAINTENANCE] &&
+    if (e == ERR_OK && inherits && !ends_maintenance && former.was[MAINTENANCE] &&
         catalog_decode_maintenance(kv_value(former.was[MAINTENANCE]), context->arena, &reason))
         e = catalog_add_maintenance_to_txn(context, r->name, id, reason, out);
-    if (e == ERR_OK && replace && d.there && maintained(context, &d)) {
+    if (e == ERR_OK && ends_maintenance && d.there && maintained(context, &d)) {
         guard_key(out, d.key[MAINTENANCE], d.was[MAINTENANCE]);
         put(out, d.key[MAINTENANCE], SPAN(CATALOG_NOT_MAINTAINED));
     }

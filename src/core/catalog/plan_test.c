@@ -68,7 +68,8 @@ static bool add(struct fixture *w, const char *name, const char *id, const char 
                                 .warning = 1,
                                 .checks = checks,
                                 .n_checks = check[0] != 0 };
-    return commit(w, catalog_build_register_txn(&w->x, span_text(id), &r, false, &w->plan));
+    return commit(
+        w, catalog_build_register_txn(&w->x, span_text(id), &r, CATALOG_KEEP_CHECKS, &w->plan));
 }
 
 static bool update_check(struct fixture *w, const char *check, enum catalog_status status)
@@ -108,7 +109,8 @@ TEST(catalog_registers_again_without_a_write)
     EXPECT(commit(
         &w, catalog_build_set_maintenance_txn(&w.x, SPAN("web-1"), true, SPAN("rack"), &w.plan)));
     EXPECT(catalog_instance_status(get(&w, "web-1")) == CATALOG_MAINTENANCE);
-    EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("web-1"), &r, true, &w.plan)));
+    EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("web-1"), &r,
+                                                 CATALOG_REPLACE_CHECKS_AND_MAINTENANCE, &w.plan)));
     EXPECT(get(&w, "web-1")->n_checks == 0);
     EXPECT(catalog_instance_status(get(&w, "web-1")) == CATALOG_PASSING);
     EXPECT(teardown(&w));
@@ -129,7 +131,8 @@ TEST(catalog_moves_an_id_to_another_service)
     struct catalog_check two[] = { { .id = SPAN("cpu") }, { .id = SPAN("disk") } };
     struct catalog_record r = { .name = SPAN("web"), .passing = 1, .warning = 1, .checks = two };
     r.n_checks = 2;
-    EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("4"), &r, false, &w.plan)));
+    EXPECT(
+        commit(&w, catalog_build_register_txn(&w.x, SPAN("4"), &r, CATALOG_KEEP_CHECKS, &w.plan)));
     EXPECT(get(&w, "3")->n_checks == 0 && get(&w, "4")->n_checks == 2);
     EXPECT(teardown(&w));
 }
@@ -144,7 +147,8 @@ TEST(catalog_deregisters)
     /* A registration that is planned before the deregistration but applied after it must fail. */
     struct catalog_record r = { .name = SPAN("web"), .port = 81, .passing = 1, .warning = 1 };
     struct txn late;
-    EXPECT(catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &late) == ERR_OK && late.n_ops);
+    EXPECT(catalog_build_register_txn(&w.x, SPAN("1"), &r, CATALOG_KEEP_CHECKS, &late) == ERR_OK &&
+           late.n_ops);
     EXPECT(commit(&w, catalog_build_deregister_txn(&w.x, SPAN("1"), &w.plan)) && !get(&w, "1"));
     w.plan = late;
     EXPECT(!commit(&w, ERR_OK) && !get(&w, "1"));
@@ -250,9 +254,11 @@ TEST(catalog_refuses_what_is_too_much)
     memset(many, 'a', sizeof(many));
     struct catalog_record r = { .name = SPAN("web"), .passing = 1, .warning = 1 };
     r.address = span_of(many, sizeof(many));
-    EXPECT(catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &w.plan) == ERR_BAD_REQUEST);
+    EXPECT(catalog_build_register_txn(&w.x, SPAN("1"), &r, CATALOG_KEEP_CHECKS, &w.plan) ==
+           ERR_BAD_REQUEST);
     r.address = SPAN("\xff");
-    EXPECT(catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &w.plan) == ERR_BAD_REQUEST);
+    EXPECT(catalog_build_register_txn(&w.x, SPAN("1"), &r, CATALOG_KEEP_CHECKS, &w.plan) ==
+           ERR_BAD_REQUEST);
     r.address = SPAN_NONE;
     EXPECT(!catalog_validate_record(&r, SPAN("1")));
     struct catalog_check checks[CATALOG_CHECKS_MAX + 1] = { { .ttl_ms = 1 } };
@@ -266,7 +272,8 @@ TEST(catalog_refuses_what_is_too_much)
     EXPECT(catalog_validate_record(&r, SPAN("1")));
     r.n_checks--;
     EXPECT(!catalog_validate_record(&r, SPAN("1")));
-    EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &w.plan)));
+    EXPECT(
+        commit(&w, catalog_build_register_txn(&w.x, SPAN("1"), &r, CATALOG_KEEP_CHECKS, &w.plan)));
     EXPECT(catalog_build_add_check_txn(&w.x, SPAN("1"), &checks[CATALOG_CHECKS_MAX], &w.plan) ==
            ERR_BAD_REQUEST);
     checks[1].id = checks[0].id;
@@ -320,16 +327,19 @@ TEST(catalog_hash_of_a_list)
            !update_list_hash(&w).len);
     EXPECT(update_check(&w, "c", CATALOG_PASSING) && !update_list_hash(&w).len);
     r.n_tags = 2;
-    EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("2"), &r, false, &w.plan)));
+    EXPECT(
+        commit(&w, catalog_build_register_txn(&w.x, SPAN("2"), &r, CATALOG_KEEP_CHECKS, &w.plan)));
     struct span two = update_list_hash(&w);
     EXPECT(two.len && !span_equal(one, two));
     r.n_tags = 3;
-    EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("2"), &r, false, &w.plan)) &&
-           !update_list_hash(&w).len);
+    EXPECT(
+        commit(&w, catalog_build_register_txn(&w.x, SPAN("2"), &r, CATALOG_KEEP_CHECKS, &w.plan)) &&
+        !update_list_hash(&w).len);
     r.tags = tags + 1;
     r.n_tags = 1;
-    EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("2"), &r, false, &w.plan)) &&
-           update_list_hash(&w).len);
+    EXPECT(
+        commit(&w, catalog_build_register_txn(&w.x, SPAN("2"), &r, CATALOG_KEEP_CHECKS, &w.plan)) &&
+        update_list_hash(&w).len);
     EXPECT(commit(&w, catalog_build_deregister_txn(&w.x, SPAN("2"), &w.plan)));
     EXPECT(span_equal(update_list_hash(&w), one));
     catalog_begin_rebuild(w.c);
@@ -426,7 +436,8 @@ TEST(catalog_deregisters_an_instance_whose_check_asks_for_it)
     catalog_set_monotonic_clock(w.c, CATALOG_HIDE_MS_MIN);
     /* Registering again restarts the time until deregistration. */
     for (int again = 0; again < 2; again++) {
-        EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &w.plan)));
+        EXPECT(commit(
+            &w, catalog_build_register_txn(&w.x, SPAN("1"), &r, CATALOG_KEEP_CHECKS, &w.plan)));
         w.x.now_ms += 89999;
         EXPECT(catalog_build_expire_instance_txn(&w.x, get(&w, "1"), INT64_MAX, &late) == ERR_OK &&
                !late.n_ops);
@@ -471,7 +482,8 @@ TEST(catalog_postpones_deregistration_while_writes_may_be_missed)
         };
         setup(&w);
         catalog_set_monotonic_clock(w.c, CATALOG_HIDE_MS_MIN);
-        EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &w.plan)));
+        EXPECT(commit(
+            &w, catalog_build_register_txn(&w.x, SPAN("1"), &r, CATALOG_KEEP_CHECKS, &w.plan)));
         w.x.now_ms += CATALOG_HIDE_MS;
         if (hides) {
             EXPECT(expires(&w, 0) && commit(&w, ERR_OK) && get(&w, "1")->hidden);
@@ -506,7 +518,8 @@ TEST(catalog_keeps_a_passing_instance_whose_recovery_is_delayed)
     };
     setup(&w);
     catalog_set_monotonic_clock(w.c, CATALOG_HIDE_MS_MIN);
-    EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &w.plan)));
+    EXPECT(
+        commit(&w, catalog_build_register_txn(&w.x, SPAN("1"), &r, CATALOG_KEEP_CHECKS, &w.plan)));
     for (int falls = 0; falls < 3; falls++)
         EXPECT(store_result(&w, CATALOG_PASSING) && store_result(&w, CATALOG_CRITICAL));
     w.x.now_ms += CATALOG_HIDE_MS_MIN - 1;

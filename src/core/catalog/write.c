@@ -106,6 +106,13 @@ static enum err plan_deregister(const struct catalog_write_context *x,
     return v && !catalog_is_tombstone(kv_value(v)) ? ERR_OK : ERR_INSTANCE_NOT_FOUND;
 }
 
+static enum catalog_replacement replacement_of(const struct catalog_write *w)
+{
+    if (!w->replace)
+        return CATALOG_KEEP_CHECKS;
+    return w->on ? CATALOG_REPLACE_CHECKS_AND_MAINTENANCE : CATALOG_REPLACE_CHECKS;
+}
+
 enum err catalog_build_write_txn(const struct catalog_write_context *context,
                                  const struct catalog_write *w, struct txn *out)
 {
@@ -115,8 +122,9 @@ enum err catalog_build_write_txn(const struct catalog_write_context *context,
     }
     switch (w->op) {
     case CATALOG_REGISTER:
-        return w->anew ? plan_overwrite(context, w, out)
-                       : catalog_build_register_txn(context, w->id, w->record, w->replace, out);
+        return w->anew
+                   ? plan_overwrite(context, w, out)
+                   : catalog_build_register_txn(context, w->id, w->record, replacement_of(w), out);
     case CATALOG_PUT:
         return catalog_build_external_registration_txn(context, w->id, w->record, w->check,
                                                        w->n_checks, out);

@@ -204,21 +204,6 @@ static struct span heartbeat_of(struct call *call, const struct catalog_instance
     return arena_take(&call->arena, &b);
 }
 
-/* Makes the registration replace the instance's stored checks. An instance in maintenance mode is
- * exempt, because replacing its checks would end the maintenance. */
-static enum err choose_replacement(struct call *call, const struct catalog_instance *stored,
-                                   struct catalog_write *write)
-{
-    struct span reason;
-    size_t at;
-    if (!stored) /* The instance may be stored under a different service name. */
-        stored = catalog_find_instance_targeted_by_write(registry_get_catalog_if_ready(call->node),
-                                                         write, &at, &call->arena);
-    write->replace = stored && stored->record &&
-                     !catalog_instance_is_in_maintenance(stored, &call->arena, &reason);
-    return ERR_OK;
-}
-
 static void write_begin(struct call_request *request)
 {
     struct call *call = request->call;
@@ -233,6 +218,7 @@ static void write_begin(struct call_request *request)
                                  .id = s->id,
                                  .service = s->verb == SERVICE_REGISTER ? SPAN_NONE : s->name,
                                  .record = &s->record,
+                                 .replace = s->verb == SERVICE_REGISTER,
                                  .on = s->on && s->verb != SERVICE_REGISTER,
                                  .status = s->status,
                                  .text = s->text };
@@ -246,7 +232,7 @@ static void write_begin(struct call_request *request)
     }
     registry_record_who_registered_checks(call, s->record.checks, s->record.n_checks);
     if (s->verb == SERVICE_REGISTER)
-        registry_read_modify_write(call, &ask, choose_replacement, reset_ttl_check);
+        registry_submit_catalog_write(call, &ask, reset_ttl_check);
     else
         registry_submit_catalog_write(call, &ask, on_written);
 }
