@@ -8,7 +8,6 @@ import json
 import os
 import pathlib
 import shutil
-import signal
 import subprocess
 import unittest
 
@@ -108,10 +107,13 @@ class ClientTest(unittest.TestCase):
         files = {"haproxy.ctmpl": setup("services/proxies.md", "haproxy.ctmpl", listen=port),
                  "haproxy.cfg": "defaults\n  mode http\n  timeout connect 1s\n  timeout client 1s\n"
                                 "  timeout server 1s\nlisten none\n  bind 127.0.0.1:%d\n" % port}
+        # HAProxy ignores SIGUSR2 (mask 0x800) until shortly after its new worker starts to serve.
+        files["reload"] = ("while grep -q '^SigCgt.*[0-7]..$' /proc/$1/status; do sleep .01; done\n"
+                           "kill -USR2 $1\n")
         files = {name: text.replace("%", "%%") for name, text in files.items()}
         with Daemon(haproxy, files, lambda _: connects(port)) as proxy:
             folder = proxy.folder.name
-            reload = "kill -%d %d" % (signal.SIGUSR2, proxy.process.pid)
+            reload = "sh %s/reload %d" % (folder, proxy.process.pid)
             template = "%s/haproxy.ctmpl:%s/haproxy.cfg:%s" % (folder, folder, reload)
             command = [program("consul-template"), "-consul-addr",
                        "127.0.0.1:%d" % self.node.consul_port, "-kill-signal", "SIGTERM",
