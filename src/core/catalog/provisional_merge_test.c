@@ -122,7 +122,7 @@ static void write_randomly(struct member *m, uint64_t seed, size_t writes, bool 
                                    .status = status };
         w.anew = w.op == CATALOG_REGISTER && !(bits & 6);
         w.replace = w.op == CATALOG_REGISTER && !w.anew && (bits & 8);
-        w.on = w.replace || (w.op == CATALOG_MAINTAIN && (bits & 16));
+        w.on = (w.replace || w.op == CATALOG_MAINTAIN) && (bits & 16);
         w.text = w.anew && (bits & 16) ? SPAN("reason") : SPAN_NONE;
         submit(m, w, quorum);
     }
