@@ -191,6 +191,8 @@ class QuorumTest(unittest.TestCase):
             leader, alone = cluster.leader(), cluster.followers()[0]
             for id in range(4):
                 register(leader, id)
+            repeated_check = b'{"Name": "y", "ServiceID": "3", "TTL": "1h"}'
+            write(leader, "check/register", repeated_check)
             ask(leader, "PUT", "agent/service/register", b"""{"Name": "web", "Checks": [
                 {"CheckID": "a", "TTL": "1h"},
                 {"CheckID": "b", "TTL": "1h", "Status": "passing"},
@@ -216,13 +218,14 @@ class QuorumTest(unittest.TestCase):
             register(leader, 1)
             register(leader, 2, "")
             write(leader, "service/maintenance/3?enable=true")
+            write(leader, "check/register", repeated_check)
             cluster.proxy.tell("heal")
             for member in (alone, leader):
                 wait_for(member, "critical", "critical", "passing")
             self.assertEqual(
                 sorted(c["CheckID"] for c in ask(leader, "GET", "health/checks/db?leader").json),
                 ["_service_maintenance:2", "_service_maintenance:3",
-                 "service:0", "service:1", "service:2", "service:3"])
+                 "service:0", "service:1", "service:2", "service:3", "y"])
 
     @pytest.mark.soak
     def test_the_index_rises_when_a_client_leaves_provisional_writes_behind(self):

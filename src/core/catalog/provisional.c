@@ -350,7 +350,8 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
     if (w->op == CATALOG_CHECK_UPDATE) /* truncate the output to save journal space */
         b.write.text = utf8_truncate(w->text, CATALOG_OUTPUT_MAX);
     /* Set `on` if this registration may change the instance's maintenance mode when it commits. It
-     * may end a maintenance that is active now, or start one. With `replace`, the caller decides. */
+     * may end a maintenance that is active now, or start one. With `replace`, the caller
+     * decides. */
     if (w->op == CATALOG_REGISTER && !w->replace)
         b.write.on |= (i && i->own == CATALOG_MAINTENANCE) || (w->anew && w->text.len);
     struct provisional_entry head = { .accepted_ms =

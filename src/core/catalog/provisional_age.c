@@ -166,6 +166,13 @@ bool provisional_health_check_write_is_superseded(const struct provisional *p,
     return false;
 }
 
+bool provisional_check_was_defined_later(const struct provisional *p,
+                                         const struct provisional_entry *e,
+                                         const struct catalog_key_parts *at, struct span check)
+{
+    return get_arrival(p, event_id(at, check, CHECK_DEFINED)).at_ms > e->accepted_ms;
+}
+
 static void forget_events(struct provisional *p, const struct kv_version *replaced,
                           const struct catalog_key_parts *at)
 {
@@ -229,8 +236,24 @@ static void request_age(struct provisional *p, enum catalog_op op,
     buf_u64(out, version_id(key, provisional_writes_get_committed_key_revision(p, key)));
 }
 
+/* Asks when the committed checks that the registration `b` would remove were last defined. */
+static void request_ages_of_omitted_checks(struct provisional *p, const struct provisional_write *b,
+                                           struct buf *out)
+{
+    struct span key =
+        provisional_writes_build_store_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
+    const struct kv_version *v = kv_get(p->now.kv, key, 0);
+    struct catalog_record r;
+    if (!v || !catalog_decode_record(kv_value(v), &p->scratch, &r))
+        return;
+    for (size_t k = 0; k < r.n_checks; k++)
+        if (!catalog_record_find_check(b->write.record, r.checks[k].id))
+            buf_u64(out, event_id(&b->place, r.checks[k].id, CHECK_DEFINED));
+}
+
 void provisional_writes_begin_merge_batch(struct provisional *p, struct buf *peer_request)
 {
+    const size_t batch_bytes = PROVISIONAL_ROUND_MAX * sizeof(uint64_t) * 3;
     struct tree_path path;
     buf_reset(&p->round);
     p->round_at = 0;
@@ -249,6 +272,9 @@ void provisional_writes_begin_merge_batch(struct provisional *p, struct buf *pee
             request_age(p, CATALOG_MAINTAIN, &b.place, peer_request);
             for (int s = 0; b.write.op == CATALOG_CHECK_UPDATE && s <= CATALOG_CRITICAL; s++)
                 buf_u64(peer_request, event_id(&b.place, b.write.check_id, s));
+            if (b.write.op == CATALOG_REGISTER && b.write.replace &&
+                peer_request->len < 2 * batch_bytes)
+                request_ages_of_omitted_checks(p, &b, peer_request);
             uint64_t ids[2];
             for (size_t k = list_overrides(&b, false, ids); k-- > 0;)
                 buf_u64(peer_request, ids[k]);
@@ -258,7 +284,7 @@ void provisional_writes_begin_merge_batch(struct provisional *p, struct buf *pee
                         version_id(gone, provisional_writes_get_committed_key_revision(p, gone)));
         }
         arena_reset(&p->scratch);
-        if (peer_request->len >= PROVISIONAL_ROUND_MAX * sizeof(uint64_t) * 3)
+        if (peer_request->len >= batch_bytes)
             return;
     }
 }

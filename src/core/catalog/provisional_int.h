@@ -172,6 +172,10 @@ bool provisional_health_check_write_is_superseded(const struct provisional *p,
                                                   const struct provisional_entry *e,
                                                   const struct provisional_write *b,
                                                   bool registered);
+/* True if a client defined the check after `e`, even if that changed nothing in the store. */
+bool provisional_check_was_defined_later(const struct provisional *p,
+                                         const struct provisional_entry *e,
+                                         const struct catalog_key_parts *at, struct span check);
 /* True if version `v` of an instance's record differs from the previous version, `before`, only in
  * its health checks. `before` may be NULL. */
 bool instance_versions_differ_only_in_health_checks(struct provisional *p,

@@ -482,6 +482,14 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
     }
     for (size_t k = 0; k < h.record.n_checks; k++) {
         const struct catalog_check *c = &h.record.checks[k];
+        if (b->write.replace && !catalog_record_find_check(b->write.record, c->id) &&
+            provisional_check_was_defined_later(p, e, &b->place, c->id)) {
+            step = (struct provisional_entry){ .op = CATALOG_CHECK_ADD,
+                                               .accepted_ms = e->accepted_ms };
+            later.write.op = step.op;
+            later.write.check = c;
+            apply(p, g, &step, &later, true);
+        }
         later.write.op = step.op = CATALOG_CHECK_UPDATE;
         later.write.check_id = c->id;
         later.write.status = c->status;
