@@ -473,7 +473,8 @@ static int send_change(const struct options *o, json_t *change, const char *expe
     /* A region waits up to 15 s for a silent home before it switches the flag off locally. */
     enum { OVERRIDE_TIMEOUT_MS = 20000 };
     struct options waiting = *o;
-    if (!o->timeout_given && o->timeout_ms < OVERRIDE_TIMEOUT_MS)
+    if (strcmp(o->args[0], "disable") == 0 && !o->timeout_given &&
+        o->timeout_ms < OVERRIDE_TIMEOUT_MS)
         waiting.timeout_ms = OVERRIDE_TIMEOUT_MS;
     int status = door_post_expecting(&waiting, &path, buf_all(&body), expected, met, &answer);
     if (status == EXIT_DONE && o->json) {
