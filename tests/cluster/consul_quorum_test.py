@@ -191,8 +191,9 @@ class QuorumTest(unittest.TestCase):
             leader, alone = cluster.leader(), cluster.followers()[0]
             for id in range(4):
                 register(leader, id)
-            repeated_check = b'{"Name": "y", "ServiceID": "3", "TTL": "1h"}'
+            repeated_check = b'{"Name": "y", "ServiceID": "3", "TTL": "1h", "Status": "passing"}'
             write(leader, "check/register", repeated_check)
+            write(leader, "check/fail/y")
             ask(leader, "PUT", "agent/service/register", b"""{"Name": "web", "Checks": [
                 {"CheckID": "a", "TTL": "1h"},
                 {"CheckID": "b", "TTL": "1h", "Status": "passing"},
@@ -219,6 +220,7 @@ class QuorumTest(unittest.TestCase):
             register(leader, 2, "")
             write(leader, "service/maintenance/3?enable=true")
             write(leader, "check/register", repeated_check)
+            write(leader, "check/fail/y")
             cluster.proxy.tell("heal")
             for member in (alone, leader):
                 wait_for(member, "critical", "critical", "passing")
@@ -226,6 +228,7 @@ class QuorumTest(unittest.TestCase):
                 sorted(c["CheckID"] for c in ask(leader, "GET", "health/checks/db?leader").json),
                 ["_service_maintenance:2", "_service_maintenance:3",
                  "service:0", "service:1", "service:2", "service:3", "y"])
+            self.assertEqual(ask(leader, "GET", "agent/checks").json["y"]["Status"], "critical")
 
     @pytest.mark.soak
     def test_the_index_rises_when_a_client_leaves_provisional_writes_behind(self):

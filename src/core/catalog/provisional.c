@@ -135,11 +135,16 @@ static int64_t period_of(const struct catalog_write *w)
     return most < UINT32_MAX ? most : UINT32_MAX;
 }
 
-static void note_check(struct provisional_entry *e, struct span id)
+uint32_t provisional_hash_check_id(struct span id)
 {
     uint64_t hash = catalog_stable_hash(id, UINT64_C(0xcbf29ce484222325));
+    return (uint32_t)(hash ^ hash >> 32);
+}
+
+static void note_check(struct provisional_entry *e, struct span id)
+{
     CHECK(e->n_checks < CATALOG_CHECKS_MAX);
-    e->checks[e->n_checks++] = (uint32_t)(hash ^ hash >> 32);
+    e->checks[e->n_checks++] = provisional_hash_check_id(id);
 }
 
 static void note_checks(struct provisional_entry *e, const struct catalog_write *w)

@@ -136,6 +136,7 @@ int64_t provisional_writes_get_committed_key_revision(const struct provisional *
 /* True for operations whose conflicts are resolved by last-writer-wins. The other operations are
  * partial edits, which are applied on top of the instance's current record. */
 bool provisional_writes_op_is_last_writer_wins(enum catalog_op op);
+uint32_t provisional_hash_check_id(struct span id);
 /* True if the provisional write `e` defines a certain health check, either in a registration or by
  * adding the check. `check` is the hash of the check's ID. */
 bool provisional_write_defines_check(const struct provisional_entry *e, uint32_t check);

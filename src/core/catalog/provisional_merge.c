@@ -457,6 +457,23 @@ static bool was_deregistered_later(struct provisional *p, const struct provision
     return (!v || catalog_is_tombstone(kv_value(v))) && was_written_later(p, gone, e);
 }
 
+/* True if the registration `e` removes a check that a client has registered again since, and no
+ * later provisional write adds it. */
+static bool must_restore_check(const struct provisional *p,
+                               const struct provisional_instance_writes *g,
+                               const struct provisional_entry *e, const struct provisional_write *b,
+                               struct span check)
+{
+    if (!b->write.replace || catalog_record_find_check(b->write.record, check) ||
+        !provisional_check_was_defined_later(p, e, &b->place, check))
+        return false;
+    for (size_t i = g->entries.n - 1; g->entries.items[i] != e; i--)
+        if (g->entries.items[i]->fate == PROVISIONAL_WINS &&
+            provisional_write_defines_check(g->entries.items[i], provisional_hash_check_id(check)))
+            return false;
+    return true;
+}
+
 /* Applies the provisional registration `e`. Then reapplies the changes to health checks and their
  * statuses that were committed after `e` was accepted, so that the registration does not undo
  * them. */
@@ -482,8 +499,8 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
     }
     for (size_t k = 0; k < h.record.n_checks; k++) {
         const struct catalog_check *c = &h.record.checks[k];
-        if (b->write.replace && !catalog_record_find_check(b->write.record, c->id) &&
-            provisional_check_was_defined_later(p, e, &b->place, c->id)) {
+        bool restore = must_restore_check(p, g, e, b, c->id);
+        if (restore) {
             step = (struct provisional_entry){ .op = CATALOG_CHECK_ADD,
                                                .accepted_ms = e->accepted_ms };
             later.write.op = step.op;
@@ -496,6 +513,9 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
         later.write.text = c->output;
         step.accepted_ms =
             e->accepted_ms + (c->since_ms - provisional_write_accepted_at_unix_ms(p, e));
+        /* A restored check stays critical, because a repeated failure does not change since_ms. */
+        if (restore && c->status == CATALOG_CRITICAL && step.accepted_ms <= e->accepted_ms)
+            step.accepted_ms = e->accepted_ms + 1;
         if (step.accepted_ms > e->accepted_ms && !c->held)
             apply(p, g, &step, &later, true);
     }
