@@ -632,7 +632,7 @@ bool rest_encode_rollout_update(const struct delivery_scope *s,
                                 const struct rollout_update_input *step, struct arena *arena,
                                 struct buf *out)
 {
-    struct stepping x = { .scope = s, .step = step, .arena = arena, .w = { out, false } };
+    struct stepping x = { .scope = s, .step = step, .arena = arena, .w = { .out = out } };
     map_open(&x.seen, arena->alloc);
     buf_format(out, "\"revision\":%lld,\"changes\":", (long long)step->after.revision);
     jsonw_array(&x.w);
