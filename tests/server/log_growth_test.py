@@ -36,6 +36,10 @@ class NewNode(Node):
     def ask(self, method, path, body=None):
         return Exchange(self.port, method, path, body, {}, SECONDS).read()
 
+    def log_left_bytes(self):
+        metrics = self.ask("GET", "/metrics").body
+        return float(metrics.split(b"\nconfman_log_left_bytes ")[1].split()[0])
+
     def put(self, key, size):
         return self.ask("PUT", "/v1/keys/" + key, bytes(size)).status
 
@@ -120,6 +124,8 @@ class LogGrowth(unittest.TestCase):
         with node:
             self.assertEqual(node.put("kept", MIB), 201)
             self.assertIn(507, (node.put("k", MIB) for _ in range(200)))
+            # The spare fills the disk while it is being written, before it counts as log space.
+            wait_until(lambda: node.log_left_bytes() > 33 * MIB, SECONDS, "the spare is ready")
             self.delete_and_recover(node)
 
     @pytest.mark.check
