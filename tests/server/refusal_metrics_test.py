@@ -56,9 +56,17 @@ class RefusalMetrics(unittest.TestCase):
         self.expect(404, "root", "GET", "/v1/secret/data/none", None, "vault", requests_refused=1)
 
     def test_a_wrong_password(self):
-        with self.counts(requests_denied=1, logins_failed=1):
+        for protocol, path in dict(rest="/v1/keys/a", vault="/v1/secret/data/a").items():
+            with self.counts(requests_denied=1, logins_failed=1, tokens_refused=1):
+                Exchange(self.client.ports[protocol], "GET", path, None,
+                         dict(Authorization="Basic " + b64(protocol + ":no")), SECONDS).read()
+
+    def test_a_user_name_that_is_too_long(self):
+        name = "a" * 2000
+        self.expect(401, None, "POST", "/v1/login", dict(user=name, password="x"), logins_failed=1)
+        with self.counts(logins_failed=1):
             Exchange(self.client.ports["rest"], "GET", "/v1/keys/a", None,
-                     dict(Authorization="Basic " + b64("ann:no")), SECONDS).read()
+                     dict(Authorization="Basic " + b64(name + ":no")), SECONDS).read()
 
     def test_rejected_vault_logins(self):
         for kind in ("jwt", "kubernetes"):

@@ -379,8 +379,6 @@ void call_answer_http(struct call *call, const struct http_answer *a)
 {
     struct conn *c = call->conn;
     struct http_answer refusal, unknown;
-    if (a->problem == ERR_ANSWER_TOO_LARGE) /* An encoder hit the response size limit. */
-        admit_count_refusal(call);
     /* The version may have been changed by this very request, whose response was lost. */
     if (a->status == 412 && call->rest && call->rest->home_was_silent) {
         encode_problem(call, ERR_HOME_SILENT, NULL, &unknown);
@@ -445,6 +443,8 @@ void call_count_refusal(struct call *call, enum err e)
                           e == ERR_AUTH_OLD_REVISION || e == ERR_MESH_PROOF;
     m->secrets_refused += call->rest && call->rest->secret;
     m->auth_full += e == ERR_AUTH_LIMIT;
+    if (e == ERR_ANSWER_TOO_LARGE)
+        admit_count_refusal(call);
 }
 
 void call_refuse_http(struct call *call, enum err e, const char *detail)

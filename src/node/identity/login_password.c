@@ -687,6 +687,7 @@ void login_start_password_request(struct call *call, const struct request *r)
     struct node *n = call->node;
     bool hashes = r->type != REQUEST_AUTHENTICATE;
     enum err e = validate_request(r);
+    n->metrics.logins_failed += e == ERR_AUTH_FAILED;
     struct login *l = NULL;
     if (e == ERR_OK) {
         l = login_new(call, hashes ? LOGIN_HASH : LOGIN_AUTHENTICATE, r->auth.user,
@@ -740,8 +741,10 @@ enum err login_check_password(struct call *call, struct span user, struct span p
 enum err login_check_password_hash(struct call *call, struct span user, struct span password,
                                    struct span hash)
 {
-    if (user.len > AUTH_NAME_MAX || hash.len > AUTH_HASH_MAX)
+    if (user.len > AUTH_NAME_MAX || hash.len > AUTH_HASH_MAX) {
+        call->node->metrics.logins_failed++;
         return ERR_AUTH_FAILED;
+    }
     struct login *l = login_new(call, LOGIN_BASIC, user, password);
     if (!l)
         return ERR_LOGINS_FULL;

@@ -760,7 +760,11 @@ void proposer_process_pending(struct node *n)
 
 void proposal_time_out(struct node *n, struct proposal *p)
 {
+    if (!p->waiter && !p->note)
+        return;
     struct proposal late = *p;
+    n->metrics.proposals_failed++;
+    p->timed_out = true;
     p->note = NULL;
     p->waiter = NULL;
     if (late.note)
@@ -776,11 +780,8 @@ void proposer_expire_requests(struct node *n)
     int64_t before = loop_now_ms(n->loop) - REQUEST_TIMEOUT_MS;
     for (size_t i = q->head; i < q->items.n; i++) {
         struct proposal *p = &q->items.items[i].proposal;
-        if ((!p->waiter && !p->note) || p->since_ms >= before)
-            continue;
-        p->timed_out = true;
-        n->metrics.proposals_failed++;
-        proposal_time_out(n, p);
+        if (p->since_ms < before)
+            proposal_time_out(n, p);
     }
     large_delete_time_out_waiting_client(n, before);
     forward_expire_requests(n);

@@ -178,7 +178,10 @@ static bool deny(struct vault_work *w, enum err e)
         audit_log_sensitive_read(w->call, "cubbyhole_read", names, &path, 1, e);
     }
     w->node->metrics.vault_denied += e == ERR_PERMISSION_DENIED;
-    w->node->metrics.tokens_refused += e == ERR_AUTH_TOKEN;
+    if ((e == ERR_AUTH_TOKEN || e == ERR_AUTH_FAILED) && !w->call->caller.token_refusal_counted) {
+        w->call->caller.token_refusal_counted = true;
+        w->node->metrics.tokens_refused++;
+    }
     return vault_check_err(w, e);
 }
 
