@@ -206,7 +206,8 @@ static const char *meant(const json_t *list, const char *name)
 static bool confirmed(const char *name, const char *near)
 {
     char answer[16] = "";
-    fprintf(stderr, "There is no environment \"%s\" yet, but \"%s\". Make \"%s\"? [y/N] ", name,
+    fprintf(stderr,
+            "There is no environment \"%s\" yet, but there is \"%s\". Create \"%s\"? [y/N] ", name,
             near, name);
     fflush(stderr);
     return fgets(answer, sizeof(answer), stdin) && (answer[0] == 'y' || answer[0] == 'Y');

@@ -85,7 +85,7 @@ static int exchange(struct client *c, const char *method, const char *path, stru
         return status;
     if (!c->whole)
         return cli_error(EXIT_UNREACHABLE,
-                         "%s: the answer was cut off; a write may still have been applied",
+                         "%s: the response was cut off; a write may still have been applied",
                          c->endpoint);
     *answer = buf_all(&c->in);
     return EXIT_DONE;
@@ -180,7 +180,7 @@ static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(v
         return cli_print_download_error(c->options, c->http, c->request_id, &answer);
     return c->whole ? EXIT_DONE
                     : cli_error(EXIT_UNREACHABLE,
-                                "%s: the answer was cut off; a write may still have been applied",
+                                "%s: the response was cut off; a write may still have been applied",
                                 c->endpoint);
 }
 

@@ -7,11 +7,11 @@ static const struct {
 } hints[] = {
     { "Connection refused",
       "no server listens there: start one with `confman server`, or name another by --endpoint" },
-    { "timed out", "is the address right, and no firewall between? --endpoint names it" },
-    { "wrong version number", "the server speaks no TLS there: leave out --cacert" },
-    { "speaks TLS here", "give --cacert FILE, the authority of its certificate" },
+    { "timed out", "check the address in --endpoint, and any firewall in between" },
+    { "wrong version number", "the server does not use TLS at this address: leave out --cacert" },
+    { "speaks TLS here", "give --cacert FILE with the CA that signed its certificate" },
     { "or wants TLS",
-      "if the server has a certificate, give --cacert FILE; else look at the port of --endpoint" },
+      "if the server uses TLS, give --cacert FILE; otherwise check the port in --endpoint" },
     { "during the handshake", "if the server has no certificate, leave out --cacert and https://" },
     { "authorities ", "--cacert must name a PEM file with the CA's certificate" },
     { "certificate required", "the server asks for a certificate: give --cert and --key, or "

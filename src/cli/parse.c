@@ -206,7 +206,7 @@ static int bad_value(const struct cli_option *option, const char *text)
 {
     static const char *const examples[] = {
         [OPTION_FLAG] = "true or false",
-        [OPTION_NUMBER] = "a whole number that is not negative",
+        [OPTION_NUMBER] = "a non-negative integer",
         [OPTION_HEX] = "an ID in hexadecimal",
         [OPTION_SECONDS] = "a duration in whole seconds, such as 30, 90s, 1h30m or 7d",
         [OPTION_MINUTES] = "a duration in whole minutes, such as 30, 90m or 2h",
@@ -215,11 +215,11 @@ static int bad_value(const struct cli_option *option, const char *text)
     };
     if (option->value && strcmp(option->value, "REVISION") == 0)
         return cli_error(EXIT_USAGE,
-                         "--%s wants a revision such as 120, not \"%s\"; confman config history "
+                         "--%s requires a revision such as 120, not \"%s\"; confman config history "
                          "and confman flag history show the revision of each version",
                          option->name, text);
-    return cli_error(EXIT_USAGE, "--%s wants %s, not \"%s\"", option->name, examples[option->type],
-                     text);
+    return cli_error(EXIT_USAGE, "--%s requires %s, not \"%s\"", option->name,
+                     examples[option->type], text);
 }
 
 /* Suggests a verb for an unknown word: a synonym if other tools use that word, or else the verb
@@ -285,7 +285,7 @@ static int unknown_verb(const struct options *o)
     const char *near = suggest_verb(o->args[0], known, n);
     return near ? cli_error(EXIT_USAGE, "%s: \"%s\" is not a verb; did you mean \"%s\"?", name,
                             o->args[0], near)
-                : cli_error(EXIT_USAGE, "%s: \"%s\" is none of %s; see confman %s --help", name,
+                : cli_error(EXIT_USAGE, "%s: \"%s\" is not one of %s; see confman %s --help", name,
                             o->args[0], list, name);
 }
 
@@ -379,7 +379,7 @@ static int add_named_option(struct parser *p, const char *name, const char *atta
     if (attached)
         text = attached;
     else if (option->type != OPTION_FLAG && !p->left)
-        return cli_error(EXIT_USAGE, "--%s wants %s", option->name, option->value);
+        return cli_error(EXIT_USAGE, "--%s requires %s", option->name, option->value);
     else if (option->type != OPTION_FLAG)
         text = take_word(p);
     /* Reject --dry-run as another option's value. That happens in a script such as `--opt $VAR
@@ -388,7 +388,7 @@ static int add_named_option(struct parser *p, const char *name, const char *atta
     if (!attached &&
         (strcmp(text, "--dry-run") == 0 || span_starts(span_text(text), span_text("--dry-run="))))
         return cli_error(EXIT_USAGE,
-                         "--%s wants %s, but --dry-run follows it; nothing was done. If that is "
+                         "--%s requires %s, but --dry-run follows it; nothing was done. If that is "
                          "the value, write --%s=%s",
                          option->name, option->value, option->name, text);
     if (!option_parse(option->type, text, &number))

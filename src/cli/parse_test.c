@@ -177,8 +177,8 @@ TEST(cli_types_of_values)
     EXPECT(option_parse(OPTION_HEX, "ff", &n) && n == 255);
     EXPECT(!option_parse(OPTION_NUMBER, "1h", &n) && !option_parse(OPTION_SECONDS, "-1", &n));
     EXPECT(!option_parse(OPTION_SIZE, "", &n) && !option_parse(OPTION_FLAG, "yes", &n));
-    EXPECT(says(EXIT_USAGE, "set k v --ttl 500ms", "--ttl wants a duration in whole seconds"));
-    EXPECT(says(EXIT_USAGE, "set k v --ttl", "--ttl wants DURATION"));
+    EXPECT(says(EXIT_USAGE, "set k v --ttl 500ms", "--ttl requires a duration in whole seconds"));
+    EXPECT(says(EXIT_USAGE, "set k v --ttl", "--ttl requires DURATION"));
 }
 
 TEST(cli_global_options_before_the_command)

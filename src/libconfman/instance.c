@@ -249,7 +249,7 @@ static void do_open(void *context)
         good = good && is_text(texts[k]);
     if (!good) {
         error_set(p->work.error, CONFMAN_INVALID,
-                  "an instance wants a service, a port from 0 to 65535 and texts in UTF-8");
+                  "an instance requires a service, a port from 0 to 65535 and strings in UTF-8");
         return;
     }
     i->client = c;
@@ -321,7 +321,7 @@ enum confman_code confman_instance_wait(struct confman_instance *i, int64_t time
     struct confman_error own;
     struct confman_error *e = error ? error : &own;
     if (!i)
-        return error_set(e, CONFMAN_MISUSE, "there is no instance");
+        return error_set(e, CONFMAN_MISUSE, "the instance is NULL");
     struct confman *c = i->client;
     int64_t until_us = loop_clock_us() + (timeout_ms > 0 ? timeout_ms : 0) * 1000;
     if (!client_enter(c, e))

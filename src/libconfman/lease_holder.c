@@ -284,7 +284,8 @@ static void do_open(void *context)
     bool named =
         t->kind == HOLDER_LEASE || (p->name && p->name[0] && utf8_valid(span_text(p->name)));
     if (!named || p->ttl_ms < 0 || p->ttl_ms > HOLDER_TTL_MAX_S * INT64_C(1000)) {
-        error_set(p->work.error, CONFMAN_INVALID, "it wants a name, and a time of up to a day");
+        error_set(p->work.error, CONFMAN_INVALID,
+                  "a name and a TTL of at most one day are required");
         return;
     }
     buf_text(&t->name, p->name ? p->name : "");
@@ -377,7 +378,7 @@ enum confman_code lease_holder_wait_acquired(struct lease_holder *holder, int64_
     if (!is_acquired(holder)) {
         *e = holder->error;
         if (holder->over)
-            error_set(e, CONFMAN_NOT_FOUND, "its lease has ended");
+            error_set(e, CONFMAN_NOT_FOUND, "its lease has expired or was revoked");
         else if (e->code == CONFMAN_OK && holder->lease)
             error_set(e, CONFMAN_BUSY, "others have it");
         else if (e->code == CONFMAN_OK)

@@ -115,7 +115,7 @@ static void look_up_type(struct merging *m)
         error_set(m->work.error, CONFMAN_PROTOCOL, "the list of shared prefixes is malformed");
     else if (!prefix.len)
         error_set(m->work.error, CONFMAN_TYPE,
-                  "the key is below no prefix whose values merge: see confman region share");
+                  "the key is not below a prefix with a merge policy: see confman region share");
     else
         cache_type(m, prefix.len);
     arena_close(&arena);
@@ -227,7 +227,8 @@ static void read_after_repetition(struct merging *m)
     if (m->out)
         read_value(m);
     if (error->code != CONFMAN_OK)
-        error_set(error, CONFMAN_UNKNOWN, "it has counted, and the value cannot be read now");
+        error_set(error, CONFMAN_UNKNOWN,
+                  "the operation was applied, but the value cannot be read now");
 }
 
 static void write_value(struct merging *m)
@@ -237,7 +238,7 @@ static void write_value(struct merging *m)
     if (!m->write(m, &call->body)) {
         rpc_free(call);
         error_set(m->work.error, CONFMAN_INVALID,
-                  "a text is NULL or not UTF-8, or the value is not JSON");
+                  "a string is NULL or not UTF-8, or the value is not JSON");
         return;
     }
     buf_text(&call->id, m->id ? m->id : "");

@@ -256,7 +256,7 @@ static void do_open(void *context)
     struct confman *c = p->work.c;
     if (!options_valid(p->o)) {
         error_set(p->work.error, CONFMAN_INVALID,
-                  "a service has a name; all names have up to 255 bytes of UTF-8");
+                  "a service name is required; names must be UTF-8 of at most 255 bytes");
         return;
     }
     if (!copy_options(s, p->o)) {
@@ -353,7 +353,7 @@ enum confman_code confman_service_wait(struct confman_service *s, int64_t timeou
     struct confman_error own;
     struct confman_error *e = error ? error : &own;
     if (!s)
-        return error_set(e, CONFMAN_MISUSE, "there is no service");
+        return error_set(e, CONFMAN_MISUSE, "the service is NULL");
     struct confman *c = s->client;
     int64_t until_us = loop_clock_us() + (timeout_ms > 0 ? timeout_ms : 0) * 1000;
     if (!client_enter(c, e))

@@ -58,7 +58,7 @@ bool service_load_cache(struct confman_service *s, struct confman_error *error)
         ok = cache_body(text, &body, why);
         if (ok && (jdoc_read(body, &arena, &v, &fault) != ERR_OK || !is_same_service(s, v) ||
                    !service_apply_instance_list_update(s, v, &arena))) {
-            snprintf(why, sizeof(why), "it is of another service");
+            snprintf(why, sizeof(why), "it belongs to another service");
             ok = false;
         }
     }

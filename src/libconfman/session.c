@@ -93,7 +93,7 @@ enum confman_code confman_session_get(struct confman *c, char out[CONFMAN_SESSIO
     if (!client_enter(c, error))
         return CONFMAN_MISUSE;
     if (!out)
-        return error_set(error, CONFMAN_MISUSE, "there is no room for the session token");
+        return error_set(error, CONFMAN_MISUSE, "the buffer is too small for the session token");
     size_t len = session_get_token_for_call(c, &unused, out).len;
     out[len ? len - 1 : 0] = 0;
     return CONFMAN_OK;

@@ -237,7 +237,7 @@ static void do_txn(void *context)
         call_grpc(a, "/etcdserverpb.KV/Txn", &body, writes, read_txn_response);
     else
         error_set(a->work.error, CONFMAN_INVALID,
-                  "a condition or an operation without a key, or of no known kind");
+                  "a condition or operation has no key, or an unknown kind");
     buf_close(&body);
     arena_close(&arena);
 }

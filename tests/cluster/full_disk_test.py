@@ -158,7 +158,7 @@ class FullDisks(unittest.TestCase):
                                         dict(value=1)).status == 507, "a dry run is refused")
         resize(leader, FULL)
         time.sleep(4)  # nothing must happen; a handover would take two seconds
-        self.assertNotIn("another member is to lead", leader.log())
+        self.assertNotIn("the disk is full: transferring", leader.log())
         self.switch_off(followers[0], "search")
         for m in followers:
             resize(m, ROOMY)

@@ -125,7 +125,7 @@ class WithoutAuthentication(unittest.TestCase):
         eventually(lambda: home(us) != "eu")
         eventually(lambda: writes(ap))
         self.assertEqual(home(us), "ap")   # although us comes first in the table
-        self.assertNotIn("takes over", us.door.log())
+        self.assertNotIn("taking over", us.door.log())
 
 
 @pytest.mark.check

@@ -134,7 +134,7 @@ class CheckFormsTest(unittest.TestCase):
              "passing", "GET /s None"),
             (dict(HTTP=at + "302?//127.0.0.02:%d/b" % allowed, Header=dict(Authorization=["x"])),
              "passing", "127.0.0.2 GET /b None"),
-            (dict(HTTP=at + "302?//127.0.0.3:%d/" % barred), "critical", "probe-allow does not"),
+            (dict(HTTP=at + "302?//127.0.0.3:%d/" % barred), "critical", "not in probe-allow"),
             (dict(HTTP=at + "302?//localhost:%d/" % self.node.consul_port),
              "critical", "port of a member"),
             (dict(HTTP=at + "302?ftp://localhost/"), "critical", "not an HTTP URL"),

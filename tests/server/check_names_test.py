@@ -40,4 +40,4 @@ class CheckNamesTest(unittest.TestCase):
         self.register("web", ["x" * 64, "127.0.0.02"])
         wait_until(lambda: len(self.checks("critical")) == 2, 60, "both checks fail")
         self.assertEqual(sorted(c["Output"].split(": ")[-1] for c in self.checks("critical")),
-                         ["cannot look up the host name", "probe-allow does not name this address"])
+                         ["cannot look up the host name", "this address is not in probe-allow"])

@@ -905,7 +905,7 @@ class Guards(DirectoryTest):
     def test_a_guard_holds_for_the_apply_that_removes_it(self):
         self.put("/v1/guards/app/k150", {"approvals": 1})
         self.write(owns={"guards": ["*"]}, configs=numbered(200))
-        self.assertIn("asks for approvals", self.plan(status=1)["errors"][0])
+        self.assertIn("requires approvals", self.plan(status=1)["errors"][0])
         self.assertIn("needs a draft", self.refused("apply", "tree"))
         self.assertIn("cannot change guards", self.refused("apply", "tree", "--draft"))
 

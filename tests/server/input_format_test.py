@@ -14,7 +14,7 @@ class InputFormats(CommandTest):
         for text, seconds in (("1h30m", 5400), ("90", 90), ("5M", 300), ("1d", 86400)):
             self.assertEqual(json.loads(self.cli(*start, text))["bake_s"], seconds, text)
         for text in ("1h30", "1500ms", "1x"):
-            self.assertIn("wants a duration", self.attempt(*start, text, status=2).stderr)
+            self.assertIn("requires a duration", self.attempt(*start, text, status=2).stderr)
 
     def test_a_schedule_needs_dates_that_exist(self):
         for day, status in (("2027-02-29", 422), ("2027-04-31", 422), ("2028-02-29", 201)):

@@ -46,11 +46,11 @@ class Messages(unittest.TestCase):
                            ("status -w table", "--output"), ("status --write-out=json", "--output"),
                            ("endpoint health", "confman status"),
                            ("config set k=1", "replace the = by a space"),
-                           ("flag rollback f", "wants the version"),
+                           ("flag rollback f", "requires the version"),
                            ("role grant r p/ --verbs read", "exactly one of --environment"),
                            ("role grant r p/ --environment e", "--verbs read"),
                            ("config set k 1 --change-log --dry-run=true", "nothing was done"),
-                           ("flag diff f --from v1", "wants a revision")):
+                           ("flag diff f --from v1", "requires a revision")):
             self.assertIn(said, self.refused(*line.split(), status=2))
 
     def test_a_surprising_success_is_explained(self):

@@ -114,7 +114,7 @@ class RawAccessTest(UsersTest):
         self.assertEqual(self.must("GET", "event/list"), [])
         output = wait_until(lambda: self.must("GET", "health/checks/web")[0]["Output"], SECONDS,
                             "the check has run")
-        self.assertIn("no target", output)
+        self.assertIn("target is invalid", output)
 
 
 @pytest.mark.check

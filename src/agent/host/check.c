@@ -269,7 +269,7 @@ static void on_event(void *context, const struct dial_event *event)
     bool ended = event->state == DIAL_ENDED;
     struct buf out;
     if (event->state > DIAL_ENDED || (ended && !r->exchange)) {
-        interrupt(r, event->why ? event->why : "the other side hung up");
+        interrupt(r, event->why ? event->why : "the target closed the connection");
         return;
     }
     buf_open(&out, &cli_heap);

@@ -293,7 +293,8 @@ static void on_event(void *context, const struct dial_event *event)
     }
     buf_span(&c->in, event->in);
     if (event->state > DIAL_ENDED || (event->state == DIAL_ENDED && !c->in.len)) {
-        fail(x, event->why ? event->why : "the other side hung up", c->reused && !c->in.len);
+        fail(x, event->why ? event->why : "the target closed the connection",
+             c->reused && !c->in.len);
         return;
     }
     if (event->state == DIAL_OPEN)
@@ -301,9 +302,9 @@ static void on_event(void *context, const struct dial_event *event)
     enum http1_progress p = http1_read_response(
         &c->in, event->state == DIAL_ENDED, span_starts(buf_all(&x->request), SPAN("HEAD ")), &r);
     if (p == HTTP1_MALFORMED)
-        fail(x, "the answer is incomplete or not HTTP; is https:// missing?", false);
+        fail(x, "the response is incomplete or not HTTP; is https:// missing?", false);
     else if (c->in.len > AGENT_RESPONSE_BYTES_MAX)
-        fail(x, "the answer is too large", false);
+        fail(x, "the response is too large", false);
     else if (p == HTTP1_COMPLETE && is_from_proxy(&r))
         fail(x, http_status_text(r.status), false);
     else if (p == HTTP1_COMPLETE && !pause_if_rate_limited(x, &r))

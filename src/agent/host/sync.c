@@ -253,7 +253,7 @@ static const char *read_address(struct agent *a, const struct jdoc *self)
 {
     struct catalog_address ip;
     if (!catalog_parse_address(jdoc_get_text(jdoc_get(self, "Member"), "Addr"), &ip))
-        return "the member does not tell this host's address; give --advertise";
+        return "the member did not report this host's address; give --advertise";
     a->address[catalog_format_address(&ip, a->address)] = '\0';
     return NULL;
 }
@@ -432,7 +432,7 @@ static const char *take_step_response(struct agent *a, const struct http1_respon
         return NULL;
     const struct jdoc *doc = read_body(a, r, s->step == STEP_LOCK || s->step == STEP_MAINTENANCE);
     if (!doc)
-        return "the member's answer is not the expected JSON";
+        return "the member's response is not the expected JSON";
     if (s->step == STEP_SELF && is_shared_node(a, doc)) {
         take_own_node(a);
         *next = STEP_SELF;

@@ -31,8 +31,8 @@ int health_check_parse_option(struct health_check *l, const char *text, int64_t 
         snprintf(place, sizeof(place), "%.*s%s", (int)n, text + 7, has_port ? "" : ":80");
     } else if (text && text[0] != '/') {
         return cli_error(EXIT_USAGE,
-                         "run: --check wants a path as /health, a URL as "
-                         "http://127.0.0.1:8081/health or exec:COMMAND, not \"%s\"",
+                         "run: --check must be a path such as /health, a URL such as "
+                         "http://127.0.0.1:8081/health, or exec:COMMAND, not \"%s\"",
                          text);
     }
     if (tcp_parse(place, &l->place, &tls) != ERR_OK || !l->place.host[0] ||
@@ -88,7 +88,7 @@ static void on_timeout(void *context)
     }
     finish_probe(l, CONFMAN_CRITICAL,
                  l->command ? "the check's command timed out"
-                 : l->asked ? "it does not answer the check in time"
+                 : l->asked ? "the health check timed out"
                             : "it accepts no connections on its port");
 }
 
@@ -160,7 +160,7 @@ static void spawn_command(struct health_check *l)
     if (process_spawn(words, environ, &l->child) == ERR_OK)
         return;
     l->child = 0;
-    finish_probe(l, CONFMAN_CRITICAL, "no process can be started for the check");
+    finish_probe(l, CONFMAN_CRITICAL, "the check's command cannot be started");
 }
 
 void health_check_on_child_exit(struct health_check *l, int id, int status)

@@ -45,7 +45,8 @@ int service_registration_validate_options(const struct options *o)
         return EXIT_DONE;
     return option_text(o, "service") && option_text(o, "service")[0] && port
                ? health_check_parse_option(&look, option_text(o, "check"), option_number(o, "port"))
-               : cli_error(EXIT_USAGE, "run: --service NAME goes with --port N, 1 to 65535");
+               : cli_error(EXIT_USAGE,
+                           "run: give --service NAME together with --port N, from 1 to 65535");
 }
 
 /* ---- registering ---- */

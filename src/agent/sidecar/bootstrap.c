@@ -153,13 +153,15 @@ static int add_upstream(struct sidecar *s, struct ports *held, const char *optio
         return cli_error(EXIT_USAGE, "--upstream %s: must be [NAMESPACE/]SERVICE[=IP:PORT]",
                          option);
     if (!tcp_is_loopback(&a))
-        SIDECAR_LOG("--upstream %s: whoever reaches this address calls as this service", option);
+        SIDECAR_LOG("--upstream %s: anyone who can reach this address can make calls with this "
+                    "service's identity",
+                    option);
     const char *word = variable_of(s, name),
                *variable = arena_format(s->arena, "CONFMAN_UPSTREAM_%s", word);
     struct span set = arena_format_span(s->arena, "%s=", variable);
     if (memmem(s->variables.variables.data, s->variables.variables.len, set.data, set.len))
-        return cli_error(EXIT_USAGE, "--upstream %s: another upstream is %s already", option,
-                         variable);
+        return cli_error(EXIT_USAGE, "--upstream %s: another upstream already uses the variable %s",
+                         option, variable);
     const char *address = reserve_port(s, held, word, &a);
     if (!address)
         return EXIT_USAGE;
@@ -178,7 +180,7 @@ static int choose_ports(struct sidecar *s, struct ports *held, json_t *upstreams
     if (option_text(o, "host") && !is_ip(option_text(o, "host")))
         return cli_error(
             EXIT_USAGE,
-            "--host must be an IP address: Envoy and gRPC take no host names as endpoints");
+            "--host must be an IP address: Envoy and gRPC do not accept host names as endpoints");
     snprintf(inbound.host, sizeof(inbound.host), "%s", option_text_or(o, "host", "0.0.0.0"));
     snprintf(inbound.port, sizeof(inbound.port), "%u", (uint16_t)option_number(o, "mesh-port"));
     if (option_number(o, "port")) {

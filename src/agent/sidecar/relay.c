@@ -175,7 +175,7 @@ static void from_member(struct link *l, struct span message)
     if (!xds_decode_response(message, &l->relay->turn, &response) || response.type >= XDS_SECRET)
         return;
     if (l->failures >= 2 * l->relay->sidecar->keeper.n_members)
-        SIDECAR_LOG("a member sends the configuration again");
+        SIDECAR_LOG("receiving the configuration from a member again");
     l->live = true;
     l->failures = 0;
     l->subscriptions[response.type].owed = false;
@@ -375,7 +375,8 @@ static void next_member(struct link *l)
     disconnect_member(l);
     l->at++;
     if (l->failures == rounds)
-        SIDECAR_LOG("no member sends the configuration, so the last one stays: %s", l->why);
+        SIDECAR_LOG("no member is sending the configuration, so the last one stays in effect: %s",
+                    l->why);
     l->dial_ms = loop_now_ms(l->relay->loop) +
                  (l->failures >= rounds ? RETRY_MS + (int64_t)(loop_random() % RETRY_MS) : 1);
 }

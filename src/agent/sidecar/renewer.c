@@ -344,7 +344,8 @@ int cert_renewer_open(struct cert_renewer *k, const struct options *o, struct ar
         struct tcp_address a;
         const char *one = arena_text(arena, span_cut(&rest, ','));
         if (k->n_members == RENEWER_MEMBERS_MAX || tcp_parse(one, &a, NULL) != ERR_OK)
-            return cli_error(EXIT_USAGE, "--endpoint takes up to %d of HOST:PORT or unix:PATH",
+            return cli_error(EXIT_USAGE,
+                             "--endpoint accepts up to %d addresses, each HOST:PORT or unix:PATH",
                              RENEWER_MEMBERS_MAX);
         k->members[k->n_members++] = one;
     } while (rest.len);

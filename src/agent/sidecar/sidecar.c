@@ -154,7 +154,7 @@ static void hot_restart(struct supervisor *v)
     v->reload = false;
     if (validate(v) != EXIT_DONE || !v->envoy || v->stops)
         return;
-    SIDECAR_LOG("a new Envoy takes over");
+    SIDECAR_LOG("starting a new Envoy to take over");
     v->old_envoy = v->envoy;
     v->restart++;
     v->envoy = spawn(exec_envoy, v);

@@ -37,12 +37,14 @@ static const char *write_page(struct xds_relay *r, struct span request, struct b
         buf_text(out, "this address answers GET /ready and GET /metrics\n");
         return "404 Not Found";
     }
-    metric(out, "certificate_seconds", "Until the certificate that Envoy has acknowledged expires.",
+    metric(out, "certificate_seconds",
+           "Time until the certificate that Envoy has acknowledged expires.",
            shared->until_s ? shared->until_s - now_s : 0);
-    metric(out, "configuration_age_seconds", "Since a member was last connected.",
+    metric(out, "configuration_age_seconds", "Time since a member was last connected.",
            now_s - r->current_s);
     metric(out, "rejected_total", "Responses that Envoy has rejected.", r->rejected);
-    metric(out, "envoy_restarts_total", "How often Envoy has ended by itself.", shared->restarts);
+    metric(out, "envoy_restarts_total", "Number of times that Envoy has exited unexpectedly.",
+           shared->restarts);
     sidecar_send_http(r->sidecar->admin, "GET", "/stats/prometheus?usedonly", out);
     return "200 OK";
 }

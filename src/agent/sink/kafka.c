@@ -44,7 +44,7 @@ static bool may_use_topic(struct sink_target *t, const struct position_search *s
 {
     return !s->foreign || t->settings->overwrite ||
            sink_set_error(&t->fault, true,
-                          "the topic belongs to another sink; overwrite takes it over");
+                          "the topic belongs to another sink; set overwrite to take it over");
 }
 
 /* Checks that the topic does not belong to another sink or cluster. This must happen before we
@@ -72,7 +72,8 @@ static bool read_position(struct sink_target *t)
         return false;
     for (int64_t end_ms = loop_lasting_ms() + t->settings->timeout_s * 1000; !s.reached;) {
         if (loop_lasting_ms() > end_ms)
-            return sink_set_error(&t->fault, false, "an open transaction hides the position");
+            return sink_set_error(&t->fault, false,
+                                  "the position cannot be read while a transaction is open");
         t->position[0] = 0;
         if (!kafka_read_topic(k, KAFKA_POSITION, TAIL_OFFSETS, on_position_record, &s))
             return false;

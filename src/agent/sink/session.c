@@ -144,7 +144,7 @@ static int call(struct sink_session *s, const char *path, struct buf *request, s
 
 static int malformed(void)
 {
-    return cli_error(EXIT_UNREACHABLE, "the server's answer is malformed");
+    return cli_error(EXIT_UNREACHABLE, "the server's response is malformed");
 }
 
 static struct span key_of(struct sink_session *s, const char *suffix)
@@ -295,9 +295,10 @@ static int check_sink_limit(struct sink_session *s)
         others += name && strcmp(name, s->name) != 0;
     }
     json_decref(list);
-    return others < SINKS_MAX ? EXIT_DONE
-                              : cli_error(EXIT_REFUSED, "a cluster may have 64 sinks; "
-                                                        "confman sink delete forgets one");
+    return others < SINKS_MAX
+               ? EXIT_DONE
+               : cli_error(EXIT_REFUSED,
+                           "a cluster may have 64 sinks; remove one with confman sink delete");
 }
 
 int sink_session_acquire_lease(struct sink_session *s)
@@ -398,7 +399,7 @@ int sink_session_publish_status_to_cluster(struct sink_session *s)
 static int page_error_status(struct span answer, bool deletions)
 {
     char why[JSONR_WHY_MAX];
-    const char *detail = "the answer is malformed";
+    const char *detail = "the response is malformed";
     int http = 500;
     json_t *problem = NULL;
     if (jsonr_read(answer, &problem, why) == ERR_OK)

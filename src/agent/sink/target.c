@@ -67,8 +67,9 @@ bool sink_target_check_not_owned_by_other_cluster(struct sink_target *t,
     return !stored_feed_position[0] ||
            span_starts(span_text(stored_feed_position), span_text(t->cluster)) ||
            t->settings->overwrite ||
-           sink_set_error(&t->fault, true,
-                          "the target is filled by another cluster; overwrite takes it over");
+           sink_set_error(
+               &t->fault, true,
+               "the target holds data from another cluster; set overwrite to take it over");
 }
 
 bool sink_entry_is_up_to_date(struct sink_target *t, const struct sink_entry *e,

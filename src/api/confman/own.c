@@ -78,7 +78,7 @@ static enum err put_value(struct request_builder *m, struct jsonw *w, struct spa
     bool text = !type.len ? utf8_valid(value) : span_is(type, "string");
     jsonw_name(w, "value");
     if (text && !utf8_valid(value))
-        return refuse(m, "value: is no string, for it is not UTF-8");
+        return refuse(m, "value: the string is not UTF-8");
     if (text) {
         jsonw_text(w, value);
     } else if (!type.len || span_is(type, "bytes")) {

@@ -34,7 +34,7 @@ static bool read_meta(struct consul_request_parser *r, const struct jdoc *v, voi
 static bool check_port(struct consul_request_parser *r, int64_t port)
 {
     return (port >= 0 && port <= UINT16_MAX) ||
-           consul_reject_request(r, 400, "Invalid service port: it is a number from 0 to 65535");
+           consul_reject_request(r, 400, "Invalid service port: must be a number from 0 to 65535");
 }
 
 static const struct member address_members[] = {

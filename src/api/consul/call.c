@@ -206,9 +206,9 @@ static bool read_scope(struct consul_request_parser *r)
                             : SPAN("default");
     if (http_header_find(r->http, "x-consul-partition", &header) && !is_default(header))
         return consul_reject_request(
-            r, 400, "Invalid header \"X-Consul-Partition\": partitions are not offered here");
+            r, 400, "Invalid header \"X-Consul-Partition\": partitions are not supported");
     if (r->unsupported)
-        return consul_reject_request(r, 400, "Invalid query parameter: \"%s\" is not offered here",
+        return consul_reject_request(r, 400, "Invalid query parameter: \"%s\" is not supported",
                                      r->unsupported);
     if (c->kind == CONSUL_KEYS && !is_default(c->name_space))
         return consul_reject_request(
@@ -219,8 +219,8 @@ static bool read_scope(struct consul_request_parser *r)
         return consul_reject_request(r, 400,
                                      "Invalid namespace: prepared queries have only \"default\"");
     return !span_is(c->name_space, "*") ||
-           consul_reject_request(
-               r, 400, "Invalid namespace: \"*\" is not offered here; name one namespace");
+           consul_reject_request(r, 400,
+                                 "Invalid namespace: \"*\" is not supported; name one namespace");
 }
 
 static bool read_consistency(struct consul_request_parser *r)
@@ -466,7 +466,7 @@ static bool read_path(struct consul_request_parser *r)
                                      "Invalid URL path: not a recognized HTTP API endpoint");
     c->kind = rows[c->op].kind;
     if (c->kind == CONSUL_ABSENT)
-        return consul_reject_request(r, 501, "/v1/%.*s is not offered by this server",
+        return consul_reject_request(r, 501, "/v1/%.*s is not supported by this server",
                                      SPAN_ARG(path));
     const char *methods = rows[c->op].methods;
     return http_method_in_list(methods, r->http->method) || refuse_method(r, methods);

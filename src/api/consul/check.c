@@ -176,7 +176,7 @@ static const char *unsupported_error(const struct consul_request_parser *r,
         (r->for_agent || target_of(c, &type).len || !span_is(c->agent_type, type)))
         return "AgentCheckType is for confman agent to send to the members: leave it out";
     if (c->alias_node.len)
-        return "AliasNode is not offered here: AliasService names another service of the same host";
+        return "AliasNode is not supported: AliasService names another service of the same host";
     if (count_targets(c) > 1)
         return "a script or alias check has no other target: register a check for each";
     /* The limit on a check's output is fixed at 4096 bytes, which is Consul's default. Reject a
@@ -184,10 +184,11 @@ static const char *unsupported_error(const struct consul_request_parser *r,
     if (c->output_max && c->output_max < CATALOG_OUTPUT_MAX)
         return "OutputMaxSize cannot be below 4096 here: leave it out";
     if (c->args.n > 1 && !r->for_agent)
-        return "a script gets no arguments here: Args is the name of a file in check-scripts";
+        return "script arguments are not supported: Args must be the name of a file in "
+               "check-scripts";
     return is_count(c->successes) && is_count(c->warnings) && is_count(c->failures)
                ? NULL
-               : "a number of results in a row is from 0 to 65535";
+               : "success and failure thresholds must be from 0 to 65535";
 }
 
 bool consul_validate_check_id(struct consul_request_parser *r, struct span id,
@@ -226,7 +227,7 @@ bool consul_validate_check(struct consul_request_parser *r, const struct parsed_
     if (why)
         return consul_reject_request(r, 400, "Invalid check: %s", why);
     return !c->foreign ||
-           consul_reject_request(r, 400, "Invalid check: %s checks are not offered here: use a TTL",
+           consul_reject_request(r, 400, "Invalid check: %s checks are not supported: use a TTL",
                                  c->foreign);
 }
 

@@ -307,7 +307,7 @@ static const struct {
     { "GET /v1/agent/service/register", "", 405, "method GET not allowed" },
     { "GET /v1/nope", "", 404, "Invalid URL path: not a recognized HTTP API endpoint" },
     { "GET /", "", 404, "Invalid URL path: not a recognized HTTP API endpoint" },
-    { "GET /v1/connect/ca/roots", "", 501, "/v1/connect/ca/roots is not offered" },
+    { "GET /v1/connect/ca/roots", "", 501, "/v1/connect/ca/roots is not supported" },
     { "GET /v1//agent/self?a=b", "", 301, "Moved" },
 };
 

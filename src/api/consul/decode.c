@@ -167,7 +167,7 @@ static bool read_field(struct consul_request_parser *r, const struct member *m,
         return true;
     case SHAPE_EMPTY:
         return consul_json_is_empty_or_default(v) ||
-               consul_reject_request(r, 400, "Invalid %s: it is not offered here", m->name);
+               consul_reject_request(r, 400, "Invalid %s: it is not supported", m->name);
     case SHAPE_IGNORED:
         return true;
     case SHAPE_CUSTOM:

@@ -187,9 +187,9 @@ static bool check_node_name(struct consul_request_parser *r, struct span node)
     if (!node.len)
         return consul_reject_request(r, 500, "Must provide node");
     return consul_is_valid_node_name(node) ||
-           consul_reject_request(r, 400,
-                                 "Invalid node name: 1 to %d bytes without blanks and slashes",
-                                 CATALOG_NAME_MAX);
+           consul_reject_request(
+               r, 400, "Invalid node name: must have 1 to %d bytes, without spaces or slashes",
+               CATALOG_NAME_MAX);
 }
 
 static bool read_entry(struct consul_request_parser *r, struct given_entry *g,

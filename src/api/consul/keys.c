@@ -119,7 +119,7 @@ static bool read_op(struct consul_request_parser *r, const struct jdoc *v, size_
         return false;
     if (!g.kv)
         return consul_reject_request(
-            r, 400, "Operation %zu is not of KV: others are not offered here", place);
+            r, 400, "Operation %zu is not a KV operation; only KV operations are supported", place);
     *out = (struct consul_kv_op){ .verb = consul_kv_parse_txn_verb(g.verb),
                                   .key = g.key,
                                   .session = consul_lowercase_session_id(g.session, r->arena),

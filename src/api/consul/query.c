@@ -208,7 +208,7 @@ static bool read_definition(struct consul_request_parser *r)
     g.is.tags = (struct prepared_texts){ g.tags.items, g.tags.n };
     g.is.datacenters = (struct prepared_texts){ g.datacenters.items, g.datacenters.n };
     if (unsupported_field(&g))
-        return consul_reject_request(r, 400, "Invalid %s: it is not offered here",
+        return consul_reject_request(r, 400, "Invalid %s: it is not supported",
                                      unsupported_field(&g));
     if (find_fault(&g))
         return consul_reject_request(r, 400, "Invalid prepared query: %s", find_fault(&g));
@@ -242,7 +242,7 @@ bool consul_parse_query_execute(struct consul_request_parser *r)
     bool connect = false;
     if (r->connect.len && (!consul_parse_bool(r->connect, &connect) || connect))
         return consul_reject_request(r, 400,
-                                     "Invalid query parameter: \"connect\" is not offered here");
+                                     "Invalid query parameter: \"connect\" is not supported");
     return !r->limit.len || consul_parse_uint(r->limit, &r->call->limit) ||
            consul_reject_request(r, 400, "Bad limit: it must be a number");
 }

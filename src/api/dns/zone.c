@@ -32,13 +32,12 @@ struct dns_zone *dns_zone_open(struct alloc *alloc, const char *domains, const c
     bool good = dc.len > 0 && dc.len <= DNS_LABEL_MAX && !memchr(dc.data, '.', dc.len);
     z->alloc = alloc;
     z->prng.state = seed;
-    *why = "the datacenter is no label of a name: at most 63 bytes without a dot";
+    *why = "the datacenter is not a valid DNS label: it must have at most 63 bytes and no dot";
     if (good) {
         for (size_t i = 0; i < dc.len; i++)
             z->datacenter_text[i] = (char)http_lower(dc.data[i]);
         z->datacenter = span_of(z->datacenter_text, dc.len);
-        *why =
-            "a domain is a name such as svc or a.example, of at most 119 bytes; at most 16 of them";
+        *why = "give at most 16 domains, such as svc or a.example, of at most 119 bytes each";
     }
     while (good) {
         const uint8_t *comma = memchr(rest.data, ',', rest.len);

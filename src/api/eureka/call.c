@@ -140,7 +140,7 @@ static enum err read_parameter(void *context, struct span name, struct span valu
     struct query *q = context;
     struct eureka_call *c = q->call;
     if (c->op == EUREKA_METADATA) {
-        *q->detail = "too many pairs of metadata";
+        *q->detail = "too many metadata pairs";
         if (c->n_pairs == EUREKA_META_MAX)
             return ERR_BAD_REQUEST;
         *q->detail = "a metadata name must have at most 999 bytes";
@@ -172,7 +172,7 @@ static enum err read_query(const struct http_request *http, struct arena *arena,
     *detail = BAD_ESCAPE;
     enum err e = http_query_each(http->query, arena, read_parameter, &q);
     if (e == ERR_OK && c->op == EUREKA_OVERRIDE && !q.has_status) {
-        *detail = "?value= is missing: the status that shall count";
+        *detail = "?value= is missing: give the status to set";
         e = ERR_BAD_REQUEST;
     }
     return e;

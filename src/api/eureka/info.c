@@ -476,7 +476,7 @@ const char *eureka_merge_request_metadata_into_record(const struct catalog_insta
     }
     out->meta = all;
     out->n_meta = n;
-    return n > EUREKA_META_MAX ? "metadata must be an object of up to 256 texts" : NULL;
+    return n > EUREKA_META_MAX ? "metadata must be an object of up to 256 strings" : NULL;
 }
 
 /* ---- lookup by Eureka ID ---- */

@@ -120,7 +120,7 @@ static enum err read_data_center(struct info_reader *r, const struct jdoc *v)
         return field_error(r, "dataCenterInfo", "must have a name: MyOwn, Netflix or Amazon");
     if (meta && !read_pairs(r, meta, &r->info->center_meta, &r->info->n_center_meta))
         return field_error(r, "dataCenterInfo",
-                           "must have metadata of texts, with names of 1 to 999 bytes");
+                           "must have metadata of strings, with names of 1 to 999 bytes");
     return ERR_OK;
 }
 
@@ -152,7 +152,7 @@ static enum err read_others(struct info_reader *r, const struct jdoc *v)
         return read_data_center(r, v);
     if (span_is(v->name, "metadata") && !read_pairs(r, v, &info->meta, &info->n_meta))
         return field_error(r, "metadata",
-                           "must be an object of up to 256 texts, with names of 1 to 999 bytes");
+                           "must be an object of up to 256 strings, with names of 1 to 999 bytes");
     read_status(r, v);
     return ERR_OK;
 }
@@ -163,7 +163,7 @@ static enum err read_field(struct info_reader *r, const struct jdoc *v)
         if (span_is(v->name, eureka_text_names[i]))
             return text_of(v, &r->info->texts[i])
                        ? ERR_OK
-                       : field_error(r, eureka_text_names[i], "must be a text");
+                       : field_error(r, eureka_text_names[i], "must be a string");
     return read_others(r, v);
 }
 

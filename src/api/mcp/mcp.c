@@ -208,9 +208,8 @@ static bool check_modern(const struct message *m, struct span version)
     bool calls = span_is(m->method, "tools/call");
     if (!header_is(m, "mcp-protocol-version", version) || !header_is(m, "mcp-method", m->method) ||
         (calls && !header_is(m, "mcp-name", jdoc_get_text(m->params, "name")))) {
-        respond_error(
-            m, 400, HEADER_MISMATCH,
-            "MCP-Protocol-Version, Mcp-Method and Mcp-Name must say what the message says", NULL);
+        respond_error(m, 400, HEADER_MISMATCH,
+                      "MCP-Protocol-Version, Mcp-Method and Mcp-Name must match the message", NULL);
         return false;
     }
     if (!span_is(version, NEWEST)) {
@@ -320,8 +319,8 @@ static bool handle_message(struct message *m, const struct jdoc *root, struct ht
     m->meta = jdoc_get_typed(m->params, "_meta", JDOC_OBJECT);
     if (!m->method.len || !span_is(jdoc_get_text(root, "jsonrpc"), "2.0") ||
         !parse_id(m, root, &notifies)) {
-        respond_error(m, 400, INVALID_REQUEST, "a message has jsonrpc: \"2.0\", method, and an id",
-                      NULL);
+        respond_error(m, 400, INVALID_REQUEST,
+                      "a message must have jsonrpc: \"2.0\", a method and an id", NULL);
         return false;
     }
     if (!notifies)
@@ -428,8 +427,8 @@ static void result_write(const struct mcp_call *call, const struct http_answer *
         text = text.len > MCP_ANSWER_MAX ? summarize(text, arena) : text;
     } else if (text.len > MCP_ANSWER_MAX || said->problem == ERR_ANSWER_TOO_LARGE) {
         good = false;
-        text = SPAN("That is more than fits into one answer: ask for less, by a longer prefix or a "
-                    "smaller limit or page_size.");
+        text = SPAN("The result is too large for one response. Use a longer prefix, or a smaller "
+                    "limit or page_size.");
     } else if (call->error_if_empty &&
                (span_starts(text, SPAN("[]")) || span_starts(text, SPAN("{\"items\":[]")))) {
         good = false;

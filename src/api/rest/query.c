@@ -45,7 +45,7 @@ static enum err refuse_unknown(struct query_parser *r)
 {
     struct buf b;
     buf_open(&b, r->arena->alloc);
-    buf_text(&b, "unknown query parameter; known are:");
+    buf_text(&b, "unknown query parameter; the valid ones are:");
     for (size_t i = 0; i < sizeof(known_params) / sizeof(known_params[0]); i++)
         buf_format(&b, " %s", known_params[i]);
     return http_refuse(r->detail, ERR_BAD_REQUEST, arena_take_text(r->arena, &b));
@@ -67,7 +67,7 @@ static enum err parse_revision(struct query_parser *r, struct span value)
         watch_parse_resume_token(value, &r->call->token_region, &q->revision))
         return ERR_OK;
     return parse_number(r, value, 0, INT64_MAX - 1, &q->revision,
-                        "revision must be a whole number, 0 or more");
+                        "revision must be an integer, 0 or more");
 }
 
 static enum err parse_query_param(void *context, struct span name, struct span value)
@@ -113,7 +113,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
     } else if (span_is(name, "version")) {
         r->call->has_version = true;
         return parse_number(r, value, 0, INT64_MAX, &r->call->version,
-                            "version must be a whole number, 0 or more");
+                            "version must be an integer, 0 or more");
     } else {
         return refuse_unknown(r);
     }
@@ -187,7 +187,7 @@ enum err rest_parse_preconditions(const struct http_request *http, struct rest_c
         struct span number = quoted ? span_of(match.data + 1, match.len - 2) : match;
         if (quoted && memchr(number.data, '/', number.len))
             return http_refuse(detail, ERR_ROLLOUT_UNDER_WAY, STAGED_TAG);
-        *detail = "if-match takes one version, as \"3\", or *";
+        *detail = "if-match must be one version, such as \"3\", or *";
         c->must_exist = span_is(match, "*");
         int64_t in_query = c->version;
         if (!c->must_exist && !number_read(number, &c->version))
@@ -198,7 +198,7 @@ enum err rest_parse_preconditions(const struct http_request *http, struct rest_c
         c->has_version = c->has_version || !c->must_exist;
     }
     if (http_header_find(http, "if-none-match", &none)) {
-        *detail = "if-none-match takes only * for writes, and for a delete it has no meaning";
+        *detail = "if-none-match must be * for a write, and is not valid for a delete";
         c->create_only = span_is(none, "*");
         if (!c->create_only || c->deletes)
             return ERR_BAD_REQUEST;

@@ -93,10 +93,10 @@ bool rest_is_event_stream(const struct rest_call *call)
 static enum err reject_preconditions(const struct http_request *http, const char **detail)
 {
     struct span value;
-    *detail = "this route does not take if-match";
+    *detail = "this route does not support if-match";
     if (http_header_find(http, "if-match", &value))
         return ERR_BAD_REQUEST;
-    *detail = "this route does not take if-none-match";
+    *detail = "this route does not support if-none-match";
     return http_header_find(http, "if-none-match", &value) ? ERR_BAD_REQUEST : ERR_OK;
 }
 
@@ -284,7 +284,7 @@ static enum err extract_common_params(struct http_request *http, struct arena *a
 {
     struct span value;
     out->bounded = query_remove_param(&http->query, "max_staleness_ms", arena, &value);
-    *detail = "max_staleness_ms must be a whole number, 0 or more";
+    *detail = "max_staleness_ms must be an integer, 0 or more";
     if (out->bounded && !number_read(value, &out->staleness_ms))
         return ERR_BAD_REQUEST;
     *detail = "confirm_deletions must be the number of keys that may be deleted";

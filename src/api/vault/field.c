@@ -113,7 +113,7 @@ static json_t *read_scalar(struct field_parser *r, const struct field *f, const 
         return read_duration(r, text, f->type == 'w');
     if (f->type == 'i')
         return !s.len || number_read(s, &n) ? json_integer(n)
-                                            : fail(r, NULL, "expected a whole number from 0");
+                                            : fail(r, NULL, "expected a non-negative integer");
     if (!choices.len)
         return vault_json_string_from_span(s);
     if (!s.len && choices.data[0] != '|')
@@ -122,7 +122,7 @@ static json_t *read_scalar(struct field_parser *r, const struct field *f, const 
         if (span_equal(span_cut(&choices, '|'), s))
             return vault_json_string_from_span(s);
     return fail(r, NULL,
-                arena_format(r->arena, "offered here only as %s",
+                arena_format(r->arena, "only %s is supported",
                              arena_text(r->arena, span_from(f->values, f->values.data[0] == '|'))));
 }
 

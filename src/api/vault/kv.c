@@ -15,7 +15,7 @@ static const char *parse_versions(json_t *list, struct secret_ask *a)
             !number_read(span_text(vault_get_string_from_array(list, a->n_numbers)),
                          &a->numbers[a->n_numbers]) ||
             !a->numbers[a->n_numbers])
-            return "versions are at most 100 numbers, from 1";
+            return "versions must be a list of at most 100 positive integers";
     return NULL;
 }
 
@@ -40,7 +40,7 @@ static const char *parse_options(json_t *given, struct arena *arena, struct secr
 {
     const char *why = NULL;
     if (has_unknown_zero_option(given))
-        return "options has a field that is not offered here; the only option is cas";
+        return "options has a field that is not supported; the only option is cas";
     json_t *options = vault_normalize_params("cas:s", given, arena, &why);
     const char *cas = jsonr_get_string(options, "cas");
     if (!options)

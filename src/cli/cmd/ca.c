@@ -219,9 +219,9 @@ int cli_build_join_token_request_body(const struct options *o, struct arena *are
     struct buf b;
     struct jsonw w;
     if (uses < 1 || uses > ENROLL_USES_MAX)
-        return cli_error(EXIT_USAGE, "--uses wants a number from 1 to %d", ENROLL_USES_MAX);
+        return cli_error(EXIT_USAGE, "--uses requires a number from 1 to %d", ENROLL_USES_MAX);
     if (ttl_s < 1 || ttl_s > ENROLL_TOKEN_TTL_MAX_S)
-        return cli_error(EXIT_USAGE, "--ttl wants a duration from 1s to %dd",
+        return cli_error(EXIT_USAGE, "--ttl requires a duration from 1s to %dd",
                          ENROLL_TOKEN_TTL_MAX_S / 86400);
     if (own && !region)
         return cli_error(EXIT_USAGE, "--this-region needs --region NAME");
@@ -294,7 +294,8 @@ static int token_revoke(const struct options *o, struct arena *arena)
 {
     const char *id = o->args[1];
     if (strlen(id) != ENROLL_ID_DIGITS || id[strspn(id, "0123456789abcdef")])
-        return cli_error(EXIT_USAGE, "join-token revoke: wants an ID from confman join-token list");
+        return cli_error(EXIT_USAGE,
+                         "join-token revoke: requires an ID from confman join-token list");
     return ask(o, "DELETE", arena_format(arena, "/v1/cluster/tokens/%s", id), SPAN_NONE,
                show_revoked);
 }

@@ -38,7 +38,7 @@ static int read_token(struct join *j, const struct options *o)
     struct enroll_token token;
     struct buf b;
     if (!file == !o->n_args)
-        return cli_error(EXIT_USAGE, "join: wants either a TOKEN or --token-file FILE");
+        return cli_error(EXIT_USAGE, "join: requires either a TOKEN or --token-file FILE");
     buf_open(&b, &cli_heap);
     int status = file ? door_file(file, &b) : EXIT_DONE;
     if (!file)

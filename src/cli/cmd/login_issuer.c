@@ -160,7 +160,7 @@ static bool serve_callback(struct flow *f, int fd, struct span *code)
     static const char yes[] = "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\nconnection: close\r\n"
                               "\r\nYou are logged in. This page may be closed.\n";
     static const char no[] = "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: "
-                             "close\r\n\r\nThis is not the login that was begun.\n";
+                             "close\r\n\r\nThis response belongs to a different login attempt.\n";
     static const char refused[] = "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\nconnection: "
                                   "close\r\n\r\nYou are not logged in: the terminal says why.\n";
     (void)tcp_write(fd, good ? SPAN(yes) : f->refused ? SPAN(refused) : SPAN(no));
@@ -250,7 +250,7 @@ static int exchange(struct flow *f, struct span code, struct span *token)
     int status = request_issuer(arena_text(f->arena, f->discovery.token_url),
                                 (const char *)form.data, &body);
     if (status == EXIT_DONE && oidc_answer_read(buf_all(&body), f->arena, &answer) != ERR_OK)
-        status = cli_error(EXIT_REFUSED, "the issuer gave no id_token");
+        status = cli_error(EXIT_REFUSED, "the issuer returned no id_token");
     *token = status == EXIT_DONE ? answer.token : SPAN_NONE;
     buf_close(&form);
     buf_close(&body);
@@ -294,7 +294,8 @@ static int begin_device(const struct options *o, json_t **device)
             terminal_escape_single_line(code));
     fprintf(stderr, "%s\n", terminal_escape_single_line(url));
     if (whole)
-        fprintf(stderr, "With the code in it: %s\n", terminal_escape_single_line(whole));
+        fprintf(stderr, "Or open this link, which includes the code: %s\n",
+                terminal_escape_single_line(whole));
     fflush(stderr);
     return EXIT_DONE;
 }

@@ -86,7 +86,7 @@ static void show_region(const json_t *region)
         if (strcmp(issuer, issuers[i][0]) == 0)
             fputs(issuers[i][1], stdout);
     if (jsonr_get_integer(region, "revoked_locally"))
-        show("; {revoked_locally} revoked there that the home lacks", region);
+        show("; {revoked_locally} revoked there, not yet known in the home region", region);
     puts(jsonr_get_bool(region, "behind") ? "; the rotation waits for it" : "");
 }
 
@@ -116,7 +116,7 @@ static int show_status(const struct options *o, struct buf *path, json_t **answe
     show_each("calls     {from} -> {service}\n", *answer, "dependencies");
     for (size_t i = 0; i < json_array_size(configs); i++)
         show_config(json_array_get(configs, i));
-    show_each("DENIED    {from} has no right to read the service {service}\n", *answer, "denied");
+    show_each("DENIED    {from} is not allowed to read the service {service}\n", *answer, "denied");
     show_each("REJECTED  {config} version {version} by {client}: {reason}\n", *answer,
               "rejections");
     return result;
@@ -250,7 +250,7 @@ static int send_change(const struct options *o, const char *done, struct buf *pa
         door_print(*answer, false);
     else if (result == EXIT_DONE)
         show(option_flag_if_declared(o, "local")
-                 ? "Done in {region}; the other regions follow when they hear of it.\n"
+                 ? "Done in {region}; the change will replicate to the other regions.\n"
                  : done,
              *answer);
     buf_close(&body);
@@ -267,8 +267,8 @@ static int run_mesh(const struct options *o, struct arena *arena)
         { "admit", "{token}\n", 2 },
         { "remove", "OK\n", 2 },
         { "revoke", "OK\n", 2 },
-        { "rotate", "Rotation: {step}. confman mesh status shows how it goes on.\n", 1 },
-        { "renew", "Rotation: {step}. confman mesh status shows how it goes on.\n", 1 },
+        { "rotate", "Rotation: {step}. confman mesh status shows its progress.\n", 1 },
+        { "renew", "Rotation: {step}. confman mesh status shows its progress.\n", 1 },
     };
     struct span verb = span_text(o->args[0]);
     const char *done = NULL;

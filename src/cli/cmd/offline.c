@@ -62,7 +62,8 @@ static int check_global(int length, char **words, bool live_source, bool *json)
     if (live_source && space_separated_list_contains(source_options, name))
         return cli_error(EXIT_USAGE, "import etcd does not support --%s; use --source-%s", name,
                          name);
-    return cli_error(EXIT_DONE, "warning: --%s has no effect: this command asks no confman server",
+    return cli_error(EXIT_DONE,
+                     "warning: --%s has no effect: this command does not contact a confman server",
                      name);
 }
 

@@ -179,10 +179,10 @@ int cli_run_flag_rollback_command(const struct options *o, struct arena *arena)
     without_verb.n_args--;
     memcpy(without_verb.args, o->args + 1, (size_t)o->n_args * sizeof(o->args[0]));
     if (o->n_args == 2 && !option_flag(o, "prefix"))
-        return cli_error(EXIT_USAGE,
-                         "flag rollback: wants the version to return to and the flag's name, as in "
-                         "confman flag rollback v3 NAME, or --prefix; confman flag history NAME "
-                         "lists the versions");
+        return cli_error(
+            EXIT_USAGE,
+            "flag rollback: requires the version to return to and the flag's name, as in confman "
+            "flag rollback v3 NAME, or --prefix; confman flag history NAME lists the versions");
     return run_rollback(&without_verb, arena);
 }
 
@@ -202,7 +202,7 @@ static const struct cli_verb rollback_verbs[] = {
 const struct cli_command rollback_command = {
     .name = "rollback",
     .group = GROUP_CONFIGS,
-    .summary = "restore configs as they were",
+    .summary = "restore earlier versions of configs",
     .text = "restore configs to their values at a revision or a time, as a new change. You can "
             "restore the given keys, all keys below a prefix, or everything. The argument v3 "
             "restores version 3 of one key. TIME can be a duration: 1h means one hour ago. For "

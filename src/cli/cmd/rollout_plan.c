@@ -92,8 +92,8 @@ static int gates_put(struct jsonw *w, const struct options *o, struct arena *are
     }
     jsonw_array_end(w);
     return good ? EXIT_DONE
-                : cli_error(EXIT_USAGE, "rollout start: --query goes with --max or --min, which "
-                                        "are numbers such as 0.01");
+                : cli_error(EXIT_USAGE, "rollout start: --query requires --max or --min, which are "
+                                        "numbers such as 0.01");
 }
 
 static void put_if_given(struct jsonw *w, const char *field, const struct options *o,
@@ -120,7 +120,7 @@ int rollout_build_start_request(const struct options *o, struct arena *arena, st
 {
     struct jsonw w = { .out = out };
     if (o->n_args != (option_number(o, "draft") ? 1 : 3))
-        return cli_error(EXIT_USAGE, "rollout start: wants KEY VALUE, or --draft ID");
+        return cli_error(EXIT_USAGE, "rollout start: requires KEY VALUE, or --draft ID");
     if (option_number(o, "draft") && option_text(o, "environment"))
         return cli_error(EXIT_USAGE, "rollout start: a draft names its own environments; "
                                      "leave out --environment");

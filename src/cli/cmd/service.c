@@ -18,7 +18,8 @@ static int metadata(const struct options *o, struct jsonw *w)
     for (int i = 0; i < option_list(o, "metadata")->n; i++) {
         const char *one = option_list(o, "metadata")->items[i], *equals = strchr(one, '=');
         if (!equals || equals == one)
-            return cli_error(EXIT_USAGE, "service: --metadata wants NAME=VALUE, not \"%s\"", one);
+            return cli_error(EXIT_USAGE, "service: --metadata requires NAME=VALUE, not \"%s\"",
+                             one);
         int length = (int)(equals - one);
         for (int k = 0; k < i; k++)
             if (strncmp(option_list(o, "metadata")->items[k], one, (size_t)length + 1) == 0)
@@ -44,7 +45,7 @@ static int register_body(const struct options *o, struct jsonw *w)
     if (host.len > 1 && host.data[0] == '[' && host.data[host.len - 1] == ']')
         host = span_of(host.data + 1, host.len - 2);
     if (!options_number(port, &number))
-        return cli_error(EXIT_USAGE, "service register: wants [HOST:]PORT, not \"%s\"", place);
+        return cli_error(EXIT_USAGE, "service register: requires [HOST:]PORT, not \"%s\"", place);
     jsonw_put_string_if_set(w, "service", o->args[1]);
     jsonw_put_text_if_set(w, "host", host);
     jsonw_put_number(w, "port", number);
@@ -71,7 +72,7 @@ static int maintenance_body(const struct options *o, struct jsonw *w)
 {
     bool on = strcmp(o->args[2], "on") == 0;
     if (!on && strcmp(o->args[2], "off") != 0)
-        return cli_error(EXIT_USAGE, "service maintenance: wants on or off, not \"%s\"",
+        return cli_error(EXIT_USAGE, "service maintenance: requires on or off, not \"%s\"",
                          o->args[2]);
     jsonw_put_string_if_set(w, "instance_id", o->args[1]);
     jsonw_put_bool(w, "on", on);
@@ -255,8 +256,7 @@ static int run_service(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE && v->print == print_instances && json_is_array(answer) &&
         !json_array_size(answer))
         status = cli_error(EXIT_REFUSED,
-                           "no instance of %s can be called; see confman service "
-                           "explain %s",
+                           "no instance of %s is available; see confman service explain %s",
                            o->args[1], o->args[1]);
     if (status == EXIT_DONE && !json_array_size(answer))
         note_empty(o, v);

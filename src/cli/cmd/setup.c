@@ -149,12 +149,12 @@ static int read_addresses(struct setup *s, int64_t ports[3])
     s->host = option_text(s->o, "advertise");
     if (!s->host || !enroll_is_valid_host(span_text(s->host)) ||
         space_separated_list_contains("0.0.0.0 ::", s->host))
-        return cli_error(EXIT_USAGE,
-                         "%s: wants --advertise HOST, the name or IP address of this machine "
-                         "without a port",
-                         s->o->of->name);
+        return cli_error(
+            EXIT_USAGE,
+            "%s: requires --advertise HOST, the name or IP address of this machine without a port",
+            s->o->of->name);
     if (bind && !enroll_is_valid_host(span_text(bind)))
-        return cli_error(EXIT_USAGE, "--bind wants an IP address without a port");
+        return cli_error(EXIT_USAGE, "--bind requires an IP address without a port");
     ports[0] = option_number_or(s->o, "port", DEFAULT_PORT);
     int64_t base = ports[0] > UINT16_MAX ? UINT16_MAX : ports[0];
     ports[1] = s->peer_port = option_number_or(s->o, "peer-port", base + 1);
@@ -163,7 +163,7 @@ static int read_addresses(struct setup *s, int64_t ports[3])
         return cli_error(EXIT_USAGE, "--port, --peer-port and --metrics-port must differ");
     s->name = option_text_or(s->o, "name", default_name(s, ports[0]));
     if (!enroll_is_valid_member_name(span_text(s->name)))
-        return cli_error(EXIT_USAGE, "--name wants 1 to %d letters, digits and . _ -",
+        return cli_error(EXIT_USAGE, "--name requires 1 to %d letters, digits and . _ -",
                          ENROLL_NAME_MAX);
     s->peer = address(s, s->host, s->peer_port);
     s->client = arena_format(s->arena, "https://%s", address(s, s->host, ports[0]));
@@ -362,7 +362,8 @@ static int read_own_settings(struct setup *s)
         const char *item = given->items[i];
         size_t len = strspn(item, "abcdefghijklmnopqrstuvwxyz0123456789-");
         if (!len || item[len] != '=')
-            return cli_error(EXIT_USAGE, "--set wants NAME=VALUE; see confman server --help-all");
+            return cli_error(EXIT_USAGE,
+                             "--set requires NAME=VALUE; see confman server --help-all");
         const char *name = arena_text(s->arena, span_of(item, len)), *value = item + len + 1;
         if (check_settable(name) != EXIT_DONE)
             return EXIT_USAGE;

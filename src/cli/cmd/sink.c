@@ -55,7 +55,7 @@ static int read_settings(const struct options *o, struct sink_settings *s, struc
         const char *pair = option_list(o, "set")->items[i], *equals = strchr(pair, '=');
         fault = equals ? sink_settings_set(s, span_of(pair, (size_t)(equals - pair)),
                                            span_text(equals + 1), arena)
-                       : "--set wants NAME=VALUE";
+                       : "--set requires NAME=VALUE";
     }
     if (in_file && s->n_environments > in_file)
         cli_error(EXIT_DONE, "warning: --set environments adds to the environments in %s", file);

@@ -240,7 +240,7 @@ static const struct cli_verb timeline_verbs[] = {
 const struct cli_command timeline_command = {
     .name = "timeline",
     .group = GROUP_OPERATIONS,
-    .summary = "see what was changed around a moment, and undo it",
+    .summary = "show the changes around a point in time, and undo them",
     .text = "list all changes, newest first, with the author, the reason, and the command that "
             "undoes each change. The list includes configs, flags, versions of secrets, schemas "
             "and guards. Without PREFIX, the list also includes users, roles, members, alarms and "

@@ -54,7 +54,7 @@ static int write_operation(const struct options *o, const struct verb *v, struct
     else if (number_read(first, &n))
         jsonw_number(&w, v->takes == NEGATIVE ? -n : n);
     else
-        return cli_error(EXIT_USAGE, "N must be a whole number without a sign");
+        return cli_error(EXIT_USAGE, "N must be an integer without a sign");
     if (v->second)
         jsonw_name(&w, v->second);
     if (v->takes == JSON)

@@ -46,7 +46,8 @@ static int select_objects(struct directory_command *r)
         const char *word = strsep(&rest, ",");
         const struct object_kind *kind = directory_find_object_kind(span_text(word));
         if (!kind)
-            return cli_error(EXIT_USAGE, "unknown kind \"%s\"; known are " KIND_SECTIONS, word);
+            return cli_error(EXIT_USAGE, "unknown kind \"%s\"; the valid ones are " KIND_SECTIONS,
+                             word);
         own_kind(r, kind, environment, prefix);
     }
     directory_dedup_managed_names_and_prefixes(r);

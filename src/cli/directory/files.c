@@ -114,7 +114,7 @@ static void read_owns(struct loader *l, const struct jdoc *owns)
         const struct jdoc *list = &owns->items[i];
         const struct object_kind *kind = directory_find_object_kind(list->name);
         if (!kind)
-            refuse(l, list, "unknown kind; known are " KIND_SECTIONS);
+            refuse(l, list, "unknown kind; the valid ones are " KIND_SECTIONS);
         else if (list->type != JDOC_ARRAY)
             refuse(l, list, "must be a list of names, and of prefixes followed by *");
         for (uint32_t k = 0; kind && list->type == JDOC_ARRAY && k < list->n; k++)
@@ -172,7 +172,7 @@ static void read_field(struct loader *l, const struct jdoc *field, bool is_manif
         if (field->type != JDOC_STRING || !environment_name_is_valid(field->text))
             refuse(l, field, ENVIRONMENT_RULE "; quote it if it looks like a number");
     } else if (!span_is(field->name, "owns")) {
-        refuse(l, field, "unknown field; known are environment, " KIND_SECTIONS);
+        refuse(l, field, "unknown field; the valid ones are environment, " KIND_SECTIONS);
     } else if (!is_manifest) {
         refuse(l, field, "only " DIRECTORY_MANIFEST ".yaml at the top can have this field");
     } else if (field->type == JDOC_OBJECT) {

@@ -357,7 +357,7 @@ static int check_guards(const struct checker *k, struct plan_step step, const st
         r->http_status = 0;
         r->error_code = approvals ? SPAN("guard_approvals") : SPAN_NONE;
         if (!guarded)
-            return cli_error(EXIT_REFUSED, "a guard asks for approvals");
+            return cli_error(EXIT_REFUSED, "a guard requires approvals");
         return cli_error(
             EXIT_REFUSED, "%s refuses the change of %.*s/%.*s: %.*s",
             directory_object_label(KIND(GUARD), jdoc_get_text(guarded, "guard"), r->arena),
@@ -640,10 +640,10 @@ static int advise(struct directory_command *r)
     if ((!draft && !rollout) ||
         (r->steps.n == 1 && dry_run(&plain, r->steps.items[0], "", &answer) == EXIT_DONE))
         return EXIT_DONE;
-    const char *demand = draft ? "A guard asks for approvals" : "A guard requires a rollout";
+    const char *demand = draft ? "A guard requires approvals" : "A guard requires a rollout";
     const char *obstacle = directory_explain_why_plan_cannot_be_draft(r, !draft);
     if (draft && obstacle && lacks_approvals(r))
-        return cli_error(EXIT_REFUSED, "a guard asks for approvals, but %s", obstacle);
+        return cli_error(EXIT_REFUSED, "a guard requires approvals, but %s", obstacle);
     r->advice = obstacle ? arena_format(r->arena, "%s, but %s", demand, obstacle)
                          : arena_format(r->arena, "%s: apply with --%s", demand,
                                         draft ? "draft" : "rollout");

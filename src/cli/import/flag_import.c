@@ -103,10 +103,10 @@ static void print_result(const struct options *o, const json_t *a, size_t n, boo
         putchar('\n');
         return;
     }
-    printf("%zu flags%s %s", n, shared ? " and what they share" : "",
+    printf("%zu flags%s %s", n, shared ? " and their shared rules" : "",
            option_flag(o, "dry-run") ? "would be written" : "written");
     if (batch)
-        printf(" as batch %lld: confman batch undo %lld takes them back", batch, batch);
+        printf(" as batch %lld: confman batch undo %lld reverts them", batch, batch);
     else if (!option_flag(o, "dry-run"))
         printf(" in 1 transaction, revision %lld", jsonr_get_integer(a, "revision"));
     putchar('\n');

@@ -104,7 +104,7 @@ static const struct jdoc *request(struct http_source *s, const char *path, const
                        f.status == 401 || f.status == 403 ? "; check the credentials" : "");
     else if (body.len && jdoc_read_large(arena_copy(&h->arena, buf_all(&body)), &h->arena, &doc,
                                          &fault) != ERR_OK)
-        import_fail_with_error(h, SPAN("the source"), "its answer is not JSON, or is too large");
+        import_fail_with_error(h, SPAN("the source"), "its response is not JSON, or is too large");
     buf_close(&body);
     s->forbidden = s->status == 403;
     return doc && !h->fault.why[0] ? doc : &null_value;

@@ -23,7 +23,7 @@ static void on_config_row(void *context, const struct span *columns, size_t n)
     struct import_session *h = context;
     if (n < 2 || n > 4) {
         import_fail_with_error(h, SPAN("--source-query"),
-                               "it must give key, value[, environment[, type]]");
+                               "it must return the columns key, value[, environment[, type]]");
         return;
     }
     struct span name = columns[0], value = columns[1];
@@ -38,8 +38,7 @@ static void on_config_row(void *context, const struct span *columns, size_t n)
              http_is_word(type, "boolean"))
         import_add_json_config(h, environment, name, value);
     else
-        import_fail_with_error(h, name,
-                               "its type is none of string, number, boolean, json and bytes");
+        import_fail_with_error(h, name, "its type must be string, number, boolean, json or bytes");
 }
 
 static void on_flag_row(void *context, const struct span *columns, size_t n)

@@ -34,7 +34,7 @@ static void on_cache_key(void *context, struct span key, struct span text)
         type = jdoc_member(doc, SPAN("type"));
     }
     if (!value)
-        import_fail_with_error(h, key, "it is not a JSON object with the member \"value\"");
+        import_fail_with_error(h, key, "it is not a JSON object with the field \"value\"");
     else if (type && type->type == JDOC_STRING && span_is(type->text, "bytes") &&
              value->type == JDOC_STRING)
         import_add_binary_config(h, c.environment, c.key, value->text);

@@ -61,7 +61,8 @@ static json_t *data_of(struct import *im, bool good, struct span body)
     /* In Vault's error messages, the actual reason follows a tab and "* ". */
     const char *last = error ? strrchr(error, '\t') : NULL;
     error = last ? last + strspn(last, "\t* ") : error ? error : jsonr_get_string(all, "detail");
-    im->why = read ? TEXT(im, "%.*s", (int)strcspn(error, "\n"), error) : "the answer is not JSON";
+    im->why =
+        read ? TEXT(im, "%.*s", (int)strcspn(error, "\n"), error) : "the response is not JSON";
     data = !good || !read ? NULL : json_is_object(data) ? json_incref(data) : json_object();
     json_decref(all);
     return data;
@@ -97,7 +98,7 @@ static json_t *request_vault(struct import *im, const char *path, const char *qu
     json_t *data = data_of(im, f->status == 200, buf_all(f->body));
     if (!data && (im->why[0] || f->status != 404))
         im->why = TEXT(im, "Vault answers %d: %s", f->status,
-                       f->status == 307 ? "name the active node" : im->why);
+                       f->status == 307 ? "give the address of the active node" : im->why);
     return data;
 }
 
@@ -300,7 +301,8 @@ static void copy_role(struct import *im, const char *path)
     if (!strcmp(jsonr_get_string(there, "role_type"), "oidc") ||
         jsonr_get_string(there, "groups_claim")[0] ||
         jsonr_get_string(there, "bound_service_account_namespace_selector")[0])
-        report_skipped(im, path, "browser logins, groups and namespace selectors are not offered");
+        report_skipped(im, path,
+                       "browser logins, groups and namespace selectors are not supported");
     else if (there)
         sync_settings(im, "roles", path, json_incref(there));
     json_decref(there);
@@ -627,7 +629,7 @@ static int open_source(struct import *im)
     size_t len = strlen(url);
     if (!fetch_allows(url))
         return cli_error(EXIT_USAGE,
-                         "--from-vault wants https://HOST:PORT, or http:// on this machine");
+                         "--from-vault requires https://HOST:PORT, or http:// on this machine");
     if (!add_header(im, "X-Vault-Token", getenv("VAULT_TOKEN")))
         return cli_error(EXIT_USAGE, "set VAULT_TOKEN to a token that may read all of that Vault");
     add_header(im, "X-Vault-Namespace", getenv("VAULT_NAMESPACE"));
@@ -655,7 +657,7 @@ int cli_run_secret_import_command(const struct options *o, struct arena *arena)
 {
     struct import im = { .options = *o, .arena = arena, .why = "" };
     if (!option_text(o, "from-vault"))
-        return cli_error(EXIT_USAGE, "secret import: wants --from-vault URL");
+        return cli_error(EXIT_USAGE, "secret import: requires --from-vault URL");
     im.options.quiet = im.options.patient = true;
     int status = open_source(&im);
     if (status == EXIT_DONE)

@@ -130,7 +130,7 @@ void import_add_json_config(struct import_session *h, struct span environment, s
     if (jdoc_read(json, &h->scratch, &value, &fault) == ERR_OK)
         import_add_parsed_json_config(h, environment, name, value);
     else
-        import_fail_with_error(h, name, "its value is not JSON, though its type says so");
+        import_fail_with_error(h, name, "its type is json, but its value is not valid JSON");
 }
 
 void import_add_binary_config(struct import_session *h, struct span environment, struct span name,

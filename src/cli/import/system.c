@@ -79,7 +79,7 @@ static int read_marker(struct import_state *m)
                 json_is_object(m->owned);
     for (void *at = json_object_iter(m->owned); at; at = json_object_iter_next(m->owned, at))
         good = good && strchr(json_object_iter_key(at), '/');
-    return good ? EXIT_DONE : cli_error(EXIT_REFUSED, "%s is not an import's mark", m->mark);
+    return good ? EXIT_DONE : cli_error(EXIT_REFUSED, "%s is not a valid import marker", m->mark);
 }
 
 static int write_marker(struct import_state *m, const char *id)
@@ -179,7 +179,7 @@ static int dry_run_unit(struct import_state *m, const char *id, int64_t *changed
     int status = send_unit(m, id, DRY | replace_mode(m), &all);
     *changed += all;
     if (status == EXIT_REFUSED)
-        cli_error(status, "that is about the environment %s",
+        cli_error(status, "the error is in the environment %s",
                   terminal_escape_single_line(environment_of(id)));
     if (status != EXIT_DONE || !guarded || !all)
         return status;
@@ -413,9 +413,10 @@ static int prepare(struct import_state *m, struct arena *arena)
     const char *scheme = m->kind->scheme;
     if (scheme && (!sink_url_parse(o->args[1], arena, &m->h.url) ||
                    strncmp(m->h.url.scheme, scheme, strlen(scheme)) != 0))
-        return cli_error(EXIT_USAGE,
-                         "import %s: wants a URL such as %s; percent-encode / ? @ %% in a password",
-                         m->kind->name, m->kind->example);
+        return cli_error(
+            EXIT_USAGE,
+            "import %s: requires a URL such as %s; percent-encode / ? @ %% in a password",
+            m->kind->name, m->kind->example);
     const char *shown = scheme ? sink_url_format_redacted(&m->h.url, arena) : o->args[1];
     m->below = option_text_or(o, "below", option_text(o, "source-prefix"));
     const char *const scope[] = { shown,

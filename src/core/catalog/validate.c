@@ -18,11 +18,11 @@ static const char *meta_error(const struct catalog_record *r)
         return "metadata has at most 64 pairs";
     for (size_t i = 0; i < r->n_meta; i++) {
         if (!is_valid_meta_name(r->meta[i].name))
-            return "names of metadata have letters, digits, - and _";
+            return "metadata keys may contain only letters, digits, - and _";
         if (r->meta[i].name.len > CATALOG_META_NAME_MAX)
-            return "a name of metadata has at most 128 bytes";
+            return "a metadata key can have at most 128 bytes";
         if (r->meta[i].value.len > CATALOG_META_VALUE_MAX)
-            return "a value of metadata has at most 512 bytes";
+            return "a metadata value can have at most 512 bytes";
     }
     return NULL;
 }
@@ -36,7 +36,7 @@ static const char *checks_error(const struct catalog_record *r)
         if (!c->id.len || c->id.len > CATALOG_ID_MAX)
             return "the ID of a check has 1 to 1024 bytes";
         if (c->ttl_ms < 0 || c->hide_after_ms < 0 || c->interval_ms < 0 || c->timeout_ms < 0)
-            return "a time of a check is negative";
+            return "a check has a negative duration";
         for (size_t k = 0; k < i; k++)
             if (span_equal(r->checks[k].id, c->id))
                 return "two checks have the same ID";

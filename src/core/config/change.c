@@ -140,9 +140,10 @@ static void check_version(struct change_set *c, const struct change *x)
                              "a key was changed during the undo; force=true overwrites it");
         return;
     }
-    struct change_error *f = add_error(c, ERR_PRECONDITION, x->pointer,
-                                       x->has_version ? "it has another version than if_version"
-                                                      : "it is not there to be deleted");
+    struct change_error *f =
+        add_error(c, ERR_PRECONDITION, x->pointer,
+                  x->has_version ? "it has another version than if_version"
+                                 : "it cannot be deleted, because it does not exist");
     if (f)
         f->version = version;
 }
@@ -293,9 +294,10 @@ void change_outcome_set_error(struct change_outcome *out, enum err e, const char
 
 static const char *too_many_changes_message(const struct change_set *c, struct arena *arena)
 {
-    return arena_format(arena,
-                        "these are %zu changes; one transaction takes %d, or %d with a change_log",
-                        c->n, CHANGES_MAX, CHANGES_MAX / 2);
+    return arena_format(
+        arena,
+        "there are %zu changes; one transaction can have at most %d, or %d with a change_log", c->n,
+        CHANGES_MAX, CHANGES_MAX / 2);
 }
 
 size_t change_append_kv_ops(const struct change_set *c, const struct change *change,
@@ -408,9 +410,9 @@ void change_set_build_txn(struct change_set *c, struct arena *arena, struct chan
     } else if (c->n > max) {
         change_outcome_set_error(out, ERR_CHANGES, too_many_changes_message(c, arena));
     } else if (!fits_in_txn(c)) {
-        change_outcome_set_error(out, ERR_CHANGES,
-                                 "one transaction has no room for so many changes with "
-                                 "those of services among them, which count double");
+        change_outcome_set_error(
+            out, ERR_CHANGES,
+            "there are too many changes for one transaction; changes of services count double");
     } else {
         make_txn(c, arena);
     }

@@ -147,7 +147,7 @@ const char *flag_name_validation_error(struct span s)
     bool good = s.len > 0 && s.len <= FLAG_NAME_MAX;
     for (size_t i = 0; i < s.len; i++)
         good = good && s.data[i] > 0x20 && s.data[i] != 0x7f && s.data[i] != '/';
-    return good ? NULL : "a flag's name has 1 to 100 bytes, none of them a blank or slash";
+    return good ? NULL : "a flag's name must have 1 to 100 bytes, without spaces or slashes";
 }
 
 struct span flag_build_store_key(enum keys_prefix_id keys, struct span environment,
@@ -195,7 +195,8 @@ static void read_version(struct change_parser *r)
         return;
     r->x->has_version = true;
     if (v->type != JDOC_NUMBER || !jdoc_decimal_count(jdoc_decimal(v->text), &r->x->version))
-        add_field_error(r, "if_version", "must be a whole number; 0: there must be none");
+        add_field_error(r, "if_version",
+                        "must be an integer; 0 means that the item must not exist");
 }
 
 static void read_key(struct change_parser *r, const struct kind *k)
@@ -241,7 +242,7 @@ static void read_item(struct change_parser *r)
     }
     for (uint32_t i = 0; i < r->item->n; i++)
         if (!is_known_field(k, r->item->items[i].name, r->x->deletes))
-            add_field_error(r, arena_text(r->arena, r->item->items[i].name), "unknown member");
+            add_field_error(r, arena_text(r->arena, r->item->items[i].name), "unknown field");
     r->environment = string_field(r, "environment", r->c->environment);
     r->name = string_field(r, "key", SPAN_NONE);
     if (!environment_name_is_valid(r->environment))

@@ -43,7 +43,7 @@ static bool check_schema_match(struct validator *c, struct config *config, struc
                               .key = config->key,
                               .by = "schema",
                               .name = name,
-                              .message = SPAN("what stands under this name is not a schema") };
+                              .message = SPAN("the value stored under this name is not a schema") };
     if (!schema) {
         add_error(c, ERR_SCHEMA_INVALID, &f);
         return true;
@@ -282,13 +282,13 @@ static void enforce_guard(struct validator *c, const struct guard_iterator *w)
     bool is_new = (v->direct && span_equal(v->source[IMPACT_AFTER], v->cause)) ||
                   !span_equal(stored, v->stored[IMPACT_BEFORE].value);
     if (w->invalid)
-        add_guard_error(c, w, ERR_GUARD_INVALID, "what stands under this name is not a guard");
+        add_guard_error(c, w, ERR_GUARD_INVALID, "the value stored under this name is not a guard");
     if (is_new && g->value_bytes_max >= 0 && (int64_t)stored.len > g->value_bytes_max)
         add_guard_error(c, w, ERR_GUARD_SIZE, err_native_text(ERR_GUARD_SIZE));
     if (g->approvals > c->consent->approvals && !c->consent->as_draft)
         add_guard_error(c, w, ERR_GUARD_APPROVALS,
                         span_starts(v->cause, keys_prefix(KEYS_ENV))
-                            ? "a guard asks for approvals: propose it as a draft, with a change of "
+                            ? "a guard requires approvals: propose it as a draft, with a change of "
                               "the kind \"environment\""
                             : err_native_text(ERR_GUARD_APPROVALS));
     if (g->rollout)
@@ -668,8 +668,8 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
         more = impact_build_race_detecting_txn_compares(&c->impact, txn, all + n + fixed, room,
                                                         c->arena);
     } else if (!read_set_build_compares(&c->seen, c->world, c->kv, all + n + fixed, room, &more)) {
-        struct span text = SPAN("what it refers to is too much to be watched while "
-                                "it is written: write fewer configs at once");
+        struct span text = SPAN("these configs have too many references to validate in one write: "
+                                "write fewer configs at once");
         add_error(c, ERR_REFERENCE_LIMIT, &(struct config_error){ .message = text });
         return c->err;
     } else if (must_detect_rollout_start(c, n + fixed + more)) {

@@ -205,7 +205,8 @@ static void add_conflict_error(struct batch_planner *g, struct span key)
     bool known = link_parse_store_key(key, &kind, &environment, &name);
     if (!known || !name.len)
         name = key;
-    snprintf(text, sizeof(text), "%s%.*s%s%.*s was changed since: force=true takes that back too",
+    snprintf(text, sizeof(text),
+             "%s%.*s%s%.*s was changed since: force=true reverts that change too",
              known && kind == LINK_FLAG ? "flag " : "", SPAN_ARG(name), known ? " in " : "",
              SPAN_ARG(environment));
     change_set_add_error(g->c, ERR_CONFLICT, SPAN_NONE, arena_text(g->arena, span_text(text)));

@@ -36,7 +36,7 @@ static bool read_type(const struct jdoc *value, const struct jdoc *type, uint8_t
     if (!config_type_parse(type, &given))
         return false;
     *member = "value";
-    *detail = "is not of the type that is said";
+    *detail = "does not match the declared type";
     bool fits = given == *out || given == KV_JSON || (given == KV_BYTES && *out == KV_STRING);
     *out = given;
     return fits;

@@ -384,7 +384,7 @@ const char *flagset_combine_old_and_new_flag_by_condition(struct span before, st
         return "a rollout cannot disable a flag with prerequisites or remove its default variant";
     buf_text(out, "{\"state\":\"ENABLED\",\"variants\":");
     if (!variants_write(sides, out))
-        return "a variant gets another value: give the new value a new name";
+        return "the value of a variant cannot change in a rollout: give the new value a new name";
     buf_text(out, ",\"defaultVariant\":");
     buf_span(out, common);
     copy_member(old, "metadata", out);

@@ -29,7 +29,7 @@ TEST(mesh_traffic_faults)
         { "{'routes':[{'path':'/a*b'}]}", "must be a path" },
         { "{'routes':[{'to':{'c':50,'a/C':50}}]}", "twice" },
         { "{'routes':[{'to':{'c':50,'d':60}}]}", "add up to 110" },
-        { "{'routes':[{'to':{'c':99.5}}]}", "whole number" },
+        { "{'routes':[{'to':{'c':99.5}}]}", "integer" },
         { "{'routes':[{'headers':{'x':'a\\nb'}}]}", "control characters" },
         { "{'protocol':'tcp','routes':[{'timeout_ms':5}]}", "tcp" },
         { "{'subsets':{'v':{'tag':'${x}'}}}", "references" },
@@ -49,7 +49,7 @@ TEST(mesh_traffic_faults)
 TEST(mesh_callers_faults)
 {
     EXPECT(error_contains(MESH_CALLERS "*", "{'allow':[{'from':['*','a/*','Web']}],'try':[]}", ""));
-    EXPECT(error_contains(MESH_CALLERS "a/*", "{'deny':[]}", "unknown member"));
+    EXPECT(error_contains(MESH_CALLERS "a/*", "{'deny':[]}", "unknown field"));
     EXPECT(error_contains(MESH_CALLERS "a/b", "{'allow':[{}]}", "needs the callers"));
     EXPECT(error_contains(MESH_CALLERS "a/b", "{'allow':[{'from':['we*']}]}", "must be SERVICE"));
     EXPECT(error_contains(MESH_CALLERS "a/b", "{'allow':[{'from':['*'],'paths':[]}]}", "1 to 256"));

@@ -50,7 +50,7 @@ void mesh_reject_unknown_fields(struct mesh_config_parser *r, const struct jdoc 
 {
     size_t n = mesh_validate_and_count_json_items(r, v, JDOC_OBJECT, 0, MESH_LIST_MAX);
     for (size_t i = 0; i < n; i++)
-        one_of(r, &v->items[i], v->items[i].name, members, "unknown member; the members are");
+        one_of(r, &v->items[i], v->items[i].name, members, "unknown field; the valid fields are");
 }
 
 size_t mesh_validate_and_count_json_items(struct mesh_config_parser *r, const struct jdoc *v,
@@ -75,7 +75,7 @@ uint32_t mesh_read_json_uint_in_range(struct mesh_config_parser *r, const struct
         return otherwise;
     if (jdoc_to_uint(v, &n) && n >= min && n <= max)
         return (uint32_t)n;
-    MESH_ERROR(r, v, "must be a whole number from %u to %u", min, max);
+    MESH_ERROR(r, v, "must be an integer from %u to %u", min, max);
     return otherwise;
 }
 

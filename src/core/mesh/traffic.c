@@ -132,7 +132,7 @@ static void read_routes(struct mesh_config_parser *r, const struct jdoc *v, stru
         for (size_t k = 0; k < i; k++)
             if (!t->routes[k].n_headers &&
                 mesh_pattern_matches(t->routes[k].path, t->routes[i].path)) {
-                MESH_ERROR(r, &v->items[i], "is never reached: route %zu takes all its requests",
+                MESH_ERROR(r, &v->items[i], "is never reached: route %zu matches all its requests",
                            k);
                 break;
             }

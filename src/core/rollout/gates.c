@@ -292,18 +292,18 @@ static struct rollout_gate_result read_query(const struct rollout_gate *g, int s
     struct span type = jdoc_get_text(data, "resultType"), error = jdoc_get_text(o, "error");
     if (status != 200 || !span_is(jdoc_get_text(o, "status"), "success"))
         return rollout_make_gate_result(
-            ROLLOUT_HOLDS, "the metrics server answers %d: %.*s", status,
+            ROLLOUT_HOLDS, "the metrics server returned status %d: %.*s", status,
             SPAN_ARG(error.len ? error : SPAN("not the result of a query")));
     if (!span_is(type, "vector") && !span_is(type, "scalar"))
         return rollout_make_gate_result(
-            ROLLOUT_HOLDS, "the query gives a %.*s, not a vector or a scalar", SPAN_ARG(type));
+            ROLLOUT_HOLDS, "the query returns a %.*s, not a vector or a scalar", SPAN_ARG(type));
     /* Hold the rollout if the query result may be based on incomplete data. Prometheus reports that
      * with warnings, and VictoriaMetrics with isPartial. */
     const struct jdoc *warnings = rollout_get_json_list_field(o, "warnings");
     if (warnings->n || jdoc_get_bool(o, "isPartial")) {
         bool explained = warnings->n && warnings->items->type == JDOC_STRING;
         return rollout_make_gate_result(
-            ROLLOUT_HOLDS, "the metrics server's answer is partial%s%.*s", explained ? ": " : "",
+            ROLLOUT_HOLDS, "the metrics server's response is partial%s%.*s", explained ? ": " : "",
             SPAN_ARG(explained ? warnings->items->text : SPAN("")));
     }
     struct rollout_gate_result a =
@@ -319,7 +319,7 @@ static struct rollout_gate_result read_hook(int status, const struct jdoc *o)
     const struct jdoc *go = jdoc_get(o, "go");
     struct span why = jdoc_get_text(o, "why");
     if (status / 100 != 2)
-        return rollout_make_gate_result(ROLLOUT_HOLDS, "the hook answers with status %d", status);
+        return rollout_make_gate_result(ROLLOUT_HOLDS, "the hook returned status %d", status);
     struct rollout_gate_result a =
         !jdoc_is(go, JDOC_BOOL)
             ? rollout_make_gate_result(ROLLOUT_HOLDS, "the hook has not decided")

@@ -80,7 +80,8 @@ const char *rollout_parse_labels_header(struct span header, struct arena *arena,
         return "X-Confman-Client has at most 2048 bytes";
     struct span client = http_trim(span_cut(&header, ';'));
     if (!client.len || memchr(client.data, '=', client.len))
-        return "X-Confman-Client begins with the name of the program: billing; host=n3; zone=a";
+        return "X-Confman-Client must begin with the application's name, as in: billing; host=n3; "
+               "zone=a";
     buf_open(&b, arena->alloc);
     const char *why = read_pair(SPAN("client"), client, arena, &b);
     for (size_t n = 1; header.len && !why; n++) {

@@ -101,7 +101,7 @@ static void parse_wave(struct plan_parser *r, const struct jdoc *o, struct rollo
             w->each = parse_label(r, v);
         else
             w->flags = require(r, r->stored && span_is(v->name, "flags"), v,
-                               "unknown member; a wave has count or percent, and where or each");
+                               "unknown field; a wave has count or percent, and where or each");
     require(r, !w->count || !jdoc_member(o, SPAN("percent")), o, "has both count and percent");
     require(r, !w->where || !w->each.len, o, "has both where and each");
 }
@@ -118,7 +118,7 @@ static void parse_waves(struct plan_parser *r, const struct jdoc *list)
         struct rollout_wave *w = &p->waves[p->n_waves++];
         parse_wave(r, o, w);
         require(r, r->stored || p->n_waves == list->n || !rollout_wave_targets_all_clients(w), o,
-                "reaches everybody, so it must be the last wave");
+                "includes all clients, so it must be the last wave");
         require(r, !w->each.len || span_equal(w->each, rollout_plan_zone_label_name(p)), o,
                 "all waves with each must name the same label");
     }
@@ -140,7 +140,7 @@ static void parse_query(struct plan_parser *r, const struct jdoc *o, struct roll
     require(r, g->text.len && g->text.len <= ROLLOUT_QUERY_MAX, o, "a query has 1 to 2000 bytes");
     require(r, g->min.len || g->max.len, o, "a query needs min or max");
     require(r, o->n == 1U + (g->min.len > 0) + (g->max.len > 0), o,
-            "takes only query, min and max; the address is the server's rollout-metrics");
+            "accepts only query, min and max; the address is the server's rollout-metrics");
     require(r, !(rollout_parse_double(g->min) > rollout_parse_double(g->max)), o,
             "min is above max");
 }
@@ -227,7 +227,7 @@ static bool parse_field(struct plan_parser *r, const struct jdoc *v)
             continue;
         if (!rollout_parse_int_in_range(v, s->min, s->max, setting_in(r->plan, s)))
             require(r, false, v,
-                    arena_format(r->arena, "must be a whole number from %lld to %lld",
+                    arena_format(r->arena, "must be an integer from %lld to %lld",
                                  (long long)s->min, (long long)s->max));
         return true;
     }
@@ -239,7 +239,7 @@ const char *rollout_plan_parse_field(struct rollout_plan *p, const struct jdoc *
 {
     struct plan_parser r = { .plan = p, .arena = arena };
     require(&r, parse_field(&r, member), member,
-            "unknown member; a plan has waves, gates, by, bake_s, hours, beside, errors_max, "
+            "unknown field; a plan has waves, gates, by, bake_s, hours, beside, errors_max, "
             "reporters, restarts_percent, away_s and unhealthy_s");
     return r.why;
 }

@@ -132,7 +132,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
     for (size_t i = 0; i < r->plan.n_gates; i++)
         if (r->plan.gates[i].kind != ROLLOUT_PERSON)
             leader->gates[ROLLOUT_BUILTIN_GATES + i] =
-                rollout_make_gate_result(ROLLOUT_UNUSED, "the home region asks it");
+                rollout_make_gate_result(ROLLOUT_UNUSED, "the home region evaluates it");
     struct rollout_gate_result worst = leader->gates[ROLLOUT_CLIENTS];
     struct buf b;
     struct jsonw w = { .out = &b };

@@ -558,7 +558,7 @@ enum err rollout_plan_build_waves_from_request(struct rollout_plan *p,
     }
     *why = rollout_plan_changes_any_key_of_kind(p, true) ? add_for_flags(&x) : NULL;
     if (x.over)
-        *why = "these come to more than 20 waves, with the last one for everybody";
+        *why = "the plan expands to more than 20 waves, including the final wave for all clients";
     if (*why)
         return ERR_ROLLOUT_INVALID;
     memcpy(p->waves, x.waves, sizeof(p->waves));

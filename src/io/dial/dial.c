@@ -43,7 +43,7 @@ static int connect_datagrams(const struct tcp_address *a, char *why)
         }
         freeaddrinfo(found);
     } else {
-        snprintf(why, TCP_WHY_MAX, "this is no address");
+        snprintf(why, TCP_WHY_MAX, "the address is invalid");
     }
     return fd;
 }
@@ -127,7 +127,8 @@ static void on_readable(struct dial *d)
         notify(d, d->datagram ? DIAL_REFUSED : DIAL_FAILED, SPAN_NONE,
                d->datagram ? "nobody listens there" : "the connection broke");
     else if (got == 0 && !d->datagram)
-        notify(d, d->open ? DIAL_ENDED : DIAL_FAILED, SPAN_NONE, "the other side hung up");
+        notify(d, d->open ? DIAL_ENDED : DIAL_FAILED, SPAN_NONE,
+               "the target closed the connection");
     else if (d->tls)
         feed_tls(d, span_of(bytes, (size_t)got));
     else

@@ -73,7 +73,7 @@ static const char *collect(struct process_filter *f, struct pollfd fds[3], struc
         if (f->output->len > f->output_max)
             return "its output is too long";
     }
-    return "it did not end in time";
+    return "it did not exit in time";
 }
 
 static enum err finish(struct process_filter *f, int id, int out, int err)

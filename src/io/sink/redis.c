@@ -84,7 +84,7 @@ bool redis_read_reply_item(struct redis *r, struct resp_item *out)
         enum resp_result result = resp_parse_next_item(&rest, out);
         r->taken = r->in.len - rest.len;
         if (result == RESP_MALFORMED)
-            return sink_set_error(r->fault, true, "what answers at that address is not Redis");
+            return sink_set_error(r->fault, true, "the server at that address is not Redis");
         if (result == RESP_PARSED)
             return out->type != RESP_ERROR ||
                    sink_set_error(r->fault, is_permanent_error(out->text), "%.*s",
@@ -300,7 +300,7 @@ static bool scan_page(struct redis *r, struct arena *arena, redis_visit *visit, 
     if (!redis_read_reply_item(r, &item))
         return false;
     if (item.type != RESP_ARRAY || item.n > SCAN_KEYS_MAX)
-        return broken(r, "the answer to SCAN is not a list of keys");
+        return broken(r, "the response to SCAN is not a list of keys");
     size_t n = (size_t)item.n;
     struct span *words = ARENA_ARRAY(arena, struct span, n + 1);
     if (!n)

@@ -112,7 +112,7 @@ enum err udp_open(struct alloc *alloc, const struct tcp_address *a, struct udp *
     struct addrinfo hints = { 0 }, *list;
     bool every = false;
     if (!a->port[0])
-        return bind_error(a, "a unix socket has no datagrams here", why);
+        return bind_error(a, "UDP cannot use a unix socket", why);
     hints.ai_socktype = SOCK_DGRAM;
     hints.ai_flags = AI_PASSIVE;
     hints.ai_family = a->host[0] ? AF_UNSPEC : AF_INET6; /* "::" accepts both IPv4 and IPv6 */

@@ -27,14 +27,14 @@ const char *probe_validate_options(const struct probe_options *options)
     if (options->n_headers > PROBE_HEADERS_MAX)
         return "a check has at most 32 headers";
     if (options->method.len && !is_token(options->method))
-        return "this is no method of HTTP";
+        return "the HTTP method is invalid";
     for (size_t i = 0; i < options->n_headers; i++) {
         struct span h = options->headers[i];
         if (!is_token(span_of(h.data, name_length(h))))
             return "a header needs a name of letters, digits and dashes";
         for (size_t k = 0; k < h.len; k++)
             if ((h.data[k] < ' ' && h.data[k] != '\t') || h.data[k] == 127)
-                return "a header is one line";
+                return "a header must not contain a line break";
     }
     return NULL;
 }

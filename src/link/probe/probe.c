@@ -120,7 +120,7 @@ static enum probe_verdict evaluate_http(struct probe_exchange *t, struct buf *sa
         buf_text(says, " Output: ");
         buf_span(says, buf_all(&body));
     } else {
-        buf_text(says, "the answer is not HTTP");
+        buf_text(says, "the response is not HTTP");
     }
     redirect->keeps_method = span_starts(status, SPAN("307")) || span_starts(status, SPAN("308"));
     buf_close(&body);
@@ -136,7 +136,7 @@ enum probe_verdict probe_exchange_get_result(struct probe_exchange *exchange, st
         return evaluate_http(exchange, says, redirect);
     if (exchange->rpc)
         return probe_grpc_get_result(exchange->rpc, exchange->words->status_only, says);
-    buf_text(says, exchange->passes ? "Success" : "the answer is not HTTP/2");
+    buf_text(says, exchange->passes ? "Success" : "the response is not HTTP/2");
     return exchange->passes ? PROBE_PASSES : PROBE_FAILS;
 }
 

@@ -136,8 +136,8 @@ TEST(probe_http_answers)
           true },
         { "HTTP/1.1 101 Up\r\n\r\nHTTP/1.1 200 OK", "101 Up Output: HTTP/1.1 200 OK", PROBE_FAILS,
           true },
-        { "SSH-2.0-x\r\n", "the answer is not HTTP", PROBE_FAILS, true },
-        { "HTTP/1.1 2000 OK\r\n\r\n", "the answer is not HTTP", PROBE_FAILS, true },
+        { "SSH-2.0-x\r\n", "the response is not HTTP", PROBE_FAILS, true },
+        { "HTTP/1.1 2000 OK\r\n\r\n", "the response is not HTTP", PROBE_FAILS, true },
     };
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++)
         for (size_t step = 1; step < 200; step += 198) {

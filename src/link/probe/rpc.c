@@ -130,11 +130,11 @@ enum probe_verdict probe_grpc_get_result(const struct probe_grpc *probe, bool st
         buf_span(says, status_only ? SPAN(PROBE_WITHHELD) : buf_all(&probe->text));
     } else if (probe->code == 0 && probe->serving >= 0) {
         buf_format(says, "it is %s",
-                   probe->serving < 4 ? states[probe->serving] : "in a state not known");
+                   probe->serving < 4 ? states[probe->serving] : "in an unknown state");
     } else if (probe->http > 0 && probe->http != 200) {
-        buf_format(says, "the answer is HTTP %d, not gRPC", probe->http);
+        buf_format(says, "the response is HTTP %d, not gRPC", probe->http);
     } else {
-        buf_text(says, "the answer is not gRPC");
+        buf_text(says, "the response is not gRPC");
     }
     return PROBE_FAILS;
 }

@@ -204,7 +204,7 @@ static const char *read_field(struct sink_settings *s, const char *name, const s
         return sink_settings_set(s, span_text(name), span_text(v->truth ? "true" : "false"), arena);
     bool list = v->type == JDOC_ARRAY && v->n && strcmp(name, "environments") == 0;
     if (!list && (v->type != JDOC_OBJECT || strcmp(name, "kafka") != 0))
-        return arena_format(arena, "%.60s needs a value: a text, a number, true or false", name);
+        return arena_format(arena, "%.60s needs a value: a string, a number, true or false", name);
     for (uint32_t i = 0; i < v->n && !fault; i++) {
         const char *inner =
             list ? name : arena_format(arena, "kafka.%s", arena_text(arena, v->items[i].name));
@@ -266,7 +266,7 @@ const char *sink_settings_parse_url_and_validate(struct sink_settings *s, struct
                "redis+sentinel://, kafka:// or https://; percent-encode / ? @ % in a password";
     for (size_t i = 0; i < SETTINGS; i++)
         if ((s->given >> i & 1) && !(table[i].types >> s->type & 1))
-            return arena_format(arena, "%s is no setting of a %s sink", table[i].name,
+            return arena_format(arena, "%s is not a setting of a %s sink", table[i].name,
                                 sink_type_name(s->type));
     if (s->n_properties && s->type != SINK_KAFKA)
         return "kafka is a setting of Kafka sinks only";

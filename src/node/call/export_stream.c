@@ -101,7 +101,8 @@ bool export_stream_try_begin(struct call *call, const struct reply *reply)
         return true;
     }
     if (call->conn->relay) {
-        call_refuse_http(call, ERR_ANSWER_TOO_LARGE, "ask the home itself for so large an export");
+        call_refuse_http(call, ERR_ANSWER_TOO_LARGE,
+                         "this export is too large to forward; request it from the home region");
         return true;
     }
     if (!call->head_only && !call_can_stream(call)) {

@@ -104,8 +104,8 @@ static void open_limits(struct node *n)
      * base64, plus the JSON around it. */
     s->body_bytes_max = ((size_t)p->request_bytes_max + SLACK_BYTES) / 3 * 4 + GATE_EXTRA_BYTES;
     snprintf(s->body_limit, sizeof(s->body_limit),
-             "a request may have %lld bytes (request-bytes-max, and some more), a file to import "
-             "%d MiB",
+             "a request may have at most %lld bytes (request-bytes-max plus overhead), and an "
+             "imported file %d MiB",
              (long long)p->request_bytes_max + SLACK_BYTES, REST_LARGE_BYTES_MAX >> 20);
     s->ws_limits.message_bytes_max = WS_MESSAGE_BYTES;
     s->gate_ws_limits.message_bytes_max = s->body_bytes_max;

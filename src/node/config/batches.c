@@ -130,7 +130,7 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     struct change_outcome out = { 0 };
     *r = (struct request){ .type = REQUEST_TXN };
     if (!batch_build_txn_to_apply_step(b, next, n->machine.kv, &n->turn, &r->txn))
-        return "what is stored of it is damaged";
+        return "its stored data is damaged";
     const struct kv_op *bookkeeping = r->txn.success + r->txn.n_success - 2;
     r->txn.n_success -= 2;
     struct request unconditional = *r;
@@ -187,8 +187,8 @@ static void put_state(struct node *n, const struct batch *b, enum batch_state st
     replica_count_on_commit(n, &n->metrics.batches_stopped, state == BATCH_STOPPED);
     replica_count_on_commit(n, &n->metrics.batches_done, state == BATCH_DONE);
     if (why)
-        replica_log_on_commit(n, SLOG_WARN, "a change in many steps is stopped",
-                              "batch=%lld why=%s", (long long)b->id, slog_quote(why));
+        replica_log_on_commit(n, SLOG_WARN, "stopped a batch", "batch=%lld why=%s",
+                              (long long)b->id, slog_quote(why));
 }
 
 static bool is_transient(enum err e)

@@ -572,7 +572,7 @@ void consul_handle_catalog_write(struct call *call)
     struct span address = q->call.entry->facts.address;
     if (!known && call->node->machine.level < MACHINE_LEVEL_CHECKS) {
         consul_build_text_response(
-            500, SPAN("a member of the cluster does not know such nodes yet"), &a);
+            500, SPAN("named nodes are not supported until all members are upgraded"), &a);
         consul_respond(call, &a);
     } else if (known && catalog_parse_address(address, &told) &&
                memcmp(told.bytes, ip.bytes, sizeof(ip.bytes)) != 0) {

@@ -107,7 +107,8 @@ enum err restore_dir_remove_leftovers(const struct place *p, char *why)
     snprintf(path, sizeof(path), "%.480s/LOCK", p->part);
     enum err e = file_open(path, FILE_LOCK, &lock);
     if (e == ERR_LOCKED)
-        return storage_format_path_error(e, why, p->part, "another restore is at work there");
+        return storage_format_path_error(e, why, p->part,
+                                         "another restore is using this directory");
     if (e == ERR_OK) {
         e = move_all(p->part, NULL);
         file_close(lock);

@@ -164,7 +164,7 @@ static bool listen_at(struct dns_server *d, const char *text)
     char why[TCP_WHY_MAX];
     size_t i = d->n;
     if (i == DNS_SOCKETS_MAX || tcp_parse(text, &a, NULL) != ERR_OK || !a.port[0])
-        return slog_failure("listen-dns: not host:port, or more than 16", text);
+        return slog_failure("listen-dns must be a list of at most 16 host:port addresses", text);
     if (udp_open(&d->node->alloc, &a, &d->udp[i], why) != ERR_OK)
         return slog_failure("cannot listen", why);
     /* Use the UDP socket's actual port, which the system chooses if port 0 was configured. */
@@ -227,7 +227,7 @@ static void tick(struct node *n)
     dns_tcp_tick(d);
     if (!d->dropped || (d->told_ms && now_ms - d->told_ms < DNS_LOG_INTERVAL_MS))
         return;
-    slog(SLOG_WARN, "dropped questions of DNS from outside of the networks in dns-allow",
+    slog(SLOG_WARN, "dropped DNS queries from outside the networks in dns-allow",
          "count=%lld last_from=%s", (long long)d->dropped, slog_quote(d->dropped_from));
     d->dropped = 0;
     d->told_ms = now_ms;

@@ -132,7 +132,7 @@ static void on_loaded(struct job *job)
     g->now = g->next;
     g->next = old;
     unload(old);
-    slog(SLOG_INFO, "the map for GeoDNS is loaded", "bytes=%zu", g->now->heap.used);
+    slog(SLOG_INFO, "loaded the GeoDNS map", "bytes=%zu", g->now->heap.used);
 }
 
 static uint64_t version_of(const struct params *p)

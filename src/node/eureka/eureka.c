@@ -283,7 +283,7 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
 
 /* ---- calls ---- */
 
-static const char not_ready_text[] = "the list of services is being read";
+static const char not_ready_text[] = "the service registry is still loading";
 
 static void refused(struct call_request *request, enum err e)
 {

@@ -392,7 +392,7 @@ static void renew(struct eureka_query *q, const struct catalog_instance *i)
         refuse_renewal(q, "its status is UNKNOWN: register it again");
     else if (!eureka_registration_is_up_to_date(&q->record, q->call.dirty_ms, &q->owner->arena,
                                                 &ask.check_id))
-        refuse_renewal(q, "the client has changed it: register it again");
+        refuse_renewal(q, "the client has newer instance data: register it again");
     else if (ask.check_id.len)
         registry_submit_catalog_write(q->owner, &ask, finish);
     else if (call_pass_or_await_read_barrier(&q->request, CALL_AVAILABLE))

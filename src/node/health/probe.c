@@ -71,7 +71,7 @@ static struct tls_context *tls_of(struct probe *p)
     if (*c && tls_context_refresh(*c, &again, why) == ERR_OK)
         return *c;
     if (!*c && tls_context_open(&o, c, why) != ERR_OK) {
-        slog(SLOG_WARN, "checks of services over TLS cannot be made", "error=%s", slog_quote(why));
+        slog(SLOG_WARN, "cannot run health checks over TLS", "error=%s", slog_quote(why));
         *c = NULL;
     }
     return *c;
@@ -203,7 +203,7 @@ static void dial(struct probe *p)
         snprintf(name, sizeof(name), "%.*s", (int)host.len, (const char *)host.data);
         o.name = name;
         if (!o.tls) {
-            fail(p, false, "this member cannot speak TLS: see its log");
+            fail(p, false, "this member cannot use TLS: see its log");
             return;
         }
     }
@@ -315,7 +315,7 @@ static bool start(struct probe *p, const struct catalog_instance *i)
 {
     const char *why = NULL;
     if (!read_target(p, i))
-        why = "this is no target that can be asked";
+        why = "the check's target is invalid";
     else if (p->target.kind == PROBE_SCRIPT)
         why = probe_start_health_check_script(p, i);
     else if (p->target.kind != PROBE_ALIAS)

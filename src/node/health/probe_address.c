@@ -161,7 +161,7 @@ static const char *find_check_address(struct probe *p, struct catalog_address *a
     if (!allowed->n)
         return "this address is not known to belong to the instance; add it to probe-allow";
     networks_address_to_16_bytes(a, bytes);
-    return networks_contain(allowed, bytes) ? NULL : "probe-allow does not name this address";
+    return networks_contain(allowed, bytes) ? NULL : "this address is not in probe-allow";
 }
 
 /* Finds the address for probing the port of an instance with a TTL check. It does no DNS lookup. */
@@ -170,7 +170,7 @@ static const char *find_port_address(const struct probe_owner *o, struct catalog
     bool usable =
         o->registered.host != CATALOG_HOST_NAME && !catalog_is_special_purpose_ip(&o->registered);
     *a = usable ? o->registered : o->home;
-    return usable || may_probe_home(o) ? NULL : "members do not look at such an address";
+    return usable || may_probe_home(o) ? NULL : "members do not probe this kind of address";
 }
 
 /* True if the user root alone determined the probed address. This requires that:
@@ -212,7 +212,7 @@ const char *probe_resolve_target(struct probe *p)
     p->resolving = false;
     const char *why = p->found.look ? find_port_address(&p->owner, &a) : find_check_address(p, &a);
     if (!why && is_member_port(p->node, &a, p->target.port))
-        why = "this is a port of a member, and none of an instance";
+        why = "this is the port of a member, not of an instance";
     if (why)
         return why;
     if (target_was_chosen_by_root(p))

@@ -176,8 +176,8 @@ static void record_result(struct node *n, uint64_t from, const struct catalog_pr
     if (e == ERR_OK && t.n_ops)
         e = replica_propose_txn(n, &t);
     if (e != ERR_OK)
-        slog(SLOG_DEBUG, "what a check has found is not written; it is made again soon", "error=%s",
-             slog_quote(err_text(e)));
+        slog(SLOG_DEBUG, "cannot store a health check result; the check will run again soon",
+             "error=%s", slog_quote(err_text(e)));
 }
 
 /* ---- members: reporting results ---- */
@@ -391,7 +391,7 @@ static void update_assignment(struct node *n)
                              catalog_get_prober_list(d->catalog)->revision);
     txn_put(&t, SPAN(CATALOG_PROBERS), &value);
     if (replica_propose_txn(n, &t) != ERR_OK)
-        slog(SLOG_DEBUG, "who makes the checks of services is not written; it is tried again",
+        slog(SLOG_DEBUG, "cannot store the assignment of health checks to members; will retry",
              "members=%zu", now.n);
 }
 

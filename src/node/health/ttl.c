@@ -325,7 +325,7 @@ void heartbeat_extend_or_expire_ttl_after_probe(struct node *n, struct catalog_c
     catalog_timer_postpone(d->catalog, t, registry_clock_excluding_stalls_ms(n) + t->ttl_ms);
     enum err e = postpone_expiry(n, i, t);
     if (e != ERR_OK)
-        slog(SLOG_DEBUG, "that an instance is silent is not written; it is tried again", "error=%s",
+        slog(SLOG_DEBUG, "cannot store an expired TTL check; will retry", "error=%s",
              slog_quote(err_text(e)));
 }
 

@@ -24,7 +24,7 @@ static bool make_folder(const struct params *p, const char *kind, char *path)
     for (int i = 0; i < 3; i++) {
         snprintf(path + len, PARAM_TEXT_MAX - len, "%s%s", below[i], i == 2 ? below[3] : "");
         if (file_make_dir(path) != ERR_OK)
-            return slog_failure("a directory for certificates cannot be made", file_why());
+            return slog_failure("cannot create the certificate directory", file_why());
     }
     return true;
 }
@@ -48,7 +48,7 @@ bool certificate_ensure_self_signed(const struct params *p, const char *kind, co
     snprintf(key_file, PARAM_TEXT_MAX, "%.4000s/key.pem", folder);
     if (tls_self_signed(cert_file, key_file, hosts, n, p->self_signed_cert_validity * DAYS_A_YEAR,
                         why) != ERR_OK)
-        return slog_failure("a certificate cannot be made", why);
+        return slog_failure("cannot create a certificate", why);
     return true;
 }
 
@@ -59,7 +59,7 @@ void certificate_reload_if_changed(struct node *n, struct tls_context *c, const 
     enum err e = c ? tls_context_refresh(c, &again, why) : ERR_OK;
     if (e != ERR_OK) {
         n->metrics.tls_reload_errors++;
-        slog(SLOG_WARN, "changed certificates cannot be used: those from before stay",
+        slog(SLOG_WARN, "changed certificates cannot be used; keeping the previous ones",
              "of=%s error=%s", which, slog_quote(why));
     } else if (c && again) {
         n->metrics.tls_reloads++;

@@ -181,7 +181,7 @@ void oidc_start_device_login(struct call *call)
         return;
     if (!o->discovery.device_url.len) {
         oidc_send_login_error(call, ERR_NOT_FOUND,
-                              "the issuer has no logins of devices (RFC 8628)");
+                              "the issuer does not support device logins (RFC 8628)");
         return;
     }
     struct oidc_code *c = begin_exchange(call, on_device_code);

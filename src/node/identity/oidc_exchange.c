@@ -89,7 +89,7 @@ static void fail(struct oidc_exchange *x, const char *what)
     bool client = span_is(x->code, "invalid_client") || span_is(x->code, "unauthorized_client");
     x->fault = client ? OIDC_CLIENT : OIDC_CODE;
     if (client)
-        what = "the issuer does not take oidc-client-id or its secret";
+        what = "the issuer rejected oidc-client-id or its secret";
     if (!told.len)
         told = span_text(j->fetch.why);
     x->why = arena_format(&x->arena, "%s: %.*s", what, SPAN_ARG(told));
@@ -121,7 +121,7 @@ static void on_userinfo(struct job *job)
     if (x->job.err == ERR_OK)
         x->info = arena_copy(&x->arena, buf_all(&x->job.body));
     else
-        slog(SLOG_DEBUG, "the issuer's userinfo tells nothing", "error=%s",
+        slog(SLOG_DEBUG, "the issuer's userinfo request failed", "error=%s",
              slog_quote(x->job.fetch.why));
     x->done(x);
 }
@@ -159,14 +159,14 @@ static void on_token_response(struct job *job)
     const struct oidc *o = x->node->state.identity->oidc;
     const struct oidc_discovery *d = &o->discovery;
     if (x->job.err != ERR_OK)
-        fail(x, "the issuer gives no token");
+        fail(x, "the issuer returned no token");
     if (retry_other_method(x, d->token_url, on_token_response))
         return;
     if (x->job.err == ERR_OK) {
         x->fault = OIDC_FINE;
         if (oidc_answer_read(buf_all(&x->job.body), &x->arena, &x->answer) != ERR_OK) {
             x->fault = OIDC_CODE;
-            x->why = "the issuer gives no id_token: oidc-scopes has to have openid";
+            x->why = "the issuer returned no id_token: oidc-scopes must include openid";
         }
     }
     bool more = x->fault == OIDC_FINE && d->info_url.len && x->answer.access.len && !o->ending;
@@ -185,7 +185,7 @@ static void on_device_response(struct job *job)
 {
     struct oidc_exchange *x = (struct oidc_exchange *)job;
     if (x->job.err != ERR_OK)
-        fail(x, "the issuer begins no login of a device");
+        fail(x, "the issuer did not start a device login");
     if (retry_other_method(x, x->node->state.identity->oidc->discovery.device_url,
                            on_device_response))
         return;

@@ -33,11 +33,12 @@ static const char *validate_settings(struct oidc *o)
     if (host && host[2 + strcspn(host + 2, "/@")] == '@')
         return "oidc-issuer must not contain a user or a password";
     if (!o->is.audience[0] && !o->is.client_id[0])
-        return "oidc-issuer wants oidc-client-id, oidc-audience or both: who tokens are for";
+        return "oidc-issuer requires oidc-client-id, oidc-audience or both, to check the audience "
+               "of tokens";
     if (!o->is.user_claim[0] || strlen(o->is.user_claim) > 100)
         return "oidc-user-claim must name a claim";
     if (!oidc_parse_role_mappings(span_text(o->is.map), o->rules, &o->n_rules))
-        return "oidc-map must be claim=value:role with commas between, 128 at most";
+        return "oidc-map must be a comma-separated list of at most 128 claim=value:role entries";
     if (o->is.ca_file[0] && access(o->is.ca_file, R_OK) != 0)
         return "oidc-ca-file cannot be read";
     if (!o->is.name[0] && p->oidc_client_secret_file[0] &&
@@ -83,7 +84,7 @@ static const char *add_entry(struct node *n, size_t place, const char *name, jso
 {
     struct oidc_settings is = { name, "", "", "", "sub", "", "", "" };
     if (place == OIDC_ISSUERS_MAX)
-        return "the file has at most 15 issuers";
+        return "the file can have at most 15 issuers";
     if (!bearer_name_good(span_text(name)) || strlen(name) > ISSUER_NAME_MAX)
         return "a name has 1 to 32 letters, digits, dots, hyphens and underscores";
     if (json_unpack(entry, "{sssss?ss?ss?s!}", "issuer", &is.issuer, "audience", &is.audience,

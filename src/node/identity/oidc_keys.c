@@ -46,7 +46,7 @@ static void log_fetch_error(struct oidc *o, const char *fault)
     struct node *n = o->node;
     bool tell = !o->fault_ms || o->tried_ms - o->fault_ms >= ERROR_LOG_INTERVAL_MS;
     n->metrics.oidc_fetch_errors++;
-    slog(tell ? SLOG_WARN : SLOG_DEBUG, "the issuer's keys could not be had", "issuer=%s error=%s",
+    slog(tell ? SLOG_WARN : SLOG_DEBUG, "cannot fetch the issuer's keys", "issuer=%s error=%s",
          slog_quote(o->is.issuer), slog_quote(fault));
     if (tell)
         o->fault_ms = o->tried_ms;
@@ -75,16 +75,17 @@ static const char *parse_discovery(struct oidc *o)
     struct oidc_discovery d;
     struct span issuer = span_text(o->is.issuer);
     if (oidc_discovery_read(buf_all(&o->job.body), &o->node->turn, &d) != ERR_OK)
-        return "its configuration is not one of OpenID Connect";
+        return "its discovery document is not valid for OpenID Connect";
     bool tenants = memmem(d.issuer.data, d.issuer.len, "{tenantid}", 10) != NULL;
     /* The document must name the configured issuer (OpenID Connect Discovery 4.3). */
     if (!tenants && !span_equal(d.issuer, issuer)) {
-        snprintf(o->why, sizeof(o->why), "it says that it is the issuer %.*s: set oidc-issuer so",
+        snprintf(o->why, sizeof(o->why),
+                 "it identifies itself as the issuer %.*s: set oidc-issuer to that value",
                  (int)(d.issuer.len < 300 ? d.issuer.len : 300), (const char *)d.issuer.data);
         return o->why;
     }
     if (tenants && !o->is.tenants[0])
-        return "it speaks for many tenants: say with oidc-tenants which ones";
+        return "it serves several tenants: list the allowed ones in oidc-tenants";
     if (!o->discovery.issuer.len)
         o->in_head = d.secret_in_head;
     arena_reset(&o->found);
@@ -182,11 +183,11 @@ static const char *parse_keys(struct oidc *o)
     struct oidc_key *keys;
     size_t n;
     if (oidc_keys_read(buf_all(&o->job.body), &o->node->turn, &keys, &n) != ERR_OK)
-        return "its keys are not a key set, or more than 64";
+        return "its key set is malformed, or has more than 64 keys";
     replace_keys(o, keys, n);
     o->keys_ms = loop_now_ms(o->node->loop);
     o->node->metrics.oidc_fetches++;
-    return o->keys.n ? NULL : "there is no key among its keys that can be used";
+    return o->keys.n ? NULL : "its key set has no usable key";
 }
 
 static void on_fetched(struct job *job)
@@ -341,9 +342,10 @@ static enum oidc_fault verify_signature(struct oidc *o, struct caller *caller, s
     if (c)
         return OIDC_FINE;
     *again = !span_is(parts->alg, "none") && !span_starts(parts->alg, SPAN("HS"));
-    *why = tried            ? "its signature is wrong"
-           : parts->kid.len ? "its key is not among the issuer's, or is of another method"
-                            : "it names no key, and the issuer has several, or of another method";
+    *why = tried ? "its signature is wrong"
+           : parts->kid.len
+               ? "its key is not among the issuer's keys, or uses another algorithm"
+               : "it has no key ID, and the issuer has several keys or uses another algorithm";
     return OIDC_SIGNATURE;
 }
 

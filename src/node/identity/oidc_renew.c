@@ -138,7 +138,7 @@ static void on_refreshed(struct oidc_exchange *x)
     if (refused || (x->fault == OIDC_FINE && !apply_refresh(s)))
         s->due_ms = INT64_MAX; /* stop renewing; the session expires at its deadline */
     if (refused)
-        slog(SLOG_INFO, "the issuer renews a session no more", "user=%s error=%s",
+        slog(SLOG_INFO, "the issuer refused to renew a session", "user=%s error=%s",
              slog_quote(arena_text(&x->arena, buf_all(&s->user))), slog_quote(x->why));
     oidc_free_token_exchange(x);
 }

@@ -87,9 +87,9 @@ enum err mesh_create_service_join_token(struct mesh_call *c)
     struct txn t = { .arena = &n->turn };
     if (kv_count(n->machine.kv, keys_prefix(KEYS_MESH_JOIN), keys_prefix_end(KEYS_MESH_JOIN)) >=
         AUTHORITY_JOINS_MAX)
-        return http_refuse(
-            &c->detail, ERR_MESH_STATE,
-            "there are 10000 join tokens: let some expire, and give one several uses");
+        return http_refuse(&c->detail, ERR_MESH_STATE,
+                           "there are already 10000 join tokens: wait for some to expire, and "
+                           "create tokens with several uses");
     enum err e = make_user(c);
     if (c->waits || e != ERR_OK)
         return e;
@@ -213,7 +213,7 @@ const char *mesh_check_kubernetes_token(struct mesh_call *c)
     if (jwt_split(c->ask->token, &c->arena, &parts) != ERR_OK ||
         jdoc_read(parts.claims, &c->arena, &claims, &fault) != ERR_OK ||
         claims->type != JDOC_OBJECT)
-        return "the token is neither a join token (cmj_...) nor one of Kubernetes";
+        return "the token is neither a join token (cmj_...) nor a Kubernetes token";
     if (!signed_by_kubernetes(c, &parts))
         return "no key of the server's mesh-kubernetes-keys has signed the token";
     if (jwt_expires_s(parts.claims) <= mesh_now_s(c->node))

@@ -168,9 +168,9 @@ enum err mesh_create_ca(struct mesh_call *c)
     if (n->machine.level < MESH_LEVEL)
         return ERR_LEVEL;
     if (n->state.mesh->has_authority)
-        return http_refuse(
-            &c->detail, ERR_MESH_STATE,
-            "the mesh has an authority already; `confman mesh rotate` replaces its root");
+        return http_refuse(&c->detail, ERR_MESH_STATE,
+                           "the mesh already has a certificate authority; `confman mesh rotate` "
+                           "replaces its root");
     if (kv_get(n->machine.kv, keys_prefix(KEYS_MESH_ROOT), 0))
         return http_refuse(&c->detail, ERR_MESH_STATE,
                            "the mesh has a certificate authority, but its record cannot be read; "
@@ -356,9 +356,8 @@ static void adopt_revocations(struct node *n, struct arena *arena)
         taken += ca_revoke_serial(&x.authority, all.items[i], mesh_now_s(n), true);
     if (taken && sign_all_revocations(&x) == ERR_OK &&
         replica_propose_txn(n, change_end(&x)) == ERR_OK)
-        replica_log_on_commit(n, SLOG_INFO,
-                              "the mesh's authority takes over revocations of regions", "count=%zu",
-                              taken);
+        replica_log_on_commit(n, SLOG_INFO, "added the revocations of regions to the mesh CA",
+                              "count=%zu", taken);
 }
 
 static void run_rotation_task(struct node *n, enum ca_rotation_task task, struct arena *arena)
@@ -374,8 +373,7 @@ static void run_rotation_task(struct node *n, enum ca_rotation_task task, struct
     }
     ca_advance_rotation(a, mesh_now_s(n), false);
     if (e == ERR_OK && replica_propose_txn(n, change_end(&x)) == ERR_OK)
-        replica_log_on_commit(n, SLOG_INFO,
-                              "the mesh's authority takes the next step of a rotation", "step=%s",
+        replica_log_on_commit(n, SLOG_INFO, "advanced the mesh CA rotation", "step=%s",
                               steps[a->step]);
 }
 

@@ -260,9 +260,9 @@ enum err mesh_handle_regional_ca_revoke_or_renew(struct mesh_call *c)
     else if (regions_local_region_is_drained(n->machine.regions))
         e = ERR_REGION_DRAINED;
     else if (!ca_revoke_serial_in_region(own, c->ask->serial))
-        e = http_refuse(
-            &c->detail, ERR_MESH_STATE,
-            "100 revocations wait for the home region already: bring it back, or move the home");
+        e = http_refuse(&c->detail, ERR_MESH_STATE,
+                        "100 revocations are already waiting for the home region: bring it back, "
+                        "or move the home");
     else
         mesh_denylist_add_cert(n, c->ask->serial, &u.txn);
     if (e == ERR_OK)

@@ -16,8 +16,7 @@ static void finish(struct mesh_call *c, enum err e)
         audit_log_sensitive_read(call, "certificate", names, values, e == ERR_OK ? 2 : 1, e);
     }
     if (e == ERR_SEALED)
-        c->detail =
-            "the authority's keys need an open seal on this member: see `confman seal status`";
+        c->detail = "the CA's keys require this member to be unsealed: see `confman seal status`";
     if (e != ERR_OK) {
         call_refuse_http(call, e, c->detail);
         return;

@@ -82,7 +82,7 @@ static enum err load_all(struct etcdfile *f)
     }
     if (e == ERR_END && f->info.leases_missing)
         fprintf(stderr,
-                "keys hang on %llu leases that this etcd does not have any more; they get leases "
+                "keys are attached to %llu leases that this etcd no longer has; they get leases "
                 "that do not expire\n",
                 (unsigned long long)f->info.leases_missing);
     return e == ERR_END ? ERR_OK : e;
@@ -95,12 +95,11 @@ static enum err load(struct database *d, struct span file, struct machine *m, ch
     if (e != ERR_OK)
         return storage_format_path_error(
             e, why, d->path,
-            e == ERR_FORMAT ? "is a database of a newer kind than this version knows"
+            e == ERR_FORMAT ? "has a newer database format than this version supports"
                             : "is no database of etcd's, or damaged");
     e = load_all(&f);
     if (e == ERR_CORRUPT)
-        storage_format_path_error(e, why, d->path,
-                                  "is damaged: no etcd can have written all of that");
+        storage_format_path_error(e, why, d->path, "is damaged: its contents are inconsistent");
     if (e == ERR_OK && d->check)
         e = d->check(d->context, f.info.index);
     d->info = f.info;

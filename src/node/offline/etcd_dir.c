@@ -168,7 +168,7 @@ static enum err read_files(struct reader *r, const char *wal, char *why)
         e = etcdfile_log(&r->out->log, bytes, &scratch);
         mapped_close(bytes);
         if (e != ERR_OK)
-            storage_format_path_error(e, why, path, "is no log of etcd's, or damaged");
+            storage_format_path_error(e, why, path, "is not an etcd log, or is damaged");
     }
     arena_close(&scratch);
     return e;
@@ -187,9 +187,9 @@ enum err etcd_dir_read_wal(const char *dir, const struct machine *m, uint64_t in
     snprintf(wal, sizeof(wal), "%.480s/member/wal", dir);
     enum err e = file_list(wal, add_file, &r);
     if (e != ERR_OK)
-        storage_format_path_error(e, why, wal,
-                                  "is not there or cannot be read; of a database alone, "
-                                  "--from-snapshot takes the file");
+        storage_format_path_error(
+            e, why, wal,
+            "is missing or cannot be read; to import only a database file, use --from-snapshot");
     else if (r.files.n)
         e = read_files(&r, wal, why);
     uint64_t missing = e == ERR_OK ? find_missing_change(&r, drop_uncommitted) : 0;

@@ -167,7 +167,7 @@ enum err snapshot_parse_options(int *argc, char **argv, struct restore_options *
     if (bad)
         wrong = "--copy, --dry-run, --mark-compacted and --skip-hash-check are true or false";
     else if (bump && !parse_bump(bump, &out->bump))
-        wrong = "--bump-revision is how many revisions the restored store shall be ahead: a number";
+        wrong = "--bump-revision must be a number: the revisions to add to the restored store";
     /* With only one of --bump-revision and --mark-compacted, watchers would silently miss
      * events. */
     else if ((out->bump > 0) != mark)
@@ -189,7 +189,7 @@ static enum err apply_advertised_url(struct params *p, const char *urls, char *w
                  own + 1);
     else if (!strstr(all, own)) {
         snprintf(why, STORAGE_WHY_MAX,
-                 "initial-cluster does not have %.*s, which --initial-advertise-peer-urls says",
+                 "initial-cluster does not contain %.*s, which is in --initial-advertise-peer-urls",
                  (int)strlen(own) - 2 < 900 ? (int)strlen(own) - 2 : 900, own + 1);
         return ERR_BAD_REQUEST;
     }

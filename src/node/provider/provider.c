@@ -62,7 +62,7 @@ static enum err read_value(struct call *call, struct referenced_secret *s, bool 
                      arena_text(&n->turn, s->provider), arena_text(&n->turn, s->path));
     enum err e = call_authorize(call, call_acl_resource_for_key(CALL_READ, span_text(key)));
     if (e != ERR_OK) {
-        s->why = arena_format(&n->turn, "needs the right to read %s", key);
+        s->why = arena_format(&n->turn, "needs permission to read %s", key);
         return e;
     }
     if (span_is(s->provider, "env"))
@@ -96,12 +96,13 @@ static const char *validate_params(const struct params *p)
     const char *address = p->reference_vault_address, *name_space = p->reference_vault_namespace;
     if (!address[0])
         return p->reference_vault_token_file[0] || name_space[0] || p->reference_vault_ca_file[0]
-                   ? "reference-vault-address is not set, but others of reference-vault are"
+                   ? "other reference-vault settings require reference-vault-address, which is not "
+                     "set"
                    : NULL;
     if (!fetch_allows(address) || strpbrk(address, "?#@, "))
         return "reference-vault-address must be https://host:port, or http: to this machine";
     if (name_space[0] && !transit_token_good(span_text(name_space)))
-        return "reference-vault-namespace has a blank or a control character";
+        return "reference-vault-namespace contains a space or a control character";
     return p->reference_vault_token_file[0] ? fetch_load()
                                             : "reference-vault-token-file is missing";
 }

@@ -23,7 +23,7 @@ static const char *send_request(struct vault_request *r, struct buf *answer)
         ERR_OK)
         return arena_format(&r->arena, "the token: %s", why);
     if (!transit_token_good(span_text(token)))
-        return "the first line of reference-vault-token-file is no token";
+        return "the first line of reference-vault-token-file is not a token";
     struct fetch f = {
         .url = r->url,
         .json = r->body,
@@ -44,7 +44,7 @@ static const char *send_request(struct vault_request *r, struct buf *answer)
         return describe_status(r);
     bool good = secret_provider_parse_response(arena_copy(&r->arena, buf_all(answer)), &r->arena,
                                                &r->answer);
-    return good && (r->body || r->answer.data.len) ? NULL : "its answer is not a secret";
+    return good && (r->body || r->answer.data.len) ? NULL : "its response is not a secret";
 }
 
 /* Sends the request to Vault, unless its callers have already timed out. That happens when it was

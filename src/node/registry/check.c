@@ -36,18 +36,18 @@ const char *registry_validate_health_check(struct node *n, const struct catalog_
     if (!c->target.len)
         return NULL;
     if (!probe_parse_kind(c->type, &kind))
-        return "no such kind of check is known";
+        return "unknown kind of check";
     struct span target = tcp_resolve_port(c->target, c->type, &n->turn);
     if (!probe_parse_target(kind, target, c->tls, &t))
         return kind == PROBE_HTTP     ? "http must be a URL such as http://10.0.0.5:8080/health"
                : kind == PROBE_SCRIPT ? "script must be the name of a file in the members' folder"
                                       : "the target of a check must be HOST:PORT";
     if (t.tls && kind == PROBE_UDP)
-        return "there is no TLS over UDP";
+        return "UDP checks cannot use TLS";
     if ((needs_newer_cluster(c, kind, &t) && n->machine.level < MACHINE_LEVEL_CHECKS) ||
         (has_newer_form(c, &t) && n->machine.level < CHECK_FORMS_LEVEL) ||
         (!span_equal(target, c->target) && n->machine.level < NAMED_PORTS_LEVEL))
-        return "a member of the cluster does not know this kind of check yet";
+        return "this kind of check is not supported until all members are upgraded";
     return probe_validate_options(&words);
 }
 

@@ -91,5 +91,5 @@ void registry_purge_expired_instances_step(struct node *n)
         return;
     catalog_build_purge_tombstones_txn(&r.scope, &t);
     if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
-        slog(SLOG_DEBUG, "old tombstones of services stay for now", "count=%zu", t.n_ops);
+        slog(SLOG_DEBUG, "cannot purge old service tombstones; will retry", "count=%zu", t.n_ops);
 }

@@ -92,7 +92,7 @@ static void respond_from_catalog(struct call_request *request)
                                  .bytes_max = call_rest_body_bytes_max(call) };
     struct http_answer *a = ARENA_NEW(&call->arena, struct http_answer);
     if (!view.catalog || !load_needed_regions(call->node, call->rest->service)) {
-        call_refuse_http(call, ERR_UNHEALTHY, "the list of services is being read");
+        call_refuse_http(call, ERR_UNHEALTHY, "the service registry is still loading");
         return;
     }
     struct span region = call->rest->service->region;
@@ -125,7 +125,7 @@ static void refuse_write(struct call *call, enum err e)
     const char *detail = registry_explain_write_error(call, e);
     if (e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND)
         detail = call->rest->service->verb == SERVICE_HEARTBEAT
-                     ? "no instance with this ID waits for a heartbeat: register it again"
+                     ? "no instance with this ID expects heartbeats: register it again"
                      : "no instance is registered with this ID";
     /* The caller has permission for the service that it is registering. A denial therefore probably
      * means that another service already uses the instance ID or a check ID. */

@@ -7,8 +7,9 @@ static void propose_event(struct node *n, struct request *r)
 {
     r->type = REQUEST_TELL;
     if (n->machine.level >= MACHINE_LEVEL_JOURNAL && replica_propose(n, r, NULL, 0) != ERR_OK)
-        slog(SLOG_WARN, "the timeline will lack a line: there is no leader, or too much to do",
-             "%s", "");
+        slog(SLOG_WARN,
+             "dropped a timeline event: there is no leader, or this member is overloaded", "%s",
+             "");
 }
 
 void cluster_record_member_change_event(struct node *n, const struct request *r, uint64_t member,

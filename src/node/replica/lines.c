@@ -39,10 +39,10 @@ void region_conn_close(struct region_conn *conn)
     if (conn->out) {
         conn->out->gone = true;
         if (conn->link->n)
-            link_mark_broken(conn->link, "it is not wanted any more");
+            link_mark_broken(conn->link, "the connection is no longer needed");
         peers_schedule_tick(conn->out->p, loop_now_ms(conn->out->p->n->loop));
     } else {
-        link_mark_broken(conn->link, "it is not wanted any more");
+        link_mark_broken(conn->link, "the connection is no longer needed");
     }
 }
 
@@ -103,9 +103,9 @@ void region_conn_on_frame(struct node *n, struct region_conn *l, const struct pe
 {
     const struct region_conn_callbacks *e = n->state.replica->lines;
     if (f->type != PEER_REGION)
-        link_fail_protocol(l->link, "it sent what only members may send");
+        link_fail_protocol(l->link, "it sent a frame that only members may send");
     else if (!e)
-        link_mark_broken(l->link, "nobody speaks with other regions here");
+        link_mark_broken(l->link, "this member does not replicate between regions");
     else
         e->frame(n, l, f->region.frame);
 }

@@ -70,6 +70,6 @@ void leader_priority_send_or_transfer_leadership(struct node *n)
         return;
     n->state.replica->cluster.priorities.not_before_ms = now + PRIORITY_RETRY_MS;
     if (cluster_transfer_leadership(n, p->id))
-        slog(SLOG_INFO, "a member of a higher priority takes over", "member=%llx priority=%llu",
-             (unsigned long long)p->id, (unsigned long long)p->value);
+        slog(SLOG_INFO, "transferring leadership to a member with a higher priority",
+             "member=%llx priority=%llu", (unsigned long long)p->id, (unsigned long long)p->value);
 }

@@ -147,7 +147,7 @@ bool recovery_load_data_dir(struct node *n, struct raft_member *members, size_t 
         r.start.lease_ms = n->params.leader_lease_ms;
         r.start.heartbeat_ms = (uint32_t)n->params.heartbeat_interval_ms;
         r.start.election_ms = (uint32_t)n->params.election_timeout_ms;
-        slog(SLOG_INFO, "read what was on disk",
+        slog(SLOG_INFO, "recovered the state from disk",
              "checkpoint_index=%llu log_entries=%zu revision=%lld took_ms=%lld",
              (unsigned long long)r.start.snapshot_index, r.entries.n,
              (long long)kv_revision(n->machine.kv),

@@ -247,7 +247,7 @@ void store_space_update_usage(struct node *n, bool segment_alloc_failed)
              "store_bytes=%zu store_bytes_max=%lld disk_free_bytes=%llu", n->mem.store->used,
              (long long)r->store_bytes_max, (unsigned long long)free_bytes);
     if (!full && s->logged)
-        slog(SLOG_INFO, "there is space again: writes are taken", "store_bytes=%zu",
+        slog(SLOG_INFO, "space is available again: writes are accepted", "store_bytes=%zu",
              n->mem.store->used);
     s->logged = full;
 }

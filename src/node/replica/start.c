@@ -39,7 +39,7 @@ static void on_refused(struct node *n, uint64_t id, unsigned reason, struct span
         return;
     slog(SLOG_ERROR,
          reason == PEER_REFUSED_REMOVED
-             ? "this member was removed from the cluster: it stops"
+             ? "this member was removed from the cluster and is stopping"
              : "this data directory is not the one that the member began with: remove the member "
                "and add it again (confman member remove, confman member add). If a backup was "
                "restored twice, stop the members of the earlier restore instead",
@@ -164,7 +164,7 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
         n->state.replica->incarnation = loop_random() | 1;
     if (n->params.join[0] && n->params.initial_cluster[0])
         return slog_failure("join and initial-cluster",
-                            "a node begins a cluster or joins one: give one");
+                            "a node either starts a cluster or joins one: set only one of them");
     if (n->params.auto_join && !n->params.initial_cluster[0])
         return slog_failure("auto-join", "it needs initial-cluster, the list of members to ask");
     if (storage_check_dir_initialized(n->params.data_dir, &exists) != ERR_OK)
@@ -172,8 +172,8 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
     if (n->params.join[0]) {
         find_peer_url(n, NULL, 0, 0);
         if (!n->state.replica->peer_url[0])
-            return slog_failure("join",
-                                "listen-peers, or advertise-peer, must say where we are called");
+            return slog_failure("join", "set listen-peers or advertise-peer to the address at "
+                                        "which other members reach this one");
         if (!exists && !n->header.member_id)
             return start_join(n);
         return open_storage(n, n->header.cluster_id, n->header.member_id);

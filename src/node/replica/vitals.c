@@ -258,10 +258,10 @@ static uint64_t choose_fitter_member(const struct node *n, enum fitness own)
 static const char *explain_hand_over(enum fitness own)
 {
     if (own == UNFIT_CLOCK)
-        return "this member's clock is wrong, so another one takes the lead";
+        return "this member's clock is wrong, so it transfers leadership";
     return own == UNFIT_STALLED
                ? "this member cannot write its log in time, so another one takes the lead"
-               : "the disk is full: another member is to lead";
+               : "the disk is full: transferring leadership to another member";
 }
 
 const char *replica_explain_why_member_cannot_lead(const struct node *n, uint64_t id)

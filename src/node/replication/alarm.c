@@ -185,15 +185,15 @@ static void check_remote(struct replication *r, struct remote_region *x)
         return;
     if (s.forked)
         region_alarms_raise(r, TROUBLE_FORKED, x->name,
-                            "%s has other records under the same numbers", name);
+                            "%s has different records with the same sequence numbers", name);
     if (s.differs)
         region_alarms_raise(r, TROUBLE_DIFFERS, x->name,
                             "%s has applied the same records as this region, but has other data",
                             name);
     if (s.clock_ahead)
-        region_alarms_raise(r, TROUBLE_CLOCK_AHEAD, x->name,
-                            "The comparison with %s waits: its stamps are ahead of the clock here",
-                            name);
+        region_alarms_raise(
+            r, TROUBLE_CLOCK_AHEAD, x->name,
+            "The comparison with %s is waiting: its timestamps are ahead of the local clock", name);
     if (s.other_seal)
         raise_seal_alarm(r, x);
     if (s.auth != auth_enabled(r->n->machine.auth))
@@ -204,9 +204,10 @@ static void check_remote(struct replication *r, struct remote_region *x)
 static void check_gossip(struct replication *r, const struct region_channel *c)
 {
     if (c->word_err == ERR_REGION_SPLIT)
-        region_alarms_raise(r, TROUBLE_SPLIT, span_text(c->name),
-                            "%s and this region changed the region table while they were apart",
-                            c->name);
+        region_alarms_raise(
+            r, TROUBLE_SPLIT, span_text(c->name),
+            "%s and this region both changed the region table while they were partitioned",
+            c->name);
     else if (c->word_err == ERR_FORMAT || c->word_err == ERR_CORRUPT)
         region_alarms_raise(r, c->word_err == ERR_FORMAT ? TROUBLE_RELEASE : TROUBLE_DAMAGED,
                             span_text(c->name), "The region table of %s cannot be read", c->name);
@@ -233,11 +234,11 @@ static void check_homes(struct replication *r, const struct region_table *t)
         if (t->rules[i].kind == REGION_HOME &&
             region_is_in_replication_group(t, region_own_name(r), t->rules[i].group) &&
             is_unreachable(r, home, t->rules[i].group))
-            region_alarms_raise(r, TROUBLE_HOME_AWAY, home,
-                                "%.*s is away and is the home of %.*s, so %s cannot be changed",
-                                SPAN_ARG(home), SPAN_ARG(prefix),
-                                span_is(prefix, "confman/") ? "configs, flags and secrets"
-                                                            : "those keys");
+            region_alarms_raise(
+                r, TROUBLE_HOME_AWAY, home,
+                "%.*s is unreachable and is the home of %.*s, so %s cannot be changed",
+                SPAN_ARG(home), SPAN_ARG(prefix),
+                span_is(prefix, "confman/") ? "configs, flags and secrets" : "those keys");
     }
 }
 
@@ -337,7 +338,7 @@ void region_alarms_reevaluate_all(struct replication *r)
             a->stands = false;
             continue;
         }
-        slog(SLOG_INFO, "region alarm is over", "kind=%s region=%s", kinds[a->kind].name,
+        slog(SLOG_INFO, "region alarm cleared", "kind=%s region=%s", kinds[a->kind].name,
              a->region);
         remove_alarm(r, i);
     }

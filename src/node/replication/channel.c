@@ -90,7 +90,7 @@ void region_channel_send_frame(struct replication *r, struct region_channel *c,
          * old. */
         return;
     if (region_conn_queued_bytes(c->line) > PEER_FRAME_MAX + PEER_QUEUE_BYTES_MAX)
-        region_conn_disconnect(c->line, "it does not read what it is sent");
+        region_conn_disconnect(c->line, "its send queue is full");
     send_on(r, c->line, f);
 }
 
@@ -294,7 +294,7 @@ static void on_frame(struct node *n, struct region_conn *l, struct span bytes)
     struct region_frame f;
     n->metrics.region_received_bytes += bytes.len;
     if (region_frame_decode(bytes, &f) != ERR_OK)
-        region_conn_disconnect(l, "it sent a frame that cannot be read");
+        region_conn_disconnect(l, "it sent a malformed frame");
     else if (probe)
         region_ping_record_reply_and_disconnect(r, probe, &f);
     else if (!l->owner && f.type == REGION_FRAME_HELLO)
@@ -302,7 +302,7 @@ static void on_frame(struct node *n, struct region_conn *l, struct span bytes)
     else if (l->owner && ((struct region_channel *)l->owner)->is_fallback)
         region_fallback_conn_receive_frame(r, l->owner, &f);
     else if (!l->owner || !dispatch(r, l->owner, &f))
-        region_conn_disconnect(l, "it sent a frame out of place");
+        region_conn_disconnect(l, "it sent an unexpected frame");
     region_schedule_replication_timer(r, 0);
 }
 

@@ -46,7 +46,7 @@ static void transfer_leadership(struct replication *r)
         const struct region_channel *c = r->channels.items[i];
         if (c->member && has_vote(r, c) && !is_out_of_bounds(&r->fence, c->clock_base_ms) &&
             cluster_transfer_leadership(r->n, c->member)) {
-            slog(SLOG_WARN, "this member's clock is wrong, so another one takes the lead",
+            slog(SLOG_WARN, "this member's clock is wrong, so it transfers leadership",
                  "member=%llx offset_ms=%lld", (unsigned long long)c->member,
                  (long long)-clock_skew_to_peer_ms(r, c));
             return;

@@ -62,7 +62,7 @@ static struct region_health_status reported_health(uint8_t state, uint8_t fault)
     static const char *const faults[REGION_FAULTS] = {
         [REGION_FAULT_NONE] = "",
         [REGION_FAULT_MEMBER_DOWN] = "a voting member is down",
-        [REGION_FAULT_OVERLOADED] = "its leader refuses requests for overload",
+        [REGION_FAULT_OVERLOADED] = "its leader is overloaded and refuses requests",
         [REGION_FAULT_NO_SPACE] = "its leader has no space",
         [REGION_FAULT_WRONG_CLOCK] = "its leader's clock is wrong",
         [REGION_FAULT_CORRUPT] = "its CORRUPT alarm is raised",
@@ -96,7 +96,7 @@ static struct region_health_status observe_health(const struct replication *r,
     }
     if (missing > voters / 2 || !x->ever_heard)
         return (struct region_health_status){ REGION_IS_DOWN,
-                                              "the regions that are heard here miss it" };
+                                              "most reachable regions cannot reach it" };
     struct region_health_status s = reported_health(x->state, x->fault);
     if (missing && s.health == REGION_IS_UP)
         s.reason = "some regions do not hear it";

@@ -244,7 +244,7 @@ static void on_region_heartbeat(struct replication *r, const struct region_chann
     x->epoch = h->epoch;
     if (h->beat.len &&
         region_sync_on_heartbeat(r->sync, x->name, h->beat, region_now_ms(r)) != ERR_OK)
-        region_conn_disconnect(c->line, "it sent a heartbeat that cannot be read");
+        region_conn_disconnect(c->line, "it sent a malformed heartbeat");
     if (!c->current)
         return;
     if (c->remote || !remote_region_is_alive(r, x))
@@ -365,7 +365,7 @@ void region_on_version_vector_frame(struct replication *r, struct region_channel
         v->age_ms > REGION_AWAY_MS)
         return;
     if (!version_vector_decode(&in, &r->n->turn, &has) || in.len) {
-        region_conn_disconnect(c->line, "it sent a vector that cannot be read");
+        region_conn_disconnect(c->line, "it sent a malformed version vector");
         return;
     }
     struct region_group_progress *p = find_or_add_progress(r, x, (uint32_t)v->group);

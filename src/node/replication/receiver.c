@@ -474,7 +474,7 @@ static void raise_stream_alarm(struct replication *r, const struct replication_r
     else if (in->trouble == TROUBLE_NO_SPACE)
         snprintf(what, sizeof(what), "finds no space");
     else if (in->trouble == TROUBLE_CLOCK_AHEAD)
-        snprintf(what, sizeof(what), "is stamped %lld s ahead of the clock here",
+        snprintf(what, sizeof(what), "has a timestamp %lld s ahead of the local clock",
                  (long long)(region_hlc_ms(number) - loop_wall_ms(r->n->loop)) / 1000);
     region_alarms_raise(r, in->trouble, name, "The stream of %.*s is paused: record %llu %s",
                         SPAN_ARG(name), (unsigned long long)in->logged + 1, what);

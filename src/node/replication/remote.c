@@ -222,7 +222,7 @@ static void check_connection(struct replication *r, struct region_channel *c)
     for (size_t i = 0; info && i < info->n_urls; i++)
         listed |= span_is(info->urls[i], c->remote->url);
     if (!listed)
-        region_conn_disconnect(c->line, "the region has other addresses now");
+        region_conn_disconnect(c->line, "the region's addresses have changed");
     else if (info && info->n_urls > 1 && region_now_ms(r) - c->fresh_ms > patience_ms &&
              !region_conn_has_partial_frame(c->line))
         region_conn_disconnect(c->line, "the member is silent, or has lost touch with its leader");

@@ -398,9 +398,9 @@ void region_respond_to_forwarded_request(struct node *n, struct region_caller ca
     struct replication *r = n->state.region;
     struct region_frame f = { REGION_FRAME_ANSWER, .answer = *a };
     if (a->headers.len > REGION_FRAME_PATH_MAX || a->body.len > REGION_FRAME_BODY_MAX)
-        f.answer =
-            (struct region_frame_answer){ .status = 502,
-                                          .body = SPAN("the answer is too large to be forwarded") };
+        f.answer = (struct region_frame_answer){
+            .status = 502, .body = SPAN("the response is too large to be forwarded")
+        };
     f.answer.id = caller.id;
     struct region_channel *c = region_channel_find_by_id(r, caller.connection);
     if (c)

@@ -37,7 +37,7 @@ static void subscribe(struct replication *r, struct region_channel *c,
     if (!f->credit)
         return;
     if (c->supplies.n == SUBSCRIPTIONS_MAX || f->group > UINT32_MAX) {
-        region_conn_disconnect(c->line, "it subscribes to more streams than there can be");
+        region_conn_disconnect(c->line, "it subscribed to too many streams");
         return;
     }
     struct replication_sender s = { f->id, f->origin, f->number, (uint32_t)f->group, 0, 0 };

@@ -457,11 +457,10 @@ void standby_raise_alarms(struct replication *r)
                             (unsigned long long)unreplicated);
     struct span awaited = standby_find_region_that_blocks_takeover(r), witness = find_witness(r);
     if (witness.len)
-        region_alarms_raise(
-            r, TROUBLE_DUPLICATE, self,
-            "Two clusters run as %.*s, and %.*s has heard the other. This one is on "
-            "standby and refuses shared writes",
-            SPAN_ARG(self), SPAN_ARG(witness));
+        region_alarms_raise(r, TROUBLE_DUPLICATE, self,
+                            "Two clusters run as %.*s, and %.*s has been in contact with the "
+                            "other. This one is on standby and refuses shared writes",
+                            SPAN_ARG(self), SPAN_ARG(witness));
     else if (awaited.len)
         region_alarms_raise(
             r, is_connected(r, awaited) ? TROUBLE_STANDBY_CONNECTED : TROUBLE_STANDBY, self,

@@ -208,7 +208,7 @@ static void rejoin_propose(struct replication *r, struct region_admin_task_run *
         EXPLAIN(t, "a removal of this region is pending. Withdraw it, or run the command again "
                    "when it has finished");
     else if (may_be_removed(r))
-        EXPLAIN(t, "no other region is heard, so this one cannot tell whether it was removed. "
+        EXPLAIN(t, "no other region is reachable, so this one cannot tell whether it was removed. "
                    "Check the network, then run the command again");
     else
         region_admin_task_set_step(r, t, region_admin_task_await_change_in_all_regions);
@@ -385,7 +385,7 @@ static void home_wait(struct replication *r, struct region_admin_task_run *t)
     if (span_equal(home.region, t->task.region) && !home.handed.len)
         region_admin_task_finish(t, ERR_OK);
     else
-        EXPLAIN(t, "%.*s has not taken the home yet", SPAN_ARG(t->task.region));
+        EXPLAIN(t, "%.*s has not become the home yet", SPAN_ARG(t->task.region));
 }
 
 /* Explains why a prefix's home cannot move to the target region, which is drained or unreachable.
@@ -485,7 +485,7 @@ static void repair_wait(struct replication *r, struct region_admin_task_run *t)
     if (x)
         EXPLAIN(t, "%s still has other data; run confman region repair there", x->channel.name);
     else if (s.repairing)
-        EXPLAIN(t, "the comparison goes on");
+        EXPLAIN(t, "the comparison is still running");
     if (!r->term)
         region_admin_task_finish(t, ERR_LEADER_CHANGED);
     else if (!s.repairing && x)

@@ -81,7 +81,9 @@ static void drill_wait(struct replication *r, struct region_admin_task_run *t)
 void region_admin_task_begin_partition_drill(struct replication *r, struct region_admin_task_run *t)
 {
     if (region_now_ms(r) < r->drill_until_ms || find_stale_region(r, REGION_AWAY_MS)) {
-        EXPLAIN(t, "a drill begins only while all regions are heard and no other one runs");
+        EXPLAIN(
+            t,
+            "a drill can start only while all regions are reachable and no other drill is running");
         region_admin_task_finish(t, ERR_REGION_UNREACHABLE);
         return;
     }

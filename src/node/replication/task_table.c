@@ -487,7 +487,8 @@ void region_admin_task_prepare_table_change(struct replication *r, struct region
     for (size_t i = 0; i < c->n_urls; i++)
         if (tcp_parse(arena_text(&t->arena, c->urls[i]), &a, NULL) != ERR_OK || !a.host[0] ||
             strcmp(a.host, "0.0.0.0") == 0 || strcmp(a.host, "::") == 0) {
-            EXPLAIN(t, "other regions cannot call \"%.*s\": give host:port", SPAN_ARG(c->urls[i]));
+            EXPLAIN(t, "other regions cannot connect to \"%.*s\": give host:port",
+                    SPAN_ARG(c->urls[i]));
             region_admin_task_finish(t, ERR_REGION_URLS);
         }
 }

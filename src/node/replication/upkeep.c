@@ -94,8 +94,9 @@ static void take_over_lost_homes(struct replication *r, const struct region_tabl
             continue;
         struct region_home_move m = { .kind = REGION_MOVE_FORCE, .prefix = rule->prefix };
         if (region_propose_home_region_change(r, &m, NULL) == ERR_OK)
-            slog(SLOG_WARN, "this region takes over a home that is lost", "prefix=%s from=%.*s",
-                 slog_quote(arena_text(&r->n->turn, rule->prefix)), SPAN_ARG(home));
+            slog(SLOG_WARN, "this region is taking over from an unreachable home region",
+                 "prefix=%s from=%.*s", slog_quote(arena_text(&r->n->turn, rule->prefix)),
+                 SPAN_ARG(home));
     }
 }
 

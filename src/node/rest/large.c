@@ -311,7 +311,7 @@ static void gather_some(struct large *x)
     bool more;
     enum err e = batch_planner_plan_next_keys(x->gather, x->node->machine.kv, STEP_KEYS, &more);
     if (e == ERR_CHANGES) {
-        refuse(x, e, "one request takes 500,000 changes, of 256 MiB together");
+        refuse(x, e, "one request can have at most 500,000 changes, of 256 MiB in total");
     } else if (e != ERR_OK) {
         refuse(x, e, NULL);
     } else if (!more && c->n_faults) {

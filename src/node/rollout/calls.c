@@ -163,7 +163,8 @@ static bool validate_start(struct request_state *a)
     if (!authorize_gates(a))
         return false;
     if (s->rollout.plan.reporters && !a->request.user.len)
-        return reject(a, ERR_ROLLOUT_INVALID, "reporters are users, and authentication is off");
+        return reject(a, ERR_ROLLOUT_INVALID,
+                      "reporters are users, so they require authentication, which is off");
     if (call->node->machine.level < MACHINE_LEVEL_GUARDED_WAVES)
         s->rollout.plan.n_environments = 0;
     return true;
@@ -283,7 +284,7 @@ static void try_gates(void *context)
             !rollout_plan_changes_any_key_of_kind(&r->plan, false) &&
                     rollout_promql_uses_host_list_variables(r->plan.gates[i].text)
                 ? rollout_make_gate_result(ROLLOUT_HOLDS,
-                                           "flags go by users, so $in and $out have no hosts")
+                                           "flags roll out by user, so $in and $out have no hosts")
                 : rollout_gate_start_metric_or_webhook_query(
                       a->call->node, g, r, i, client_census_get_clients(a->census), true);
         if (!g->job) {

@@ -91,7 +91,7 @@ static void log_step(struct node *n, const struct rollout *r, const struct rollo
         return;
     replica_count_on_commit(n, &n->metrics.rollouts_done, next->phase == ROLLOUT_DONE);
     replica_count_on_commit(n, &n->metrics.rollouts_undone, next->phase == ROLLOUT_UNDONE);
-    replica_log_on_commit(n, bad ? SLOG_WARN : SLOG_INFO, "a rollout takes a step",
+    replica_log_on_commit(n, bad ? SLOG_WARN : SLOG_INFO, "a rollout changed state",
                           "id=%lld state=%s wave=%zu why=%s", (long long)r->id,
                           rollout_phase_name(next->phase), next->n_waves,
                           slog_quote(arena_text(&n->turn, client_error_redact_unless_authorized(
@@ -142,7 +142,7 @@ static void warn_overdue(struct driver *d, const struct rollout *r)
 {
     bool overdue = rollout_stalled_ms(&r->state, loop_wall_ms(d->node->loop)) >= ROLLOUT_OVERDUE_MS;
     if (overdue && !d->overdue)
-        slog(SLOG_WARN, "a rollout has been standing for a day; after a week it is rolled back",
+        slog(SLOG_WARN, "a rollout has made no progress for a day; after a week it is rolled back",
              "id=%lld", (long long)r->id);
     d->overdue = overdue;
 }

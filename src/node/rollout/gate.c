@@ -211,7 +211,7 @@ static struct rollout_gate_result without_hosts(const struct rollout *r,
     if (named && (!k.in || k.in == k.units))
         return rollout_make_gate_result(ROLLOUT_UNUSED, "%s has no hosts now",
                                         k.in ? "$out" : "$in");
-    return rollout_make_gate_result(ROLLOUT_HOLDS, "no client has told a host for $in or $out");
+    return rollout_make_gate_result(ROLLOUT_HOLDS, "no client has reported a host for $in or $out");
 }
 
 struct rollout_gate_result

@@ -51,7 +51,7 @@ static void write_own(struct node *n, const struct txn *t, const struct rollout 
     if (e == ERR_OK)
         e = replica_propose(n, &r, NULL, 0);
     if (e != ERR_OK)
-        slog(SLOG_DEBUG, "a report on a rollout is not written", "error=%s", err_code(e));
+        slog(SLOG_DEBUG, "cannot store this region's rollout report", "error=%s", err_code(e));
     else if (stops)
         rollout_audit_state_transition(n, &r, stops, census);
 }

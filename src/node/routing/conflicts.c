@@ -623,7 +623,8 @@ static void restore(struct call *call, const struct region_conflict *c)
                             : is_mount_record(c)       ? mount_restore_objection(call, c)
                                                        : secret_restore_objection(call, c);
     if (c->space != REGION_KEY) {
-        call_refuse_http(call, ERR_BAD_REQUEST, "users and roles are not kept: change them again");
+        call_refuse_http(call, ERR_BAD_REQUEST,
+                         "users and roles cannot be restored from a conflict: change them again");
     } else if (would_replace_cluster_ca(m, c)) {
         call_refuse_http(call, ERR_PRECONDITION,
                          "restoring this write would replace the cluster CA, and lock out members "

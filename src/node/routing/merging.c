@@ -55,7 +55,7 @@ static const char *propose_merged_value(struct merging *m)
         return m->fetch.why[0] ? m->fetch.why : err_native_text(m->err);
     if (m->fetch.status != 200 || jdoc_read(buf_all(&m->answer), &m->arena, &body, &fault) ||
         body->type != JDOC_OBJECT || !jdoc_member(body, SPAN("value")))
-        return "the answer must be 200 with a JSON object that has a value";
+        return "the response must be 200 with a JSON object that has a value";
     buf_open(&b, &m->node->alloc);
     buf_text(&b, "{\"value\":");
     jdoc_write(jdoc_member(body, SPAN("value")), &b);

@@ -341,7 +341,7 @@ bool session_admit_call_unless_region_stale(struct routing_call_state *routing)
                             "there, or use another consistency level");
     else if (lost)
         routing_reject_call(call, ERR_SESSION_LOST,
-                            "transactions lost: %llu; go on with the new token",
+                            "transactions lost: %llu; continue with the new token",
                             (unsigned long long)lost);
     else if (age > call->staleness_ms && !region_is_on_standby(call->node))
         routing_reject_call(call, ERR_REGION_STALE, "writes of %.*s may be missing for %lld ms",

@@ -382,7 +382,7 @@ static void run(struct call_request *request)
         } else if (catalog) {
             scan_services(s, catalog);
         } else {
-            call_refuse_http(call, ERR_UNHEALTHY, "the list of services is being read");
+            call_refuse_http(call, ERR_UNHEALTHY, "the service registry is still loading");
             return;
         }
     }

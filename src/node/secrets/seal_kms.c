@@ -123,7 +123,7 @@ void kms_run_seal_job(struct job *job)
     if (j->err == ERR_OK && j->task == SEAL_DECRYPT_KEY)
         memcpy(j->key, key.data, CIPHER_KEY);
     else if (j->err == ERR_OK && memcmp(j->key, key.data, CIPHER_KEY) != 0)
-        j->err = fail(j, "unwrap", "it printed another key than the one that was wrapped");
+        j->err = fail(j, "unwrap", "it printed a key that differs from the one that was wrapped");
     buf_close(&text);
     buf_close(&key);
 }

@@ -139,7 +139,7 @@ static bool read_folder(struct node *n)
     if (file_list(n->params.sinks, on_file, n) != ERR_OK)
         return false;
     if (s->ignored > s->ignored_before)
-        slog(SLOG_ERROR, "files of sinks are ignored", "files=%zu error=%s", s->ignored,
+        slog(SLOG_ERROR, "ignoring some sink files", "files=%zu error=%s", s->ignored,
              slog_quote(FEED_NAME_RULE "; at most 64 sinks run, and each has one file"));
     s->ignored_before = s->ignored;
     return true;
@@ -178,7 +178,7 @@ static bool open_subsystem(struct node *n)
     n->state.sinks = mem_zero(&n->alloc, sizeof(*n->state.sinks));
     if (read_folder(n))
         return true;
-    slog(SLOG_ERROR, "the folder of sinks cannot be read", "error=%s", slog_quote(file_why()));
+    slog(SLOG_ERROR, "cannot read the sinks folder", "error=%s", slog_quote(file_why()));
     return false;
 }
 

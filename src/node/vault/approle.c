@@ -462,7 +462,7 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
         !json_array_size(json_object_get(r.record, "secret_id_bound_cidrs")))
         return VAULT_BAD(w, "at least one constraint should be enabled on the role");
     if (jsonr_get_bool(fields, "local_secret_ids"))
-        return VAULT_BAD(w, "local_secret_ids is not offered here: secret IDs go to all regions");
+        return VAULT_BAD(w, "local_secret_ids is not supported: secret IDs go to all regions");
     return vault_validate_role_token_settings(w, r.record) && update_role_id(w, &r, before) &&
            save_role(w, &r);
 }
@@ -502,7 +502,7 @@ bool vault_handle_approle_field_request(struct vault_work *w)
     if (w->request.method == VAULT_POST)
         return json_object_size(w->in) == 1 && vault_has_field(w->in, field)
                    ? update_role(w, r, w->in)
-                   : VAULT_BAD(w, "this path takes %s and nothing else", field);
+                   : VAULT_BAD(w, "this path accepts only %s", field);
     bool reads = w->request.method == VAULT_GET;
     json_t *all = vault_autorelease(
         w, vault_fields_with_defaults(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));

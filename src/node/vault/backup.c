@@ -99,8 +99,8 @@ static const char *encode_version(struct vault_work *w, const struct vault_key *
     struct buf b;
     if (vault_key_decrypt_material(w, k, v->number, &m) || m.bound) {
         vault_fail(w, 400,
-                   "versions made by confman before cluster level 8 have no backup: rotate "
-                   "the key, rewrap its ciphertexts and trim it");
+                   "versions made by confman before cluster version 8 have no backup: rotate the "
+                   "key, rewrap its ciphertexts and trim it");
         return "";
     }
     buf_open(&b, w->arena->alloc);
@@ -303,7 +303,7 @@ static bool restore_version(struct vault_work *w, struct vault_key *k, int64_t n
                          (long long)number);
     if (jsonr_get_bool(k->settings, "convergent_encryption") &&
         jsonr_get_integer(entry, "convergent_version") != CONVERGENT_VERSION)
-        return VAULT_BAD(w, "only version 3 of convergent encryption is offered here");
+        return VAULT_BAD(w, "only version 3 of convergent encryption is supported");
     if (json_array_size(json_object_get(entry, "certificate_chain")))
         vault_warn(w, VAULT_TEXT(w, "The certificate chain of version %lld was not restored.",
                                  (long long)number));
@@ -314,7 +314,7 @@ static bool restore_settings(struct vault_work *w, struct vault_key *k, json_t *
 {
     const struct crypto_key_type *type =
         crypto_find_key_type(NULL, jsonr_get_integer(policy, "type"));
-    const char *why = "its key type is not offered here";
+    const char *why = "its key type is not supported";
     json_t *shared = vault_autorelease(w, vault_fields_with_defaults(SHARED_SETTINGS, policy));
     json_t *settings =
         vault_autorelease(w, vault_normalize_params(SHARED_SETTINGS, shared, w->arena, &why));

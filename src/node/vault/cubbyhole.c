@@ -44,7 +44,7 @@ static struct span body_of(struct vault_work *w)
     buf_open(&b, w->arena->alloc);
     jsonr_write_lossless(w->in, &b);
     if (b.len > SECRET_DATA_MAX)
-        vault_fail(w, 413, "the data are 65536 bytes at most");
+        vault_fail(w, 413, "the data can have at most 65536 bytes");
     return vault_move_buf_to_arena(w->arena, &b);
 }
 

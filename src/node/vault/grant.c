@@ -426,7 +426,7 @@ bool vault_handle_token_create_request(struct vault_work *w)
     };
     inherit(w, role, &h.token);
     if (client_token_count_ancestors(w->node, &h.token) > CLIENT_TOKEN_GENERATIONS_MAX)
-        return VAULT_BAD(w, "too many tokens that made one another");
+        return VAULT_BAD(w, "the token has too many ancestors");
     if (h.text.len)
         vault_warn(w,
                    "A token with a custom ID is only as strong as that ID, and works at the Vault "

@@ -171,14 +171,14 @@ bool vault_handle_secrets_import_request(struct vault_work *w)
             w, vault_normalize_params("secrets:o dry_run:a overwrite:a", w->in, w->arena, &why)))
         return VAULT_BAD(w, "%s", why);
     if (!dry && !vault_is_empty_value(json_object_get(w->in, "dry_run")))
-        return VAULT_BAD(w, "dry_run is true or false");
+        return VAULT_BAD(w, "dry_run must be true or false");
     if (vault_mount_find(w, w->names.name, &m)[0] ||
         (m.engine != VAULT_ENGINE_KV1 && m.engine != VAULT_ENGINE_KV2))
         /* There is no KV mount at this path. That is allowed in a dry run, which does not create
          * the mount beforehand. */
         m.store = "";
     if ((!m.store[0] && !dry) || json_object_size(secrets) > IMPORT_SECRETS_MAX)
-        return VAULT_BAD(w, "an import takes a key-value mount and at most %d secrets",
+        return VAULT_BAD(w, "an import requires a key-value mount, and can have at most %d secrets",
                          IMPORT_SECRETS_MAX);
     if (!seal_is_unsealed(w->node))
         return vault_check_err(w, ERR_SEALED);

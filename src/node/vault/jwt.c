@@ -128,7 +128,7 @@ static const char *cache_key_set(struct vault_work *w, const struct jwt_progress
     struct oidc_key *keys;
     size_t n;
     if (oidc_keys_read(w->job_result, w->arena, &keys, &n) != ERR_OK)
-        return "the answer is not a JSON Web Key Set";
+        return "the response is not a JSON Web Key Set";
     json_object_set_new(known, "keys", vault_json_string_from_span(w->job_result));
     vault_set_string(known, "issuer", p->issuer ? p->issuer : "");
     vault_set_number(known, "fetched_ms", loop_now_ms(w->node->loop));
@@ -174,7 +174,7 @@ static bool fetch_keys(struct vault_work *w, struct jwt_progress *p, json_t *con
 const char *vault_log_auth_provider_http_error(struct vault_work *w, const struct vault_fetch *f)
 {
     const char *why = f->err == ERR_OK            ? VAULT_TEXT(w, "status %d", f->request.status)
-                      : f->err == ERR_BAD_REQUEST ? "only https, or http to this machine, is asked"
+                      : f->err == ERR_BAD_REQUEST ? "the URL must be https, or http to this machine"
                       : f->request.why[0]         ? f->request.why
                                                   : err_text(f->err);
     slog(SLOG_WARN, "the server of an auth method did not answer as expected", "url=%s error=%s",
@@ -212,7 +212,7 @@ bool vault_jwt_validate_pem_keys(struct vault_work *w, json_t *pems)
         const char *const *alg = kinds;
         struct key *key = NULL;
         if (i == OIDC_KEYS_MAX)
-            return VAULT_BAD(w, "at most %d public keys are taken", OIDC_KEYS_MAX);
+            return VAULT_BAD(w, "at most %d public keys are allowed", OIDC_KEYS_MAX);
         while (*alg &&
                key_open_pem(*alg, span_text(vault_get_string_from_array(pems, i)), &key) != ERR_OK)
             alg++;
@@ -246,7 +246,7 @@ bool vault_handle_jwt_config_request(struct vault_work *w)
     for (size_t i = 0; i < json_array_size(algs); i++)
         if (!vault_list_contains(vault_split_commas(w, SPAN(ALGORITHMS)),
                                  vault_get_string_from_array(algs, i)))
-            return VAULT_BAD(w, "jwt_supported_algs are some of " ALGORITHMS);
+            return VAULT_BAD(w, "jwt_supported_algs must be a subset of " ALGORITHMS);
     if (!vault_jwt_validate_pem_keys(w, pems) || (urls && !fetch_keys(w, p, w->in)))
         return false;
     return p->problem ? VAULT_BAD(w, "error fetching the issuer's keys: %s", p->problem)

@@ -103,7 +103,7 @@ static bool check_account(struct vault_work *w, json_t *config, json_t *claims,
     struct span rest = span_text(jsonr_get_string(claims, "sub"));
     const char *issuer = jsonr_get_string(config, "issuer");
     if (!span_starts(rest, SPAN(ACCOUNT_PREFIX)) || rest.len > 400)
-        return reject_login(w, "the token is not that of a service account");
+        return reject_login(w, "the token does not belong to a service account");
     rest = span_from(rest, strlen(ACCOUNT_PREFIX));
     const char *space = arena_text(w->arena, span_cut(&rest, ':')),
                *name = arena_text(w->arena, rest);

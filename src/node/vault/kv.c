@@ -18,7 +18,7 @@ bool vault_handle_kv_request(struct vault_work *w)
     if (why)
         return VAULT_BAD(w, "%s", why);
     if (a->data.len > SECRET_DATA_MAX)
-        return VAULT_FAIL(w, 413, "the data of one version are 65536 bytes at most");
+        return VAULT_FAIL(w, 413, "the data of one version can have at most 65536 bytes");
     if (w->route->op != VAULT_CONFIG && !secret_path_good(a->path))
         return VAULT_BAD(w, "a path has 1 to 1024 bytes, no control characters, no empty part");
     return vault_dispatch_to_secret_store(w, a);

@@ -477,7 +477,7 @@ static bool path_is_free(struct vault_work *w, const char *path, enum vault_engi
     if (!secret_path_good(span_text(path)) || strlen(path) > MOUNT_PATH_MAX ||
         !vault_autorelease(w, json_string(path)))
         return VAULT_BAD(
-            w, "the path of a mount is a text of 1 to %d bytes, including any auth/ prefix",
+            w, "the path of a mount is a string of 1 to %d bytes, including any auth/ prefix",
             MOUNT_PATH_MAX);
     if (kind_of(m.type)->fixed || span_is(first, "identity") || !strcmp(path, "auth") ||
         is_displaced_name(path) || (!strcmp(m.path, "auth/userpass") && !same))

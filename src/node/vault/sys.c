@@ -49,7 +49,7 @@ bool vault_handle_health_request(struct vault_work *w)
     json_object_foreach(w->in, name, code)
     {
         if (json_integer_value(code) < 200 || json_integer_value(code) > 599)
-            return VAULT_BAD(w, "%s is a status from 200 to 599", name);
+            return VAULT_BAD(w, "%s must be a status from 200 to 599", name);
     }
     seal_get_status(w->node, &s);
     json_t *out =
@@ -100,8 +100,8 @@ bool vault_handle_seal_request(struct vault_work *w)
     a->data = arena_copy(w->arena, span_text(jsonr_get_string(w->in, "key")));
     a->reset = jsonr_get_bool(w->in, "reset");
     if (op == VAULT_INIT && (a->shares > SECRET_SHARES_MAX || !secret_shares_good(a)))
-        return VAULT_BAD(w, "secret_threshold is from 2 to secret_shares, and those 64 at most; or "
-                            "both are 1");
+        return VAULT_BAD(w, "secret_threshold must be from 2 to secret_shares, which can be at "
+                            "most 64, unless both are 1");
     return (op != VAULT_ROTATE || vault_ensure_root_key(w)) && vault_dispatch_to_secret_store(w, a);
 }
 
@@ -197,7 +197,7 @@ bool vault_handle_tidy_request(struct vault_work *w)
 {
     w->out.status = 202;
     vault_warn(
-        w, "There is nothing to start: expired tokens and secret IDs are removed all the time.");
+        w, "There is nothing to start: expired tokens and secret IDs are removed continuously.");
     return true;
 }
 
@@ -209,7 +209,7 @@ bool vault_handle_random_request(struct vault_work *w)
     const char *given = source ? w->names.more : w->names.name;
     int64_t n = vault_has_field(w->in, "bytes") ? jsonr_get_integer(w->in, "bytes") : 32;
     if ((given[0] && !number_read(span_text(given), &n)) || n < 1 || n > RANDOM_BYTES_MAX)
-        return VAULT_BAD(w, "\"bytes\" is a number from 1 to %d", RANDOM_BYTES_MAX);
+        return VAULT_BAD(w, "\"bytes\" must be a number from 1 to %d", RANDOM_BYTES_MAX);
     struct span bytes = vault_random_bytes(w, (size_t)n);
     return vault_respond_data(w, json_pack("{ss}", "random_bytes",
                                            vault_field_equals(w->in, "format", "hex")

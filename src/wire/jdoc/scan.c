@@ -22,7 +22,7 @@ static bool read_hex(struct json_scan *s, uint32_t *out)
     for (int i = 0; i < 4; i++, s->at++) {
         int digit = hex_digit_value(json_scan_peek(s));
         if (digit < 0)
-            return json_scan_fail(s, "\\u wants four hexadecimal digits");
+            return json_scan_fail(s, "\\u requires four hexadecimal digits");
         *out = *out * 16 + (uint32_t)digit;
     }
     return true;
@@ -34,15 +34,15 @@ static bool read_unicode(struct json_scan *s, uint8_t **out)
     if (!read_hex(s, &c))
         return false;
     if (c >= 0xdc00 && c < 0xe000)
-        return json_scan_fail(s, "a low surrogate stands alone");
+        return json_scan_fail(s, "an unpaired low surrogate");
     if (c >= 0xd800 && c < 0xdc00) {
         if (json_scan_peek(s) != '\\' || s->at + 1 >= s->text.len || s->text.data[s->at + 1] != 'u')
-            return json_scan_fail(s, "a high surrogate stands alone");
+            return json_scan_fail(s, "an unpaired high surrogate");
         s->at += 2;
         if (!read_hex(s, &low))
             return false;
         if (low < 0xdc00 || low >= 0xe000)
-            return json_scan_fail(s, "a high surrogate stands alone");
+            return json_scan_fail(s, "an unpaired high surrogate");
         c = 0x10000 + ((c - 0xd800) << 10) + (low - 0xdc00);
     }
     *out += utf8_encode(c, *out);
@@ -59,7 +59,7 @@ static bool read_escape(struct json_scan *s, uint8_t **out)
         return read_unicode(s, out);
     }
     if (!found)
-        return json_scan_fail(s, "there is no such escape");
+        return json_scan_fail(s, "an invalid escape sequence");
     *(*out)++ = (uint8_t)bytes[found - names];
     s->at++;
     return true;
@@ -80,7 +80,7 @@ static bool read_string(struct json_scan *s, struct span *out)
         }
     }
     if (end >= s->text.len)
-        return json_scan_fail(s, "a string does not end");
+        return json_scan_fail(s, "an unterminated string");
     if (!escapes) {
         *out = span_of(s->text.data + start, end - start);
         s->at = end + 1;
@@ -147,7 +147,7 @@ static bool read_number(struct json_scan *s, struct jdoc *out)
     if (json_scan_peek(s) == '.') {
         s->at++;
         if (!is_digit(json_scan_peek(s)))
-            return json_scan_fail(s, "a digit was expected behind the point");
+            return json_scan_fail(s, "a digit was expected after the decimal point");
         skip_digits(s);
     }
     if ((json_scan_peek(s) | 0x20) == 'e' && !read_exponent(s))
@@ -233,5 +233,5 @@ bool json_scan_begin(struct json_scan *s)
 bool json_scan_end(struct json_scan *s)
 {
     skip_space(s);
-    return s->at == s->text.len || json_scan_fail(s, "something stands behind the value");
+    return s->at == s->text.len || json_scan_fail(s, "unexpected text after the value");
 }

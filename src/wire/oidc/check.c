@@ -128,9 +128,9 @@ static void explain_user(struct buf *b, const struct oidc_claims *c)
     int n = oidc_clamp_length(c->user_claim, 100);
     const char *name = (const char *)c->user_claim.data;
     if (c->email_unproven)
-        buf_text(b, "its email is not said to be verified (email_verified)");
+        buf_text(b, "its email is not marked as verified (email_verified)");
     else if (!c->user.len)
-        buf_format(b, "it has no claim %.*s, which oidc-user-claim asks for", n, name);
+        buf_format(b, "it has no claim %.*s, which oidc-user-claim requires", n, name);
     else
         buf_format(b, "its claim %.*s is longer than %d bytes, or has control characters", n, name,
                    OIDC_USER_MAX);
@@ -143,7 +143,7 @@ static void explain_audience(struct buf *b, const struct oidc_claims *c,
     struct span ours = w->audiences;
     while (ours.len && ours.data[0] == ',')
         ours = span_from(ours, 1);
-    buf_format(b, "it is made for the audience \"%.*s\"%s, not for %.*s",
+    buf_format(b, "it was issued for the audience \"%.*s\"%s, not for %.*s",
                oidc_clamp_length(first, 100), (const char *)first.data,
                c->n_audiences > 1 ? " and others" : "", oidc_clamp_length(ours, 150),
                (const char *)ours.data);
@@ -155,38 +155,38 @@ static void explain_time(struct buf *b, const struct oidc_claims *c,
     int64_t from = c->issued_s > c->not_before_s ? c->issued_s : c->not_before_s;
     if (early)
         buf_format(b,
-                   "it counts from %lld s from now on: the clocks of this server and of the "
+                   "it is not valid for another %lld s: the clocks of this server and of the "
                    "issuer differ",
                    (long long)(from - w->now_s));
     else if (c->has_expiry)
         buf_format(b, "it expired %lld s ago, by this server's clock",
                    (long long)(w->now_s - c->expires_s));
     else
-        buf_text(b, "it does not say when it expires");
+        buf_text(b, "it has no expiry time");
 }
 
 static void explain_error(struct buf *b, enum oidc_fault f, const struct oidc_claims *c,
                           const struct oidc_expected_claims *w)
 {
     if (f == OIDC_ISSUER && w->signer.len && is_issuer(c, w->issuer))
-        buf_text(b, "its key signs for another tenant");
+        buf_text(b, "its signing key belongs to another tenant");
     else if (f == OIDC_ISSUER)
-        buf_format(b, "it is of the issuer \"%.*s\", not of %.*s",
+        buf_format(b, "it is from the issuer \"%.*s\", not from %.*s",
                    oidc_clamp_length(c->issuer, 150), (const char *)c->issuer.data,
                    oidc_clamp_length(w->issuer, 150), (const char *)w->issuer.data);
     else if (f == OIDC_TENANT)
-        buf_format(b, "it is of the tenant \"%.*s\", which oidc-tenants does not list",
+        buf_format(b, "it is from the tenant \"%.*s\", which oidc-tenants does not list",
                    oidc_clamp_length(c->tenant, 100), (const char *)c->tenant.data);
     else if (f == OIDC_AUDIENCE)
         explain_audience(b, c, w);
     else if (f == OIDC_EXPIRED || f == OIDC_EARLY)
         explain_time(b, c, w, f == OIDC_EARLY);
     else if (f == OIDC_NONCE)
-        buf_text(b, "it is not the answer to this login");
+        buf_text(b, "its nonce does not match this login");
     else if (f == OIDC_USER)
         explain_user(b, c);
     else
-        buf_text(b, "it is of a kind that proves nobody");
+        buf_text(b, "its type cannot be used to log in");
 }
 
 const char *oidc_validation_error_text(enum oidc_fault f, const struct oidc_claims *c,

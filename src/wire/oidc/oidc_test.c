@@ -269,10 +269,10 @@ TEST(oidc_faults_say_what_was_found)
         enum oidc_fault fault;
         const char *claims, *says;
     } cases[] = {
-        { OIDC_ISSUER, "{\"iss\":\"i/\"}", "\"i/\", not of i" },
+        { OIDC_ISSUER, "{\"iss\":\"i/\"}", "\"i/\", not from i" },
         { OIDC_AUDIENCE, "{\"iss\":\"i\",\"aud\":\"account\"}", "\"account\", not for us" },
         { OIDC_EXPIRED, "{\"iss\":\"i\",\"aud\":\"us\",\"exp\":700}", "300 s ago" },
-        { OIDC_EARLY, "{\"iss\":\"i\",\"aud\":\"us\",\"exp\":2000,\"iat\":1300}", "300 s from" },
+        { OIDC_EARLY, "{\"iss\":\"i\",\"aud\":\"us\",\"exp\":2000,\"iat\":1300}", "another 300 s" },
         { OIDC_USER, "{\"iss\":\"i\",\"aud\":\"us\",\"exp\":2000}", "no claim name" },
     };
     for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {

@@ -80,7 +80,7 @@ enum err text_normalize_to_utf8_and_lf(struct span in, struct buf *room, struct 
         bool valid = from_utf16(span_from(in, 2), big, room, line);
         *out = buf_all(room);
         if (!valid) {
-            *why = "this begins as UTF-16, and is none: save the file as UTF-8";
+            *why = "this starts like UTF-16, but is not valid UTF-16: save the file as UTF-8";
             return ERR_BODY_NOT_JSON;
         }
     }

@@ -39,7 +39,7 @@ static void XMLCALL on_element_start(void *context, const XML_Char *name,
 {
     struct converter *r = context;
     if (r->depth == XML_DEPTH_MAX) {
-        stop(r, "too many elements in one another");
+        stop(r, "the elements are nested too deeply");
         return;
     }
     as_object(r, &r->levels[r->depth]);
@@ -97,7 +97,7 @@ static void XMLCALL on_doctype(void *context, const XML_Char *name, const XML_Ch
                                const XML_Char *public, int internal)
 {
     (void)name, (void)system, (void)public, (void)internal;
-    stop(context, "a document type is not taken");
+    stop(context, "document type declarations are not supported");
 }
 
 static unsigned long current_line(XML_Parser parser)

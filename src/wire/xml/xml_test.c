@@ -38,12 +38,12 @@ TEST(xml_refusals)
     EXPECT(!strcmp(read("<a>\n<b></a>"), "line 2: mismatched tag"));
     EXPECT(!strcmp(read(""), "line 1: no element found"));
     EXPECT(!strcmp(read("<!DOCTYPE a [<!ENTITY b \"c\">]><a>&b;</a>"),
-                   "line 1: a document type is not taken"));
+                   "line 1: document type declarations are not supported"));
     EXPECT(!strcmp(read("<a>&b;</a>"), "line 1: undefined entity"));
     char deep[4 * XML_DEPTH_MAX + 8] = "";
     for (int i = 0; i <= XML_DEPTH_MAX; i++)
         strcat(deep, "<a>");
-    EXPECT(!strcmp(read(deep), "line 1: too many elements in one another"));
+    EXPECT(!strcmp(read(deep), "line 1: the elements are nested too deeply"));
 }
 
 TEST(xml_is_written)

@@ -60,7 +60,7 @@ static enum err parse_field(const struct jdoc *v, struct enroll_request *r, stru
     for (const struct field *f = fields; f < fields + sizeof(fields) / sizeof(*fields); f++)
         if (span_is(v->name, f->name) && (f->verbs >> r->verb & 1))
             return parse_value(f, v, (char *)r + f->at, arena, detail);
-    return REFUSE("this request takes no \"%.64s\"", arena_text(arena, v->name));
+    return REFUSE("this request does not accept \"%.64s\"", arena_text(arena, v->name));
 }
 
 static enum err parse_body(const struct http_request *http, struct enroll_request *r,

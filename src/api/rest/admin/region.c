@@ -108,7 +108,8 @@ static enum err parse_conflicts_param(const struct request_parser *r, struct spa
     *r->detail = "page_token must be the next_page_token of the previous page";
     if (span_is(name, "page_token") && value.len && !is_conflict_id(value))
         return ERR_BAD_REQUEST;
-    *r->detail = "unknown query parameter; known are: prefix limit page_token preview region";
+    *r->detail =
+        "unknown query parameter; the valid ones are: prefix limit page_token preview region";
     if (span_is(name, "prefix"))
         a->prefix = value;
     else if (span_is(name, "page_token"))
@@ -157,7 +158,8 @@ static enum err parse_action_param(const struct request_parser *r, struct span n
         return query_parse_bool(value, &a->dry_run);
     }
     if (!span_is(name, "force") || !takes_force(a->verb))
-        return http_refuse(r->detail, ERR_BAD_REQUEST, "this action does not take that parameter");
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           "this action does not accept that parameter");
     *r->detail = "force must be true or false";
     return query_parse_bool(value, &a->force);
 }

@@ -35,8 +35,8 @@ static enum err parse_param(void *context, struct span name, struct span value)
         p->after = value;
     else
         return http_refuse(p->detail, ERR_BAD_REQUEST,
-                           "unknown query parameter; known are: q kind environment namespace "
-                           "unhealthy limit page_token");
+                           "unknown query parameter; the valid ones are: q kind environment "
+                           "namespace unhealthy limit page_token");
     return ERR_OK;
 }
 

@@ -18,7 +18,7 @@ enum err rest_parse_batches_request(const struct http_request *http, struct aren
 {
     struct batch_request *a = c->batch = ARENA_NEW(arena, struct batch_request);
     a->limit = BATCHES_KEPT;
-    *detail = "known are limit, from 1 to 100, and before, the number of a batch";
+    *detail = "the valid parameters are limit, from 1 to 100, and before, the number of a batch";
     return http_query_each(http->query, arena, parse_query_param, a);
 }
 
@@ -33,8 +33,8 @@ enum err rest_parse_batch_request(const struct http_request *http, struct arena 
     enum err e = rest_decode_path_param(c, arena, &id, detail);
     if (e != ERR_OK)
         return e;
-    *detail = posts ? "POST goes with the number of a batch and :resume"
-                    : "the path wants the number of a batch";
+    *detail = posts ? "POST requires the number of a batch, followed by :resume"
+                    : "the path must contain the number of a batch";
     if (posts && id.len > resume.len && span_equal(span_from(id, id.len - resume.len), resume))
         id.len -= resume.len;
     else if (posts)

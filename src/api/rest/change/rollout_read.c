@@ -29,8 +29,9 @@ static enum err parse_start_param(struct request_parser *a, struct span name, st
     }
     if (yes)
         *yes = span_is(value, "true");
-    return require(a, yes && (*yes || span_is(value, "false")),
-                   "the query takes environment, and dry_run, confirm and force as true or false");
+    return require(
+        a, yes && (*yes || span_is(value, "false")),
+        "the valid parameters are environment, and the booleans dry_run, confirm and force");
 }
 
 static enum err parse_state_filter(struct request_parser *a, struct span value)
@@ -53,14 +54,14 @@ static enum err parse_query_param(void *context, struct span name, struct span v
         return require(a, number_read(value, &k->limit) && k->limit && k->limit <= REST_PAGE_MAX,
                        "limit must be a number from 1 to 1000");
     if (clients && span_is(name, "offset"))
-        return require(a, number_read(value, &k->offset), "offset must be a whole number");
+        return require(a, number_read(value, &k->offset), "offset must be an integer");
     if (list && span_is(name, "before"))
         return require(a, number_read(value, &k->before), "before must be the id of a rollout");
     if (list && span_is(name, "state"))
         return parse_state_filter(a, value);
     return require(a, false,
-                   "unknown query parameter; a list of rollouts takes state, limit and before, "
-                   "one of clients limit and offset");
+                   "unknown query parameter; a list of rollouts accepts state, limit and before, "
+                   "and a list of clients accepts limit and offset");
 }
 
 /* ---- bodies ---- */
@@ -87,7 +88,7 @@ static enum err read_start(struct request_parser *a, const struct jdoc *body, st
                     "give either changes, as for /v1/txn and with a change_log, or a draft");
     if (e == ERR_OK && c->list && c->list->n > CHANGES_MAX)
         e = http_refuse(a->detail, ERR_CHANGES,
-                        "a rollout takes 120 changes, or 60 with a change_log");
+                        "a rollout can have at most 120 changes, or 60 with a change_log");
     if (e == ERR_OK && c->list) /* The audit log needs the keys even if the request is refused. */
         change_set_parse_items(c, arena);
     return e;
@@ -154,7 +155,7 @@ enum err rest_parse_rollout_request(const struct http_request *http, struct aren
     size_t digits = number_digits(c->part, &id);
     struct span verb = span_from(c->part, digits);
     if (!number_read(span_of(c->part.data, digits), &k->id))
-        return http_refuse(detail, ERR_ROLLOUT_NOT_FOUND, "the id of a rollout is a number");
+        return http_refuse(detail, ERR_ROLLOUT_NOT_FOUND, "the id of a rollout must be a number");
     k->what = c->route == ROUTE_ROLLOUT_CLIENTS ? ROLLOUTS_CLIENTS : ROLLOUTS_GET;
     for (enum rollout_verb v = 0; v <= ROLLOUT_ABORT; v++)
         if (span_is(verb, verbs[v])) {
@@ -162,8 +163,9 @@ enum err rest_parse_rollout_request(const struct http_request *http, struct aren
             k->verb = v;
         }
     if (verb.len && k->what != ROLLOUTS_COMMAND)
-        return http_refuse(detail, ERR_NOT_FOUND,
-                           "a rollout has :pause, :resume, :approve, :next and :abort");
+        return http_refuse(
+            detail, ERR_NOT_FOUND,
+            "the actions of a rollout are :pause, :resume, :approve, :next and :abort");
     if (span_is(http->method, "POST") != (verb.len > 0))
         return http_refuse(detail, ERR_METHOD_NOT_ALLOWED, verb.len ? "POST" : "GET, HEAD");
     return read_query_and_body(http, arena, &a);

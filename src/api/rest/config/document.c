@@ -66,8 +66,8 @@ static enum err parse_parameter(void *context, struct span name, struct span val
         *p->detail = "wait_ms must be a number from 0 to 600000";
         valid = query_parse_int(value, 0, DOCUMENT_WAIT_MAX_MS, &c->document->wait_ms) == ERR_OK;
     } else {
-        *p->detail = "unknown query parameter; known are: prefix environment format wait_ms "
-                     "consistency max_staleness_ms";
+        *p->detail = "unknown query parameter; the valid ones are: prefix environment format "
+                     "wait_ms consistency max_staleness_ms";
         valid = false;
     }
     if (valid)

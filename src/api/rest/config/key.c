@@ -83,11 +83,11 @@ static const char *key_error(struct span key)
     if (!key.len)
         return "the key is empty";
     if (span_starts(key, SPAN(RESERVED)))
-        return "keys below confman/ are the server's own: they have routes such as /v1/config";
+        return "keys below confman/ are the server's own; use routes such as /v1/config";
     for (size_t i = 0; i < key.len; i++)
         if (key.data[i] < 0x20 || key.data[i] == 0x7f)
-            return "the key has a control character: /v3/kv takes any bytes";
-    return utf8_valid(key) ? NULL : "the key is not UTF-8: /v3/kv takes any bytes";
+            return "the key has a control character; use /v3/kv for binary keys";
+    return utf8_valid(key) ? NULL : "the key is not UTF-8; use /v3/kv for binary keys";
 }
 
 /* Parses a lease ID. Up to 16 digits are read as hexadecimal, which the CLI prints. Longer IDs are
@@ -115,7 +115,8 @@ static enum err read_put_or_delete(const struct http_request *http, const struct
                              .put = { .key = c->key, .value = arena_copy(arena, http->body) } };
     if (q->lease.len && (c->deletes || !lease_read(q->lease, &op.put.lease)))
         return http_refuse(detail, ERR_BAD_REQUEST,
-                           c->deletes ? "a lease is for puts" : "lease must be the ID of a lease");
+                           c->deletes ? "lease is valid only for puts"
+                                      : "lease must be the ID of a lease");
     rest_build_conditional_txn(c, c->key, op, arena);
     return ERR_OK;
 }
@@ -127,7 +128,7 @@ static enum err read_query(const struct http_request *http, struct arena *arena,
 {
     enum err e = rest_parse_query(http, arena, c, q, detail);
     if (e == ERR_OK && (c->own || c->resolve || !span_is(c->environment, "default")))
-        return http_refuse(detail, ERR_BAD_REQUEST, "plain keys are of no environment");
+        return http_refuse(detail, ERR_BAD_REQUEST, "plain keys have no environment");
     return e;
 }
 

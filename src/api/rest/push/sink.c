@@ -28,7 +28,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
     *r->detail = "known parameters are after, at, from, environment, prefix, flags, created and "
                  "deletions";
     if (span_is(name, "after") || span_is(name, "at")) {
-        *r->detail = "after and at take the cursor of a page";
+        *r->detail = "after and at must be the cursor of a page";
         r->query->snapshot = span_is(name, "at");
         good = feed_cursor_parse(value, &r->query->cursor);
     } else if (span_is(name, "from")) {

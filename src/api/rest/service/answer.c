@@ -144,9 +144,10 @@ static struct span notice_of(const struct catalog_instance *i, const struct cata
         if (counts)
             buf_format(&b, ": %u of %u failed", c->failed, c->failures);
         if (c->held == CATALOG_UNCONFIRMED)
-            buf_text(&b, ": silent, but so are others: it stays until a second look confirms it");
+            buf_text(&b, ": silent, but so are other instances, so it stays listed until the "
+                         "failure is confirmed");
         else if (c->held)
-            buf_text(&b, ": it passes again, but fell so often that it has to pass for longer");
+            buf_text(&b, ": it passes again, but has been flapping, so it must pass for longer");
     }
     return arena_take(arena, &b);
 }
@@ -247,7 +248,7 @@ static struct span explanation(struct response_writer *t, const struct catalog_i
     } else if (itself && catalog_instance_is_in_maintenance(itself, t->arena, &reason)) {
         buf_text(&b, "out: its host is in maintenance");
     } else if (bad) {
-        buf_text(&b, i->hidden                        ? "out, and hidden until it is heard again: "
+        buf_text(&b, i->hidden                        ? "out, and hidden until its next heartbeat: "
                      : bad->status == CATALOG_WARNING ? "in, with a warning: "
                                                       : "out: ");
         buf_format(&b, "the check %.*s is %s", SPAN_ARG(bad->id), catalog_status_text(bad->status));

@@ -69,10 +69,9 @@ static const char *parse_number_field(const struct jdoc *v, struct check_parser 
                   *numbers[i].out <= numbers[i].most;
         return ok ? NULL : numbers[i].rule;
     }
-    return "a check has one of http, tcp, udp, grpc, h2ping, script or alias, and maybe "
-           "interval_s, "
-           "timeout_s, failures, warnings, successes, method, headers, body, tls, server_name, "
-           "skip_verify";
+    return "a check must have one of http, tcp, udp, grpc, h2ping, script or alias, and may have "
+           "interval_s, timeout_s, failures, warnings, successes, method, headers, body, tls, "
+           "server_name, skip_verify";
 }
 
 static const char *parse_field(const struct jdoc *v, struct check_parser *g)
@@ -82,19 +81,20 @@ static const char *parse_field(const struct jdoc *v, struct check_parser *g)
         return NULL;
     if (is_kind(v->name)) {
         if (c->target.len)
-            return "a check asks one thing: make two of it";
+            return "a check can have only one target; define a separate check for each";
         c->type = v->name;
-        return parse_text(v, &c->target) && c->target.len ? NULL
-                                                          : "the target of a check must be a text";
+        return parse_text(v, &c->target) && c->target.len
+                   ? NULL
+                   : "the target of a check must be a string";
     }
     if (span_is(v->name, "method"))
-        return parse_text(v, &c->method) ? NULL : "method must be a text such as HEAD";
+        return parse_text(v, &c->method) ? NULL : "method must be a string such as HEAD";
     if (span_is(v->name, "body"))
-        return parse_text(v, &c->body) ? NULL : "body must be a text";
+        return parse_text(v, &c->body) ? NULL : "body must be a string";
     if (span_is(v->name, "server_name"))
-        return parse_text(v, &c->server_name) ? NULL : "server_name must be a text";
+        return parse_text(v, &c->server_name) ? NULL : "server_name must be a string";
     if (span_is(v->name, "headers"))
-        return parse_headers(v, g) ? NULL : "headers must be an object of texts";
+        return parse_headers(v, g) ? NULL : "headers must be an object of strings";
     bool tls = span_is(v->name, "tls");
     if (!tls && !span_is(v->name, "skip_verify"))
         return parse_number_field(v, g);

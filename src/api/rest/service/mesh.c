@@ -68,8 +68,7 @@ static enum err parse_value(struct request_parser *r, const struct field *m, con
     } else if (m->type == JDOC_NUMBER) {
         if (v->type != JDOC_NUMBER || !jdoc_decimal_count(jdoc_decimal(v->text), &n) || !n ||
             n > m->max)
-            return REFUSE(r, "%s must be a whole number from 1 to %lld", m->name,
-                          (long long)m->max);
+            return REFUSE(r, "%s must be an integer from 1 to %lld", m->name, (long long)m->max);
         *(int64_t *)to = n;
     } else {
         if (v->type != JDOC_STRING || !v->text.len || v->text.len > MESH_TEXT_MAX)
@@ -84,7 +83,7 @@ static enum err parse_field(struct request_parser *r, struct span name, const st
     for (size_t i = 0; i < sizeof(members) / sizeof(*members); i++)
         if (span_is(name, members[i].name) && (members[i].verbs >> r->ask->verb & 1))
             return parse_value(r, &members[i], v);
-    return REFUSE(r, "this request takes no \"%.64s\"", arena_text(r->arena, name));
+    return REFUSE(r, "this request does not accept \"%.64s\"", arena_text(r->arena, name));
 }
 
 static enum err parse_query_param(void *context, struct span name, struct span value)
@@ -163,8 +162,8 @@ static enum err plan_role(struct request_parser *r)
         return REFUSE(r, "secrets must be NAMESPACE/PREFIX");
     if (a->environment.len &&
         (memchr(a->environment.data, '/', a->environment.len) || (!plain && !a->configs.len)))
-        return REFUSE(r, "environment must be a name, and outside the namespace default it needs "
-                         "configs, a prefix");
+        return REFUSE(r, "environment must be a name without a slash; outside the namespace "
+                         "default, also give a prefix in configs");
     if (plain || a->configs.len)
         grant(r,
               (struct grant){ .of = GRANT_CONFIGS,
@@ -212,13 +211,13 @@ static enum err validate_request(struct request_parser *r)
     if (a->after.len && !number_read(a->after, &a->version))
         return REFUSE(r, "after must be a number");
     if (a->force && a->export_root)
-        return REFUSE(r, "force makes no new root, so there is none to export");
+        return REFUSE(r, "force creates no new root, so there is none to export");
     if (a->local && a->verb == MESH_RENEW && (!a->root_key.len || a->ttl_s))
         return REFUSE(r, "local makes this region's issuer: it needs root_key, and takes no ttl_s");
     if (a->verb == MESH_ADMIT)
         return plan_role(r);
     if (a->ttl_s && a->ttl_s < AUTHORITY_TTL_MIN_S)
-        return REFUSE(r, "a certificate lasts at least %d s", AUTHORITY_TTL_MIN_S);
+        return REFUSE(r, "a certificate's lifetime must be at least %d s", AUTHORITY_TTL_MIN_S);
     if (a->verb == MESH_REVOKE)
         return read_serial(r);
     return a->verb == MESH_CERTIFICATE ? read_proof(r) : ERR_OK;

@@ -208,25 +208,26 @@ static const struct field {
     { "host", BIT(REGISTER), 0, parse_host,
       "must be an IP address or a host name by which others reach it, without scheme and port" },
     { "port", BIT(REGISTER), BIT(REGISTER), parse_port, "must be a number from 0 to 65535" },
-    { "metadata", BIT(REGISTER), 0, parse_metadata, "must be an object of texts" },
-    { "tags", BIT(REGISTER), 0, parse_tags, "must be an array of texts" },
-    { "zone", BIT(REGISTER), 0, parse_zone, "must be a text" },
+    { "metadata", BIT(REGISTER), 0, parse_metadata, "must be an object of strings" },
+    { "tags", BIT(REGISTER), 0, parse_tags, "must be an array of strings" },
+    { "zone", BIT(REGISTER), 0, parse_zone, "must be a string" },
     { "weights", BIT(REGISTER), 0, parse_weights,
       "must be {\"passing\": 1, \"warning\": 1}, numbers up to 65535; passing is at least 1" },
     { "ns", BIT(REGISTER), 0, parse_ns, "must be a name of 1 to 256 bytes" },
-    { "id", BIT(REGISTER), 0, parse_id, "must be a text of 1 to 1024 bytes" },
+    { "id", BIT(REGISTER), 0, parse_id, "must be a string of 1 to 1024 bytes" },
     { "ttl_s", BIT(REGISTER), 0, parse_ttl,
-      "must be a number from 1 to 86400: seconds that it may be silent; 0: it has no heartbeat" },
+      "must be a number from 1 to 86400, the seconds allowed between heartbeats, or 0 for no "
+      "heartbeats" },
     { "checks", BIT(REGISTER), 0, parse_checks,
       "must be an array of up to 31 checks such as {\"http\": \"http://10.0.0.5:8080/health\"}" },
-    { "client", BIT(REGISTER), 0, parse_client, "must be a text" },
-    { "instance", BIT(REGISTER), 0, parse_instance, "must be a text" },
+    { "client", BIT(REGISTER), 0, parse_client, "must be a string" },
+    { "instance", BIT(REGISTER), 0, parse_instance, "must be a string" },
     { "instance_id", INSTANCE_VERBS, INSTANCE_VERBS, parse_instance_id,
       "must be the ID that the registration returned, such as default/web/10.0.0.5/web-1" },
     { "status", BIT(HEARTBEAT), 0, parse_status, "must be passing, warning or critical" },
-    { "output", BIT(HEARTBEAT), 0, parse_message, "must be a text" },
+    { "output", BIT(HEARTBEAT), 0, parse_message, "must be a string" },
     { "on", BIT(MAINTAIN), 0, parse_on, "must be true or false" },
-    { "reason", BIT(MAINTAIN), 0, parse_message, "must be a text" },
+    { "reason", BIT(MAINTAIN), 0, parse_message, "must be a string" },
 };
 enum { MEMBERS = sizeof(members) / sizeof(members[0]) };
 
@@ -238,7 +239,7 @@ static enum err field_error(struct request_parser *r, const char *name, const ch
 static const char *unknown_field_message(struct request_parser *r)
 {
     struct buf b;
-    const char *before = "unknown member; known are ";
+    const char *before = "unknown field; the valid ones are ";
     buf_open(&b, r->arena->alloc);
     for (size_t i = 0; i < MEMBERS; i++)
         if (members[i].allowed >> r->ask->verb & 1) {
@@ -285,7 +286,7 @@ static enum err read_body(const struct http_request *http, struct arena *arena, 
     struct request_parser r = { .arena = arena, .call = c, .detail = detail };
     struct jdoc *body;
     new_request(&r, verb);
-    *detail = "this route takes no query: what it wants stands in the body";
+    *detail = "this route accepts no query parameters; send the fields in the body";
     if (http->query.len)
         return ERR_BAD_REQUEST;
     if (!http_body_is_json(http))
@@ -369,7 +370,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
             return ERR_BAD_REQUEST;
         a->tags[a->n_tags++] = value;
     } else if (span_is(name, "health") && a->verb == SERVICE_INSTANCES) {
-        *r->detail = "health must be any: also instances that cannot be called";
+        *r->detail = "health must be any, which includes unhealthy instances";
         a->any = span_is(value, "any");
         return a->any ? ERR_OK : ERR_BAD_REQUEST;
     } else if (span_is(name, "counts") && a->verb == SERVICE_NAMES) {
@@ -378,13 +379,14 @@ static enum err parse_query_param(void *context, struct span name, struct span v
     } else if (span_is(name, "service") && a->verb == SERVICE_TARGETS) {
         a->name = value;
     } else {
-        *r->detail = a->verb == SERVICE_INSTANCES
-                         ? "unknown query parameter; known are: ns tag health consistency region"
-                     : a->verb == SERVICE_NAMES
-                         ? "unknown query parameter; known are: ns tag counts consistency region"
-                     : a->verb == SERVICE_TARGETS
-                         ? "unknown query parameter; known are: ns tag service consistency region"
-                         : "unknown query parameter; known are: ns tag consistency region";
+        *r->detail =
+            a->verb == SERVICE_INSTANCES
+                ? "unknown query parameter; the valid ones are: ns tag health consistency region"
+            : a->verb == SERVICE_NAMES
+                ? "unknown query parameter; the valid ones are: ns tag counts consistency region"
+            : a->verb == SERVICE_TARGETS
+                ? "unknown query parameter; the valid ones are: ns tag service consistency region"
+                : "unknown query parameter; the valid ones are: ns tag consistency region";
         return ERR_BAD_REQUEST;
     }
     return ERR_OK;
@@ -400,7 +402,7 @@ static enum err read_query(const struct http_request *http, struct arena *arena,
     if (e == ERR_OK && verb != SERVICE_NAMES && verb != SERVICE_TARGETS) {
         e = rest_decode_path_param(c, arena, &a->name, detail);
         if (e == ERR_OK && !a->name.len) {
-            *detail = "a service is wanted: /v1/services/NAME";
+            *detail = "the service name is missing: /v1/services/NAME";
             e = ERR_BAD_REQUEST;
         }
     }
