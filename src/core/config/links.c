@@ -1,10 +1,12 @@
 /* An index of references, from the target to the keys that refer to it. It is updated with every
  * change, so that finding the referrers of a key needs no search through the store. It also
  * holds what environments and guards name, so that a write need not read all of them. */
+#include "core/config/links.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
 #include "base/map.h"
+#include "base/text.h"
 #include "base/tree.h"
 #include "base/vec.h"
 #include "core/config/explain.h"
@@ -52,6 +54,7 @@ struct links {
     struct tree targets, sources;
     size_t n;           /* links that are references */
     size_t n_qualified; /* references that name an environment */
+    size_t n_targets;
 };
 
 static struct target *target_of(const struct tree_node *node)
@@ -116,6 +119,7 @@ static void target_drop(struct links *l, struct outbound link)
     if (t->from.n)
         return;
     CHECK(tree_remove(&l->targets, &t->name) == &t->node);
+    l->n_targets--;
     VEC_CLOSE(&t->from, l->alloc);
     mem_free(l->alloc, t, sizeof(*t) + t->name.len);
 }
@@ -153,6 +157,7 @@ static struct target *target_at(struct links *l, struct span name)
     memcpy(t + 1, name.data, name.len);
     t->name = span_of(t + 1, name.len);
     tree_insert(&l->targets, &t->name, &t->node);
+    l->n_targets++;
     return t;
 }
 
@@ -424,6 +429,29 @@ void links_for_each_guarded_environment(const struct links *l,
         if (!span_starts(name, GUARDED_ENVIRONMENT) ||
             !visit(context, span_from(name, GUARDED_ENVIRONMENT.len)))
             return;
+    }
+}
+
+size_t links_count_targets(const struct links *l)
+{
+    return l->n_targets;
+}
+
+void links_for_each_target(const struct links *l,
+                           void (*visit)(void *context, const struct link_target *target),
+                           void *context)
+{
+    struct tree_path path;
+    tree_path_open(&l->targets, &path);
+    for (struct tree_node *node; (node = tree_path_next(&path)) != NULL;) {
+        uint8_t letter = target_of(node)->name.data[0]; /* see link_name */
+        if (letter != 'c' && letter != 'C' && letter != 's')
+            continue;
+        struct link_target t = { .kind = letter == 's' ? LINK_SECRET : LINK_CONFIG,
+                                 .exactly = letter == 'C',
+                                 .name = span_from(target_of(node)->name, 1) };
+        t.place = span_cut(&t.name, '/');
+        visit(context, &t);
     }
 }
 

@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/impact.h"
+#include "core/config/reference_filter.h"
 #include "core/config/share.h"
 #include "core/flagset/flagset.h"
 
@@ -903,18 +904,21 @@ static bool reads_directly(const struct rollout_change *c, const struct rollout_
  * cost of the search is added to *work, which is shared by all configs of one environment. Once
  * *work exceeds its limit, this always returns true, which is the safe answer. */
 static bool refers_to_plan(const struct rollout_plan *p, const struct kv_version *v,
-                           struct span environment, const struct kv *kv, struct arena *arena,
-                           size_t *work)
+                           const struct rollout_reader *reader, const struct kv *kv,
+                           struct arena *arena, size_t *work)
 {
     enum { WORK_BYTES_MAX = 64 << 20 };
     static const struct config_callbacks anybody;
     struct read_set seen = { .arena = arena };
     struct resolve_context r = { .world = &anybody, .kv = kv, .arena = arena, .seen = &seen };
     struct span value;
-    bool does =
-        resolve(&r, kv_key(v), environment, kv_value(v), v->type, &value) == ERR_REFERENCE_LIMIT;
+    bool does = resolve(&r, kv_key(v), reader->levels[0], kv_value(v), v->type, &value) ==
+                ERR_REFERENCE_LIMIT;
+    reader->filter->references += r.n;
     *work += resolve_reset_limits(&r);
     does = does || seen.over || *work > WORK_BYTES_MAX;
+    if (does || reference_filter_should_build(reader->filter))
+        reference_filter_build(reader->filter);
     for (size_t i = 0; i < seen.n && !does; i++)
         does = rollout_plan_find_change(p, seen.items[i].key) != NULL;
     return does;
@@ -935,11 +939,15 @@ static bool environment_refers_to_plan(const struct rollout_plan *p,
     /* If there are too many configs to search, true is the safe answer. */
     bool does = found.more && !reader->exact && !reader->flags;
     arena_open(&scratch, arena->alloc);
-    for (size_t i = 0; i < found.n && !does; i++) {
+    bool filtered = reader->filter->built;
+    if (!reference_filter_passes_environments(reader->filter, reader->levels, reader->n_levels))
+        found.n = 0;
+    for (size_t i = 0; i < found.n && !does && filtered == reader->filter->built; i++) {
         struct rollout_change own = { .key = kv_key(found.items[i]) };
         does = resolve_has_references(kv_value(found.items[i])) &&
+               reference_filter_passes_config(reader->filter, own.key) &&
                reads_directly(&own, reader, kv, &scratch) &&
-               refers_to_plan(p, found.items[i], reader->levels[0], kv, &scratch, &work);
+               refers_to_plan(p, found.items[i], reader, kv, &scratch, &work);
         arena_reset(&scratch);
     }
     arena_close(&scratch);
@@ -952,7 +960,13 @@ bool rollout_affects_client(const struct rollout_plan *p, const struct rollout_r
     bool does = false;
     for (size_t i = 0; i < p->n_changes && !does; i++)
         does = reads_directly(&p->changes[i], reader, kv, arena);
-    for (size_t i = 0; i < reader->n_levels && reader->resolves && !does; i++)
+    for (size_t i = 0; i < reader->n_levels && reader->resolves && !does; i++) {
+        bool filtered = reader->filter->built;
         does = environment_refers_to_plan(p, reader, i, kv, arena);
+        /* The search stops when it builds the filter. It then starts again, so that all readers
+         * reach its limits in the same way, in whatever order they are examined. */
+        if (filtered != reader->filter->built)
+            does = environment_refers_to_plan(p, reader, i, kv, arena);
+    }
     return does;
 }

@@ -87,6 +87,8 @@ struct rollout_reader {
     struct span text;
     bool exact, flags;
     bool resolves; /* true if the client also reads the targets of references */
+    /* Shared by all readers of one search. The configs of the plan must have been added to it. */
+    struct reference_filter *filter;
 };
 /* True if the plan changes anything that the reader receives. */
 bool rollout_affects_client(const struct rollout_plan *p, const struct rollout_reader *reader,

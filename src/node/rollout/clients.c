@@ -3,6 +3,7 @@
  * shows whether the client had the new values. */
 #include "node/registry/registry.h"
 #include "base/hash.h"
+#include "core/config/reference_filter.h"
 #include "core/delivery/delivery.h"
 #include "core/rollout/client_error.h"
 #include "node/rollout/rollout_int.h"
@@ -18,6 +19,7 @@ struct client_scan {
     /* Two caches. `states` maps a revision to the rollout's state. `scopes` maps a subscription's
      * keys and user to whether the rollout affects the subscription. */
     struct map states, scopes;
+    struct reference_filter filter;
     struct buf *out;
     int64_t now_ms;
     bool tracks; /* the cluster version supports tracking individual client processes */
@@ -97,7 +99,8 @@ static bool is_affected(struct client_scan *x, const struct delivery_row *row)
                                          .text = s->text,
                                          .exact = s->kind == DELIVERY_KEY,
                                          .flags = s->kind == DELIVERY_FLAGS,
-                                         .resolves = row->resolves };
+                                         .resolves = row->resolves,
+                                         .filter = &x->filter };
         struct arena scratch;
         arena_open(&scratch, &x->node->alloc);
         const struct rollout_plan *p = readable_plan(x, row, &scratch);
@@ -337,6 +340,16 @@ static void visit(void *context, const struct delivery_row *row)
     }
 }
 
+static void open_filter(struct client_scan *x, size_t n_changes)
+{
+    struct config_callbacks callbacks = { .links = NULL };
+    config_fill_validation_context(x->node, &callbacks);
+    reference_filter_open(&x->filter, callbacks.links, x->kv, &x->node->alloc);
+    for (size_t i = 0; i < n_changes; i++)
+        if (!x->plan.changes[i].flag)
+            reference_filter_add_config(&x->filter, x->plan.changes[i].key);
+}
+
 void rollout_encode_page_of_affected_clients(struct node *n, int64_t rollout_id, struct span plan,
                                              struct buf *cursor, struct buf *out)
 {
@@ -357,6 +370,7 @@ void rollout_encode_page_of_affected_clients(struct node *n, int64_t rollout_id,
     x.rollout = rollout_find_active_by_id(set, rollout_id);
     x.state_key = rollout_build_store_key(KEYS_ROLLOUT_STATE, rollout_id, "", &x.arena);
     bool valid = rollout_plan_decode(x.rollout ? x.rollout->text : plan, &x.arena, &x.plan);
+    open_filter(&x, valid ? x.plan.n_changes : 0);
     bool more = valid && !x.polls &&
                 delivery_rows(subscription_get_delivery_table(n), &at, CENSUS_PAGE, visit, &x);
     finish_client(&x);
@@ -372,6 +386,7 @@ void rollout_encode_page_of_affected_clients(struct node *n, int64_t rollout_id,
         buf_sized(cursor, at.client);
         buf_span(cursor, at.instance);
     }
+    reference_filter_close(&x.filter);
     map_close(&x.scopes);
     map_close(&x.states);
     arena_close(&x.arena);

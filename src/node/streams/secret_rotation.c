@@ -4,6 +4,7 @@
 #include "base/format.h"
 #include "api/rest/push/watch.h"
 #include "base/hash.h"
+#include "core/config/reference_filter.h"
 #include "node/streams/resolved.h"
 
 struct notification {
@@ -30,6 +31,7 @@ struct secret_rotation {
     int64_t since;
     bool referenced; /* a config may refer to one of the changed secrets */
     struct map cache;
+    struct reference_filter filter;
     VEC(struct notification) notifications;
 };
 
@@ -56,11 +58,13 @@ static void rotation_open(struct secret_rotation *r, struct node *n)
     r->referenced = rollout_get_active_rollouts(config_get_rollout_index(n))->n > 0;
     arena_open(&r->arena, &n->alloc);
     map_open(&r->cache, &n->alloc);
+    reference_filter_open(&r->filter, r->world.links, n->machine.kv, &n->alloc);
 }
 
 static void rotation_close(struct secret_rotation *r)
 {
     VEC_CLOSE(&r->notifications, &r->node->alloc);
+    reference_filter_close(&r->filter);
     map_close(&r->cache);
     arena_close(&r->arena);
 }
@@ -81,6 +85,17 @@ static struct span cache_key(struct secret_rotation *r, const struct subscriber_
     return buf_all(b);
 }
 
+/* A resuming client can need searches from two revisions, which cannot share a filter. */
+static struct reference_filter *filter_for_revision(struct secret_rotation *r, int64_t since)
+{
+    if (r->filter.built && r->filter.secrets_since != since) {
+        reference_filter_close(&r->filter);
+        reference_filter_open(&r->filter, r->world.links, r->node->machine.kv, &r->node->alloc);
+    }
+    r->filter.secrets_since = since;
+    return &r->filter;
+}
+
 /* Returns the changed secrets that the subscriber `u` uses, by name or through references in its
  * configs. `labels` select its values in active rollouts. The caller must have set `r->user` to the
  * subscriber's user. */
@@ -99,6 +114,7 @@ static const struct secret_changes *search(struct secret_rotation *r,
     u.kv = n->machine.kv;
     u.world = &r->world;
     u.view = &view;
+    u.filter = filter_for_revision(r, u.since);
     u.now_ms = loop_wall_ms(n->loop);
     buf_open(&b, &n->alloc);
     struct span key = cache_key(r, &u, &b);

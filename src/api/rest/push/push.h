@@ -174,6 +174,8 @@ struct subscriber_secret_usage {
     struct span named; /* encoded like push_message.named_secrets */
     int64_t since;     /* report the secrets that changed after this revision; must be above 0 */
     int64_t now_ms;
+    /* Shared by all subscribers of one search. Its field secrets_since must equal `since`. */
+    struct reference_filter *filter;
 };
 struct secret_changes {
     /* The revision of the last write to any of the secrets; 0 if none has changed. */

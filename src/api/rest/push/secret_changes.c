@@ -4,15 +4,19 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "base/map.h"
+#include "core/config/reference_filter.h"
 #include "core/secret/secret.h"
 
 struct search {
     const struct subscriber_secret_usage *user;
     struct arena *arena;
     struct map seen;       /* the store keys of the secrets examined so far, indexed by hash */
+    struct map followed;   /* see reference_filter_mark_followed */
     struct secret *record; /* scratch space */
     struct jsonw w;
     int64_t revision;
+    bool unaffected;    /* The filter has ruled out all of the subscriber's configs. */
+    size_t next_secret; /* The first of the filter's changed secrets that may still be found. */
 };
 
 bool push_split_secret_name(struct span name, struct span *name_space, struct span *path)
@@ -39,14 +43,28 @@ static struct span newest_ciphertext(struct search *x, const struct kv_version *
     return newest->sealed;
 }
 
+static bool was_examined(const struct search *x, struct span key)
+{
+    const struct span *seen = map_get(&x->seen, hash_bytes(key, 0));
+    return seen && span_equal(*seen, key);
+}
+
+/* True if further configs cannot add a changed secret to the result. */
+static bool is_complete(struct search *x)
+{
+    const struct reference_filter *f = x->user->filter;
+    while (x->next_secret < f->secrets.n && was_examined(x, f->secrets.items[x->next_secret]))
+        x->next_secret++;
+    return x->unaffected || (f->built && x->next_secret == f->secrets.n);
+}
+
 static void examine_secret(void *context, struct span name_space, struct span path)
 {
     struct search *x = context;
     const struct subscriber_secret_usage *u = x->user;
     struct span *key = ARENA_NEW(x->arena, struct span);
     *key = secret_store_key(name_space, path, x->arena);
-    const struct span *seen = map_get(&x->seen, hash_bytes(*key, 0));
-    if (seen && span_equal(*seen, *key))
+    if (was_examined(x, *key))
         return;
     map_set(&x->seen, hash_bytes(*key, 0), key);
     const struct kv_version *now = kv_get(u->kv, *key, 0);
@@ -89,6 +107,9 @@ static void examine_config(struct search *x, size_t level, const struct kv_versi
     const struct subscriber_secret_usage *u = x->user;
     struct span key = rollout_get_served_version_info(u->view, v).key, environment, name, value;
     struct arena scratch;
+    if (!reference_filter_passes_config(u->filter, key) ||
+        !reference_filter_has_unfollowed(u->filter, &x->followed, v, x->arena))
+        return;
     arena_open(&scratch, x->arena->alloc);
     struct resolve_context r = { .world = u->world,
                                  .kv = u->kv,
@@ -97,9 +118,17 @@ static void examine_config(struct search *x, size_t level, const struct kv_versi
                                  .on_secret = examine_secret,
                                  .on_secret_context = x };
     config_split_key(key, &environment, &name);
-    if (!is_overridden(u, level, name, &scratch))
+    if (!is_overridden(u, level, name, &scratch)) {
         r.err = resolve(&r, key, u->levels[0], kv_value(v), v->type, &value);
+        reference_filter_mark_followed(u->filter, &x->followed, v, r.err, x->arena);
+    }
     arena_close(&scratch);
+    u->filter->references += r.n;
+    if (reference_filter_should_build(u->filter)) {
+        reference_filter_add_rollouts(u->filter, u->view);
+        reference_filter_build(u->filter);
+        x->unaffected = !reference_filter_passes_environments(u->filter, u->levels, u->n_levels);
+    }
 }
 
 static void examine_environment(struct search *x, size_t level)
@@ -112,7 +141,7 @@ static void examine_environment(struct search *x, size_t level)
     if (kv_range(u->kv, &range, x->arena, &found) != ERR_OK)
         return;
     rollout_apply_client_view_to_range_result(u->view, &range, x->arena, &found);
-    for (size_t i = 0; i < found.n; i++)
+    for (size_t i = 0; i < found.n && !is_complete(x); i++)
         if (resolve_has_references(kv_value(found.items[i])))
             examine_config(x, level, found.items[i]);
 }
@@ -127,15 +156,19 @@ struct secret_changes push_find_rotated_secrets(const struct subscriber_secret_u
     buf_open(&json, arena->alloc);
     struct search x = { .user = usage, .arena = &scratch };
     x.record = arena_alloc(&scratch, sizeof(*x.record));
+    map_open(&x.followed, arena->alloc);
     map_open(&x.seen, arena->alloc);
     jsonw_open(&x.w, &json);
     jsonw_array(&x.w);
     while (rest.len && span_sized(&rest, rest.len, &name))
         if (push_split_secret_name(name, &name_space, &path))
             examine_secret(&x, name_space, path);
-    for (size_t level = 0; level < usage->n_levels; level++)
+    x.unaffected =
+        !reference_filter_passes_environments(usage->filter, usage->levels, usage->n_levels);
+    for (size_t level = 0; level < usage->n_levels && !is_complete(&x); level++)
         examine_environment(&x, level);
     jsonw_array_end(&x.w);
+    map_close(&x.followed);
     map_close(&x.seen);
     arena_close(&scratch);
     return (struct secret_changes){ x.revision, arena_take(arena, &json) };

@@ -1,0 +1,59 @@
+/* reference_filter: rules out the configs that cannot depend on some changed configs or secrets,
+ * so that a search for affected subscribers does not resolve every config of every subscriber.
+ *
+ * The filter follows the reference index backwards, by name and regardless of environments. It has
+ * false positives but no false negatives, so the caller must still resolve the configs that pass.
+ * Until it is built, everything passes. The store must not change while a filter is open. */
+#pragma once
+#include "base/map.h"
+#include "base/vec.h"
+#include "core/config/config.h"
+
+struct reference_filter {
+    const struct links *links;
+    const struct kv *kv;
+    /* Set by the caller: secrets that were written after this revision count as changed. If it is
+     * 0, secrets are ignored. */
+    int64_t secrets_since;
+    size_t references; /* The caller adds the number of references that it has resolved. */
+    bool built;
+    VEC(struct span) secrets; /* The store keys of the changed secrets that configs refer to. */
+
+    struct arena arena;
+    struct map names; /* struct filter_name, by the hash of a config's name */
+    VEC(struct filter_name *) queue;
+    /* The store keys of the configs that are changed, refer to a changed secret, or may depend on a
+     * change through a reference that specifies an environment. Every chain of references to a
+     * change includes one of them that the reader's own environment has or inherits. */
+    VEC(struct span) origins;
+};
+
+void reference_filter_open(struct reference_filter *f, const struct links *links,
+                           const struct kv *kv, struct alloc *alloc);
+void reference_filter_close(struct reference_filter *f);
+
+/* True if the filter is not built, and the search has already cost more than building it would. */
+bool reference_filter_should_build(const struct reference_filter *f);
+/* Marks a config as changed, whether or not it exists. The store key must outlive the filter. */
+void reference_filter_add_config(struct reference_filter *f, struct span key);
+/* Accounts for the new values of these rollouts, which the reference index does not cover. */
+void reference_filter_add_rollouts(struct reference_filter *f, const struct rollout_view *view);
+/* Builds the filter, unless it is built already. Nothing can be added afterwards. */
+void reference_filter_build(struct reference_filter *f);
+
+/* False if the config with this store key cannot depend on a change. */
+bool reference_filter_passes_config(const struct reference_filter *f, struct span key);
+/* False if no config of these environments can depend on a change when it is read in levels[0]. */
+bool reference_filter_passes_environments(const struct reference_filter *f,
+                                          const struct span *levels, size_t n_levels);
+
+/* The next two functions let one reader's search skip the references that it has already followed.
+ * `followed` holds their texts, and belongs to that search. */
+
+/* False if resolving the config cannot reach a changed secret that the search has not reached. */
+bool reference_filter_has_unfollowed(const struct reference_filter *f, struct map *followed,
+                                     const struct kv_version *config, struct arena *arena);
+/* Records that resolve() has returned `result` for the config. `arena` must outlive `followed`. */
+void reference_filter_mark_followed(const struct reference_filter *f, struct map *followed,
+                                    const struct kv_version *config, enum err result,
+                                    struct arena *arena);
