@@ -9,6 +9,7 @@
 #include "core/config/batch_verify.h"
 #include "base/format.h"
 #include "core/config/impact.h"
+#include "core/config/links.h"
 
 /* CALL_WORK is the work budget of one call, in the same units as IMPACT_WORK_MAX. Each config costs
  * at least ITEM_COST, so one call examines at most 128 configs. */
@@ -60,7 +61,8 @@ static enum err read_config(struct reading *r)
 {
     struct verifier *v = r->v;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t levels = environment_load_ancestry(v->kv, r->environment, r->revision, v->arena, chain);
+    size_t levels = environment_ancestry_with_index(links_of(v->impact.world), v->kv, NULL,
+                                                    r->environment, r->revision, v->arena, chain);
     const struct kv_version *stored = NULL;
     for (size_t i = 0; i < levels && !stored; i++) {
         r->source = config_build_store_key(v->arena, chain[i], r->name);
@@ -71,6 +73,7 @@ static enum err read_config(struct reading *r)
     if (!stored)
         return ERR_NOT_FOUND;
     struct config_callbacks anybody = { .provides = v->impact.world->provides,
+                                        .links = v->impact.world->links,
                                         .context = v->impact.world->context };
     struct resolve_context c = { .world = &anybody,
                                  .kv = v->kv,
@@ -203,7 +206,8 @@ static bool scope_overlaps(const struct verifier *v, struct span prefix)
  * batch cannot affect the environment. */
 static size_t load_affected_chain(struct verifier *v, struct span environment, struct span *chain)
 {
-    size_t levels = environment_load_ancestry(v->kv, environment, 0, v->arena, chain);
+    size_t levels = environment_ancestry_with_index(links_of(v->impact.world), v->kv, NULL,
+                                                    environment, 0, v->arena, chain);
     bool affected = links_may_cross_environments(v->impact.world->links);
     for (size_t i = 0; i < levels && !affected; i++)
         affected = scope_overlaps(v, config_build_store_key(v->arena, chain[i], SPAN_NONE));

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/check_int.h"
+#include "core/config/links.h"
 #include "core/config/prerequisites.h"
 #include "core/config/rollout.h"
 #include "core/flagset/flagset.h"
@@ -77,8 +78,8 @@ static bool check_cycles(struct validator *c, const struct config *config)
 {
     struct span by;
     if (!c->cycles)
-        c->cycles =
-            reference_cycle_finder_open(c->kv, c->resolving.txn, &c->kept, c->resolving.seen);
+        c->cycles = reference_cycle_finder_open(links_of(c->world), c->kv, c->resolving.txn,
+                                                &c->kept, c->resolving.seen);
     enum err e = reference_find_cycle(c->cycles, config->environment, config->key, &by);
     if (e == ERR_OK)
         return true;

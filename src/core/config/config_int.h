@@ -145,8 +145,9 @@ bool read_set_build_compares(const struct read_set *s, const struct config_callb
 
 /* Detects reference cycles in the state as it will be after the transaction. */
 struct cycles;
-struct cycles *reference_cycle_finder_open(const struct kv *kv, const struct kv_txn *txn,
-                                           struct arena *arena, struct read_set *seen);
+struct cycles *reference_cycle_finder_open(const struct links *links, const struct kv *kv,
+                                           const struct kv_txn *txn, struct arena *arena,
+                                           struct read_set *seen);
 /* Checks whether a written config refers back to itself, in its environment or in one that inherits
  * from it, and stores the environment that has the cycle. Returns ERR_CYCLE, or ERR_REFERENCE_LIMIT
  * if there are too many references to follow. */

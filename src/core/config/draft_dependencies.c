@@ -16,6 +16,7 @@
 #include "base/hash.h"
 #include "base/siphash.h"
 #include "core/config/impact.h"
+#include "core/config/links.h"
 #include "core/flagset/flagset.h"
 
 /* A config, flag or shared rule that a guarded value depends on, as seen from one environment. */
@@ -176,8 +177,8 @@ static void look_up(struct closure *c, struct dependency *d)
     const struct kv_txn *txn = c->side == IMPACT_AFTER ? m->txn : NULL;
     const struct impact_environment *reader = d->reader->environment;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t levels =
-        environment_ancestry_after_txn(m->kv, txn, d->environment, 0, c->scratch, chain);
+    size_t levels = environment_ancestry_with_index(links_of(m->world), m->kv, txn, d->environment,
+                                                    0, c->scratch, chain);
     impact_analysis_consume_cpu_budget(m, levels * IMPACT_LOOKUP_COST);
     for (size_t i = 0; i < levels && !d->source.len; i++) {
         struct span key =
@@ -644,8 +645,8 @@ static bool write_changes(const struct staged_search *s, const struct kv_txn *st
      * are checked, because a guarded rollout cannot add a prerequisite flag. */
     if (d->kind != LINK_CONFIG)
         return d->kind == LINK_RULE && map_get(&s->rules, rule_hash(d->environment, d->name));
-    size_t levels =
-        environment_ancestry_after_txn(m->kv, m->txn, d->environment, 0, scratch, chain);
+    size_t levels = environment_ancestry_with_index(links_of(m->world), m->kv, m->txn,
+                                                    d->environment, 0, scratch, chain);
     for (size_t i = 0; i < levels; i++) {
         struct span key = config_build_store_key(scratch, chain[i], d->name);
         struct typed_value value;

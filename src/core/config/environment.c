@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
+#include "core/config/links.h"
 
 enum {
     CHILDREN_LISTED_MAX = 20,
@@ -77,6 +78,12 @@ static bool parse_canonical_record(struct span record, struct span *parent)
            environment_name_is_valid(*parent);
 }
 
+bool environment_record_needs_parser(struct span record)
+{
+    struct span parent;
+    return record.len <= RECORD_BYTES_MAX && !parse_canonical_record(record, &parent);
+}
+
 /* Returns the parent that an environment's record names. A record can be malformed, because clients
  * can write its key through other APIs. Such a record counts as having no parent. */
 struct span environment_parse_parent(struct span record, struct arena *arena)
@@ -96,14 +103,15 @@ struct span environment_parse_parent(struct span record, struct arena *arena)
     return out;
 }
 
-static struct span parent_after(const struct kv *kv, const struct kv_txn *txn, struct span name,
-                                int64_t revision, struct arena *arena)
+static struct span parent_after(const struct links *l, const struct kv *kv,
+                                const struct kv_txn *txn, struct span name, int64_t revision,
+                                struct arena *arena)
 {
     struct typed_value record;
     bool fresh;
-    return config_lookup_after_txn(kv, txn, NULL, environment_record_key(arena, name), revision,
-                                   &fresh, &record)
-               ? environment_parse_parent(record.value, arena)
+    struct span key = environment_record_key(arena, name);
+    return config_lookup_after_txn(kv, txn, NULL, key, revision, &fresh, &record)
+               ? links_parse_parent(l, key, record.value, arena)
                : SPAN_NONE;
 }
 
@@ -117,10 +125,17 @@ size_t environment_ancestry_after_txn(const struct kv *kv, const struct kv_txn *
                                       struct span name, int64_t revision, struct arena *arena,
                                       struct span *out)
 {
+    return environment_ancestry_with_index(NULL, kv, txn, name, revision, arena, out);
+}
+
+size_t environment_ancestry_with_index(const struct links *l, const struct kv *kv,
+                                       const struct kv_txn *txn, struct span name, int64_t revision,
+                                       struct arena *arena, struct span *out)
+{
     size_t n = 1;
     out[0] = name;
     while (n < ENVIRONMENT_LEVELS_MAX) {
-        struct span parent = parent_after(kv, txn, out[n - 1], revision, arena);
+        struct span parent = parent_after(l, kv, txn, out[n - 1], revision, arena);
         bool known = !parent.len;
         for (size_t i = 0; i < n; i++)
             known = known || span_equal(out[i], parent);
@@ -253,7 +268,7 @@ enum err environment_check_count_and_inheritance(const struct links *references,
         bool concerned = false;
         for (size_t level = 0; at.len && level < ENVIRONMENT_LEVELS_MAX; level++) {
             concerned = concerned || span_equal(at, name);
-            at = parent_after(kv, txn, at, 0, arena);
+            at = parent_after(references, kv, txn, at, 0, arena);
         }
         if (at.len && concerned)
             return ERR_CYCLE;
@@ -275,7 +290,7 @@ enum err environment_check_deletion_leaves_no_orphans(const struct config_callba
     struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
     buf_open(&b, arena->alloc);
     for (size_t i = 0; i < n; i++) {
-        if (!span_equal(parent_after(kv, txn, names[i], 0, arena), name))
+        if (!span_equal(parent_after(callbacks->links, kv, txn, names[i], 0, arena), name))
             continue;
         children++;
         if (listed < CHILDREN_LISTED_MAX &&

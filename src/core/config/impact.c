@@ -1,6 +1,7 @@
 /* Computes the values that a transaction changes. It starts from the written keys in every
  * environment that inherits them, and follows each changed value to its dependents. */
 #include "core/config/impact.h"
+#include "core/config/links.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
@@ -49,7 +50,7 @@ static struct impact_environment *environment_of(struct impact *m, struct span n
         if (side == IMPACT_AFTER && !written)
             e->parent[side] = e->parent[IMPACT_BEFORE];
         else if (there)
-            e->parent[side] = environment_parse_parent(record.value, m->arena);
+            e->parent[side] = links_parse_parent(links_of(m->world), key, record.value, m->arena);
     }
     return e;
 }
@@ -152,6 +153,7 @@ bool impact_resolve_config_without_acl_check(struct impact *m, enum impact_side 
                                              struct typed_value *value, struct arena *arena)
 {
     struct config_callbacks anybody = { .provides = m->world->provides,
+                                        .links = m->world->links,
                                         .context = m->world->context };
     struct resolve_context r = {
         .world = &anybody, .kv = m->kv, .arena = arena, .txn = txn_of(m, side), .seen = m->seen

@@ -85,6 +85,7 @@ bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side 
 {
     struct span chain[] = { reader->name, BASE };
     struct config_callbacks anybody = { .provides = m->world->provides,
+                                        .links = m->world->links,
                                         .context = m->world->context };
     struct resolve_context r = { .world = &anybody,
                                  .kv = m->kv,

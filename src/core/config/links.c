@@ -46,6 +46,7 @@ struct source {
     struct tree_node node;
     struct span key; /* stored right after this struct */
     VEC(struct outbound) to;
+    struct buf *record; /* A copy of an environment record that is slow to parse, or NULL. */
 };
 
 struct links {
@@ -55,6 +56,7 @@ struct links {
     size_t n;           /* links that are references */
     size_t n_qualified; /* references that name an environment */
     size_t n_targets;
+    size_t n_records; /* sources that have a `record` */
 };
 
 static struct target *target_of(const struct tree_node *node)
@@ -132,6 +134,11 @@ static void source_drop(struct links *l, struct span key)
     struct source *s = source_of(node);
     for (size_t i = 0; i < s->to.n; i++)
         target_drop(l, s->to.items[i]);
+    if (s->record) {
+        l->n_records--;
+        buf_close(s->record);
+        mem_free(l->alloc, s->record, sizeof(*s->record));
+    }
     VEC_CLOSE(&s->to, l->alloc);
     mem_free(l->alloc, s, sizeof(*s) + s->key.len);
 }
@@ -302,6 +309,13 @@ static void index_environment(struct links *l, struct span key, struct span reco
     struct span parent = environment_parse_parent(record, &l->arena);
     if (parent.len)
         link_to(l, source_at(l, key), ARENA_JOIN(&l->arena, PARENT_ENVIRONMENT, parent));
+    if (environment_record_needs_parser(record)) {
+        struct source *s = source_at(l, key);
+        s->record = mem_alloc(l->alloc, sizeof(*s->record));
+        buf_open(s->record, l->alloc);
+        buf_span(s->record, record);
+        l->n_records++;
+    }
 }
 
 static void index_key(struct links *l, struct span key, const struct kv_version *now)
@@ -411,6 +425,18 @@ bool links_guard_may_refuse_raw(const struct links *l)
 bool links_may_have_children(const struct links *l, struct span environment, struct arena *arena)
 {
     return may_have_target(l, ARENA_JOIN(arena, PARENT_ENVIRONMENT, environment));
+}
+
+struct span links_parse_parent(const struct links *l, struct span key, struct span record,
+                               struct arena *arena)
+{
+    const struct tree_node *node = l && l->n_records ? tree_find(&l->sources, &key) : NULL;
+    const struct source *s = node ? source_of(node) : NULL;
+    if (!s || !s->record || !span_equal(buf_all(s->record), record))
+        return environment_parse_parent(record, arena);
+    if (!s->to.n)
+        return SPAN_NONE;
+    return arena_copy(arena, span_from(s->to.items[0].target->name, PARENT_ENVIRONMENT.len));
 }
 
 bool links_may_cross_environments(const struct links *l)

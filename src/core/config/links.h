@@ -16,3 +16,20 @@ void links_for_each_target(const struct links *l,
                            void *context);
 /* Returns the number of index entries that links_for_each_target examines. */
 size_t links_count_targets(const struct links *l);
+
+/* Like environment_parse_parent, but does not parse a record that the index has already parsed for
+ * this store key. The index may be NULL or outdated. */
+struct span links_parse_parent(const struct links *l, struct span key, struct span record,
+                               struct arena *arena);
+/* Like environment_ancestry_after_txn, but uses links_parse_parent. Use it in loops. */
+size_t environment_ancestry_with_index(const struct links *l, const struct kv *kv,
+                                       const struct kv_txn *txn, struct span name, int64_t revision,
+                                       struct arena *arena, struct span *out);
+/* True if environment_parse_parent needs the JSON parser, as it can after a raw write. */
+bool environment_record_needs_parser(struct span record);
+
+/* Returns the index, or NULL if there is none or `callbacks` is NULL. */
+static inline const struct links *links_of(const struct config_callbacks *callbacks)
+{
+    return callbacks ? callbacks->links : NULL;
+}

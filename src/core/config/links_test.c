@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "base/test.h"
 #include "core/config/impact.h"
+#include "core/config/links.h"
 
 struct fixture {
     struct alloc heap;
@@ -162,5 +163,40 @@ TEST(links_give_environment_checks_the_result_of_a_full_scan)
                environment_build_delete_txn(&indexed, f.kv, name, false, &f.arena, &txn, &why));
     }
     EXPECT(refused > 0 && refused < 100);
+    fixture_close(&f);
+}
+
+static struct alloc json_heap;
+static size_t json_allocations;
+
+static void *count_allocation(struct alloc *self, void *ptr, size_t size_old, size_t size_new)
+{
+    (void)self;
+    json_allocations++;
+    return json_heap.resize(&json_heap, ptr, size_old, size_new);
+}
+
+TEST(links_parse_a_raw_environment_record_once)
+{
+    static struct alloc json = { .resize = count_allocation };
+    struct fixture f;
+    struct span value, chain[ENVIRONMENT_LEVELS_MAX];
+    fixture_open(&f);
+    alloc_heap(&json_heap);
+    jsonr_use(&json);
+    store(&f, KEYS_ENV, "a", "{\"parent\":\"c\",\"note\":1}");
+    int64_t earlier = kv_revision(f.kv);
+    store(&f, KEYS_ENV, "a", "{\"parent\":\"b\",\"note\":1}");
+    store(&f, KEYS_ENV, "b", "{\"note\":1}");
+    store(&f, KEYS_CONFIG, "b/k", "v");
+    struct config_callbacks callbacks = { .links = f.links };
+    struct resolve_context r = { .world = &callbacks, .kv = f.kv, .arena = &f.arena };
+    json_allocations = 0;
+    EXPECT(resolve(&r, SPAN("confman/config/a/r"), SPAN("a"), SPAN("${k}"), KV_STRING, &value) ==
+           ERR_OK);
+    EXPECT(span_is(value, "v") && json_allocations == 0);
+    EXPECT(environment_ancestry_with_index(f.links, f.kv, NULL, SPAN("a"), earlier, &f.arena,
+                                           chain) == 2);
+    EXPECT(span_is(chain[1], "c") && json_allocations > 0);
     fixture_close(&f);
 }

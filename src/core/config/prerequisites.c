@@ -9,6 +9,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/impact.h"
+#include "core/config/links.h"
 #include "core/flag/flag.h"
 #include "core/flagset/flagset.h"
 
@@ -94,8 +95,9 @@ static struct level *level_of(struct prerequisite_checker *c, struct span name)
     struct span flags = flagset_key(c->arena, name, SPAN_NONE);
     *l = (struct level){ .name = arena_copy(c->arena, name), .next = c->levels };
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
-        l->n_chain[side] = environment_ancestry_after_txn(
-            c->kv, side == IMPACT_AFTER ? c->txn : NULL, l->name, 0, c->arena, l->chain[side]);
+        l->n_chain[side] = environment_ancestry_with_index(links_of(c->world), c->kv,
+                                                           side == IMPACT_AFTER ? c->txn : NULL,
+                                                           l->name, 0, c->arena, l->chain[side]);
     l->flags_readable = may_read(c, flags, kv_prefix_end(flags, c->arena));
     /* A caller who can list all flags can also read the shared rules, because the list of flags
      * includes them. */

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "core/config/config_int.h"
+#include "core/config/links.h"
 #include "core/config/memo.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -200,6 +201,7 @@ struct chain {
 };
 
 struct cycles {
+    const struct links *links; /* may be NULL */
     const struct kv *kv;
     const struct kv_txn *txn;
     struct arena *arena;
@@ -214,11 +216,12 @@ struct cycles {
     bool back;
 };
 
-struct cycles *reference_cycle_finder_open(const struct kv *kv, const struct kv_txn *txn,
-                                           struct arena *arena, struct read_set *seen)
+struct cycles *reference_cycle_finder_open(const struct links *links, const struct kv *kv,
+                                           const struct kv_txn *txn, struct arena *arena,
+                                           struct read_set *seen)
 {
     struct cycles *r = ARENA_NEW(arena, struct cycles);
-    *r = (struct cycles){ .kv = kv, .txn = txn, .arena = arena, .seen = seen };
+    *r = (struct cycles){ .links = links, .kv = kv, .txn = txn, .arena = arena, .seen = seen };
     return r;
 }
 
@@ -231,7 +234,8 @@ static const struct chain *chain_of(struct cycles *r, struct span environment)
         return c;
     c = ARENA_NEW(r->arena, struct chain);
     c->environment = arena_copy(r->arena, environment);
-    c->n = environment_ancestry_after_txn(r->kv, r->txn, c->environment, 0, r->arena, c->levels);
+    c->n = environment_ancestry_with_index(r->links, r->kv, r->txn, c->environment, 0, r->arena,
+                                           c->levels);
     c->next = r->chains;
     return r->chains = c;
 }

@@ -194,7 +194,8 @@ bool reference_filter_passes_environments(const struct reference_filter *f,
         return true;
     arena_open(&scratch, f->arena.alloc);
     /* References are looked up in all ancestors, even if the reader lists only its own configs. */
-    size_t n = environment_load_ancestry(f->kv, levels[0], 0, &scratch, chain);
+    size_t n =
+        environment_ancestry_with_index(f->links, f->kv, NULL, levels[0], 0, &scratch, chain);
     for (size_t i = 0; i < f->origins.n && !passes; i++)
         passes = is_visible(f->kv, f->origins.items[i], chain, n, &scratch) ||
                  is_visible(f->kv, f->origins.items[i], levels, n_levels, &scratch);

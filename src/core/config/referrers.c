@@ -2,6 +2,7 @@
  * dangle if a parent environment still provides the target. */
 #include "base/check.h"
 #include "core/config/config_int.h"
+#include "core/config/links.h"
 #include "core/flag/flag.h"
 
 enum {
@@ -150,7 +151,8 @@ static void check_environment(struct deleted_target *t, struct span environment)
 {
     struct dangling_refs_search *m = t->m;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t n = environment_load_ancestry(m->kv, environment, 0, m->scratch, chain);
+    size_t n = environment_ancestry_with_index(links_of(m->world), m->kv, NULL, environment, 0,
+                                               m->scratch, chain);
     bool concerned = false, before = false, after = false;
     for (size_t i = 0; i < n; i++)
         concerned = concerned || span_equal(chain[i], m->environment);
@@ -159,7 +161,8 @@ static void check_environment(struct deleted_target *t, struct span environment)
     if (!before)
         return;
     /* The write can also give the environment other ancestors. */
-    n = environment_ancestry_after_txn(m->kv, m->txn, environment, 0, m->scratch, chain);
+    n = environment_ancestry_with_index(links_of(m->world), m->kv, m->txn, environment, 0,
+                                        m->scratch, chain);
     for (size_t i = 0; i < n; i++)
         after = after || presence_in(t, chain[i])->after;
     if (after)

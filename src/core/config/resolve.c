@@ -9,6 +9,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "core/config/config_int.h"
+#include "core/config/links.h"
 #include "core/rollout/rollout.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -180,8 +181,8 @@ static bool resolve_config(struct resolve_context *r, const struct frame *at,
     bool given = r->chain && environment.data == r->chain[0].data;
     const struct span *chain = given ? r->chain : parents;
     size_t n = given ? r->levels
-                     : environment_ancestry_after_txn(r->kv, r->txn, environment, r->revision,
-                                                      r->arena, parents);
+                     : environment_ancestry_with_index(links_of(r->world), r->kv, r->txn,
+                                                       environment, r->revision, r->arena, parents);
     bool known =
         environment_ancestry_is_readable_at_revision(r->kv, r->revision, r->arena, chain, n);
     for (size_t i = 0; i < n && !there && known; i++) {

@@ -908,7 +908,7 @@ static bool refers_to_plan(const struct rollout_plan *p, const struct kv_version
                            struct arena *arena, size_t *work)
 {
     enum { WORK_BYTES_MAX = 64 << 20 };
-    static const struct config_callbacks anybody;
+    struct config_callbacks anybody = { .links = reader->filter->links };
     struct read_set seen = { .arena = arena };
     struct resolve_context r = { .world = &anybody, .kv = kv, .arena = arena, .seen = &seen };
     struct span value;

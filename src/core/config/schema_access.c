@@ -30,6 +30,7 @@ bool schema_validation_would_leak_value(struct impact *m, const struct impact_va
 {
     struct search s = { m, false };
     struct config_callbacks anybody = { .provides = m->world->provides,
+                                        .links = m->world->links,
                                         .context = m->world->context };
     if (!v->source[IMPACT_BEFORE].len && !resolve_has_references(v->stored[IMPACT_AFTER].value))
         /* The environment did not have this config before. A newly inherited value is accepted even

@@ -4,6 +4,7 @@
  * once per combination of rollouts. Only rollouts whose keys the config reads are combined, which
  * keeps the number of combinations small. */
 #include "core/config/impact.h"
+#include "core/config/links.h"
 #include "core/flagset/flagset.h"
 
 struct search {
@@ -42,6 +43,7 @@ static enum err read_config(struct search *s, const struct impact_value *v, enum
 {
     struct impact *m = s->write;
     struct config_callbacks anybody = { .provides = m->world->provides,
+                                        .links = m->world->links,
                                         .context = m->world->context };
     struct rollout_view view = { .set = s->rollouts, .kv = m->kv, .in = in };
     struct resolve_context r = { .world = &anybody,
@@ -53,8 +55,8 @@ static enum err read_config(struct search *s, const struct impact_value *v, enum
                                  .on_lookup = on_lookup,
                                  .on_lookup_context = s };
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t levels =
-        environment_ancestry_after_txn(m->kv, r.txn, v->environment->name, 0, r.arena, chain);
+    size_t levels = environment_ancestry_with_index(links_of(m->world), m->kv, r.txn,
+                                                    v->environment->name, 0, r.arena, chain);
     for (size_t i = 0; i < levels; i++) {
         struct span key = config_build_store_key(r.arena, chain[i], v->name);
         const struct kv_version *stored = kv_get(m->kv, key, 0);

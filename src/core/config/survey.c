@@ -2,6 +2,7 @@
  * validated, just as they are when a config is written. */
 #include "base/check.h"
 #include "core/config/impact.h"
+#include "core/config/links.h"
 
 enum {
     SURVEY_VALUES_MAX = 1000,
@@ -94,10 +95,13 @@ static void survey_value(struct surveyor *s, const struct kv_version *v, struct 
 static bool inherits(struct surveyor *s, const struct lineage *e, struct span owner,
                      struct span key)
 {
-    for (size_t i = 1; i < e->levels; i++)
-        if (span_equal(e->chain[i], owner))
-            return environment_inherits_key(s->kv, e->chain[0], owner, key, &s->scratch);
-    return false;
+    size_t level = 1;
+    while (level < e->levels && !span_equal(e->chain[level], owner))
+        level++;
+    bool inherited = level < e->levels;
+    for (size_t i = 0; i < level && inherited; i++)
+        inherited = !kv_get(s->kv, config_build_store_key(&s->scratch, e->chain[i], key), 0);
+    return inherited;
 }
 
 /* Checks one stored config against the new schema. A value with references is checked again for
@@ -166,8 +170,9 @@ static void load_declared(struct surveyor *s)
     s->declared = ARENA_ARRAY(s->arena, struct lineage, found.n + 1);
     s->n_declared = found.n;
     for (size_t i = 0; i < found.n; i++)
-        s->declared[i].levels = environment_load_current_ancestry(
-            s->kv, span_from(kv_key(found.items[i]), all.key.len), s->arena, s->declared[i].chain);
+        s->declared[i].levels = environment_ancestry_with_index(
+            links_of(s->world), s->kv, NULL, span_from(kv_key(found.items[i]), all.key.len), 0,
+            s->arena, s->declared[i].chain);
 }
 
 void schema_validate_existing_configs(const struct config_callbacks *callbacks, const struct kv *kv,

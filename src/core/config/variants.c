@@ -3,6 +3,7 @@
 #include "core/config/variants.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
+#include "core/config/links.h"
 #include "core/flag/flag.h"
 
 enum { PAGE_KEYS = 500 };
@@ -67,8 +68,8 @@ static void scope_load(struct variant_checker *c, struct rule_scope *s, struct s
         return;
     arena_reset(&s->arena);
     s->environment = arena_copy(&s->arena, environment);
-    s->n_levels =
-        environment_ancestry_after_txn(c->kv, s->txn, s->environment, 0, &s->arena, chain);
+    s->n_levels = environment_ancestry_with_index(links_of(c->world), c->kv, s->txn, s->environment,
+                                                  0, &s->arena, chain);
     for (size_t i = 0; i < s->n_levels; i++) {
         struct fval *rules = &s->levels[i].rules;
         *rules = (struct fval){ .type = FVAL_NULL };
@@ -192,13 +193,15 @@ static bool is_broken(struct variant_checker *c, struct rule_scope *scope, struc
 }
 
 /* Finds the definition of the flag `name` that the environment has or inherits. */
-static bool find_definition(const struct kv *kv, const struct kv_txn *txn, struct span environment,
-                            struct span name, struct arena *arena, struct span *out)
+static bool find_definition(const struct variant_checker *c, const struct kv_txn *txn,
+                            struct span environment, struct span name, struct arena *arena,
+                            struct span *out)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t n = environment_ancestry_after_txn(kv, txn, environment, 0, arena, chain);
+    size_t n = environment_ancestry_with_index(links_of(c->world), c->kv, txn, environment, 0,
+                                               arena, chain);
     for (size_t i = 0; i < n; i++)
-        if (lookup(kv, txn, flag_build_store_key(KEYS_FLAG, chain[i], name, arena), out))
+        if (lookup(c->kv, txn, flag_build_store_key(KEYS_FLAG, chain[i], name, arena), out))
             return true;
     return false;
 }
@@ -214,7 +217,7 @@ static bool becomes_broken(struct variant_checker *c, struct span environment, s
     if (!is_broken(c, &c->after, environment, definition, arena, &now))
         return false;
     *missing = now.hidden ? SPAN("(not readable)") : utf8_truncate(now.missing, FLAG_WHY_MAX);
-    return !find_definition(c->kv, NULL, environment, name, arena, &stored) ||
+    return !find_definition(c, NULL, environment, name, arena, &stored) ||
            !is_broken(c, &c->before, environment, stored, arena, &old) ||
            !fval_same(old.targeting, now.targeting) || !span_equal(old.missing, now.missing);
 }
@@ -238,7 +241,8 @@ static bool inherits(const struct variant_checker *c, struct span heir, struct s
                      struct arena *arena)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t n = environment_ancestry_after_txn(c->kv, c->after.txn, heir, 0, arena, chain);
+    size_t n = environment_ancestry_with_index(links_of(c->world), c->kv, c->after.txn, heir, 0,
+                                               arena, chain);
     for (size_t i = 0; i < n; i++)
         if (span_equal(chain[i], ancestor))
             return true;
@@ -260,7 +264,7 @@ static bool breaks_flag(struct variant_checker *c, struct span written, const st
         environment = written;
     else if (!inherits(c, environment, written, scratch))
         return false;
-    if (!find_definition(c->kv, c->after.txn, environment, name, scratch, &definition) ||
+    if (!find_definition(c, c->after.txn, environment, name, scratch, &definition) ||
         !becomes_broken(c, environment, name, definition, scratch, &missing))
         return false;
     if (!config_caller_may_read(c->world, kv_key(v))) {
