@@ -3,7 +3,7 @@ import grpc
 
 from lib.discovery import DiscoveryTest, b64
 from lib.dns_client import addresses, ask
-from lib.mesh_kit import CLUSTERS, ENDPOINTS, Stream, values
+from lib.mesh_kit import CLUSTERS, ENDPOINTS, ROUTES, Stream, values
 
 TRAFFIC = "confman/config/mesh/mesh/traffic/default/"
 
@@ -18,6 +18,17 @@ class NestedWorkDiscoveryTest(DiscoveryTest):
         stream = Stream(grpc.insecure_channel(self.node.endpoint), upstreams)
         self.addCleanup(stream.close)
         return stream
+
+    def test_xds_limits_the_route_targets_of_a_response(self):
+        targets = {name: 10 if name == "a" else 6 for name in "abcdefghijklmnop"}
+        routes = [{"path": f"/{i}", "to": targets, "mirror": targets} for i in range(64)]
+        for i in range(147):
+            self.put_raw({f"{TRAFFIC}s{i}": {"routes": routes}})
+        names = [f"default/s{i}" for i in range(147)]
+        self.assertEqual(len(self.stream(*names[1:]).fetch(CLUSTERS)), 146 + 16)
+        for request in [CLUSTERS], [ROUTES, *names]:
+            with self.assertRaisesRegex(grpc.RpcError, "300000 route targets"):
+                self.stream(*names).fetch(*request)
 
     def test_a_header_name_counts_once_per_value(self):
         status, text = self.call("PUT", "agent/check/register", {

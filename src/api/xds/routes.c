@@ -111,6 +111,8 @@ static struct span virtual_host(struct xds_builder *m, struct mesh_name name, st
 {
     struct arena *a = m->arena;
     const struct xds_service *v = xds_lookup_service_and_track_dependency(m, name, true);
+    if (!xds_charge_route_targets(m, v))
+        return SPAN_NONE;
     struct xds_list routes = { 0 };
     struct span retries = retry_policy(m, &v->traffic);
     for (size_t i = 0; i < v->traffic.n_routes; i++)
@@ -158,7 +160,7 @@ static struct span proxy_routes(struct xds_builder *m)
     struct xds_list hosts = { 0 };
     struct tree taken = { .type = &xds_by_name };
     xds_lookup_service_and_track_dependency(m, m->client->name, false);
-    for (size_t i = 0; i < m->client->n_upstreams; i++) {
+    for (size_t i = 0; i < m->client->n_upstreams && !m->session->over_limit; i++) {
         struct mesh_name name = m->client->upstreams[i].name;
         struct span domains = domain(a, &taken, ALL(name.service, SPAN("."), name.ns));
         if (span_equal(name.ns, m->client->name.ns))

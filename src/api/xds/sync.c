@@ -99,6 +99,18 @@ static void drop_unused(struct xds_session *s)
  * service are examined even if none is sent. */
 enum { RESPONSE_INSTANCES_MAX = 500000 };
 
+/* The limit on route targets for one response. A sidecar cannot reach it: its 64 upstreams have at
+ * most 2,049 targets each, and count twice if it is also an HTTP proxy. */
+enum { RESPONSE_TARGETS_MAX = 300000 };
+
+bool xds_charge_route_targets(struct xds_builder *m, const struct xds_service *service)
+{
+    for (size_t i = 0; i < service->traffic.n_routes; i++)
+        m->targets += service->traffic.routes[i].n_shares + service->traffic.routes[i].n_mirrors;
+    m->session->over_limit |= m->targets > RESPONSE_TARGETS_MAX;
+    return !m->session->over_limit;
+}
+
 struct response {
     struct arena *arena; /* holds `fields` */
     struct xds_list fields;
@@ -244,6 +256,7 @@ static void respond(struct xds_builder *m, enum xds_type type, bool keep)
         return;
     w->dirty = false;
     m->type = type;
+    m->targets = 0;
     for (size_t i = 0; i < s->uses.n; i++)
         s->uses.items[i]->types &= (uint8_t)~bit;
     if (xds_type_requires_full_state(type))
@@ -254,7 +267,8 @@ static void respond(struct xds_builder *m, enum xds_type type, bool keep)
     arena_open(&scratch, r.arena->alloc);
     m->arena = &scratch;
     XDS_EACH (e, path, w) {
-        if (type != XDS_ENDPOINTS || !(skip_endpoints(w, e, &r) || is_resolving(m, e)))
+        if (!s->over_limit &&
+            (type != XDS_ENDPOINTS || !(skip_endpoints(w, e, &r) || is_resolving(m, e))))
             add_entry(m, e, &r);
         else if (e->use)
             e->use->types |= bit;

@@ -120,7 +120,7 @@ struct xds_session {
     void *context;
     /* lingering is true while the client has obsolete clusters that its routes may still use. */
     bool delta, known, lingering;
-    bool over_limit; /* The client needs too many services or clusters, and gets nothing more. */
+    bool over_limit; /* The client needs more than the limits allow, and gets nothing more. */
     uint64_t nonce, touches, epoch;
     struct arena memory;
     struct xds_client client;
@@ -155,7 +155,12 @@ struct xds_builder {
     struct xds_service_reference *use;
     int64_t config_version; /* version of the mesh config from which the resource is built */
     uint64_t hash;          /* the resource's hash, if its builder already knows it */
+    size_t targets;         /* route targets that were examined for the current response */
 };
+
+/* Adds the targets of the service's routes to m->targets. Returns false if the session is over a
+ * limit. */
+bool xds_charge_route_targets(struct xds_builder *m, const struct xds_service *service);
 
 /* Looks up a service and records that the session uses it. A service that the client is not allowed
  * to read appears to have no instances and no config. */

@@ -117,9 +117,9 @@ static void push(void *context)
         if (!s->call->ended && admit_stream_has_space(s->call) &&
             !login_stream_must_pause(s->call, s->request.user) &&
             !xds_session_send_updates(s->session, &world))
-            end_with_error(
-                s, GRPC_RESOURCE_EXHAUSTED,
-                "a stream can use at most 8192 services and 8192 clusters; subscribe to fewer");
+            end_with_error(s, GRPC_RESOURCE_EXHAUSTED,
+                           "a stream can use at most 8192 services, 8192 clusters and 300000 route "
+                           "targets; subscribe to fewer");
     }
     if (m->cursor || m->due)
         loop_timer_set(n->loop, &m->push, loop_now_ms(n->loop) + 1);
