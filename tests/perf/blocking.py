@@ -79,6 +79,19 @@ class Server(Node):
                                     body)
             assert status < 300, text
 
+    def put_raw(self, prefix: str, values: dict[str, str]) -> None:
+        puts = (dict(request_put=dict(key=b64(f"confman/{prefix}{key}"), value=b64(value)))
+                for key, value in values.items())
+        while batch := list(itertools.islice(puts, 20)):
+            status, text = self.ask("POST", "/v3/kv/txn", dict(success=batch))
+            assert status == 200, text
+
+    def subscribe(self, stack: contextlib.ExitStack, query: str, last: bytes) -> None:
+        link = http.client.HTTPConnection(self.endpoint)
+        stack.callback(link.close)
+        link.request("GET", "/v1/subscribe?" + query)
+        assert b"event: %s\n" % last in stack.enter_context(link.getresponse())
+
     def measure(self, path: str, body: object = b"", api: str = "rest", method: str = "") -> None:
         method, data = method or ("GET" if body == b"" else "POST"), encode(body)
         self.observe(f"{method} {path[:70]}", lambda: self.ask(method, path, data, api))
@@ -356,9 +369,93 @@ def transit(s: Server) -> None:
         s.measure("/v1/transit/sign/" + kind, dict(batch_input=[dict(input="")] * 1000), "vault")
 
 
+def references(s: Server) -> None:
+    def rotate(*names: str) -> None:
+        for name in names:
+            s.measure("/v1/secrets/" + name, dict(data=dict(a="b")), method="PUT")
+
+    s.put_raw("env/", {f"e{i}": '{"parent":"default"}' for i in range(198)})
+    s.put_raw("config/default/", {
+        "one": "1", "db": "${secret:secret/all}", "a/z": "${secret:secret/last}",
+        "hub": "${one}" * 900 + "${secret:secret/hub}${missing}${secret:secret/unreachable}"})
+    s.put_raw("config/e0/", {"db": "${secret:secret/override}"})
+    for prefix, target in ("a", "${db}"), ("b", "${hub}"), ("c", "${one}"):
+        s.put_raw(f"config/default/{prefix}/", {f"k{i}": target for i in range(5000)})
+    with contextlib.ExitStack() as stack:
+        for i in range(198):
+            s.subscribe(stack, f"prefix=a/&secrets=true&environment=e{i}", b"subscribed")
+        rotate("all", "last", "override")
+    with contextlib.ExitStack() as stack:
+        s.subscribe(stack, "prefix=b/&secrets=true", b"subscribed")
+        rotate("hub", "last", "unreachable")
+        s.put_raw("config/default/b/", {f"k{i}": "${one}${hub}" for i in range(5000)})
+        rotate("unreachable")
+    with contextlib.ExitStack() as stack:
+        for i in range(198):
+            s.subscribe(stack, f"prefix=c/&resolve=true&client=c{i}&environment=e{i}", b"view")
+        s.measure("/v1/rollouts", dict(changes=[dict(key="other", value=1)]))
+
+
+def environments(s: Server) -> None:
+    s.configs("d", 120, 1, "e0")
+    s.configs("one", 1, 1, "e0")
+    s.configs("refs", 1, "${one/k0}" * 1000, "e0")
+    s.put_raw("env/", {f"e{i}": encode(dict(parent=f"e{min(i - 1, 6)}", more=[0] * 2000)).decode()
+                       for i in range(1, 198)})
+    s.measure("/v1/config/refs/k0?resolve=true&environment=e7")
+    s.measure("/v1/txn?environment=e0",
+              dict(changes=[dict(op="delete", key=f"d/k{i}") for i in range(120)]))
+    s.measure("/v1/config/refs/k1?environment=e0", dict(value="${one/k0}"), method="PUT")
+    s.measure("/v1/environments/e0", {}, method="PUT")
+    s.measure("/v1/schemas/refs/", {}, method="PUT")
+    s.measure("/v1/config/one/k0?environment=e0", dict(value=2), method="PUT")
+    s.measure("/v1/flags/f?environment=e0", FLAG, method="PUT")
+
+
+def targets(s: Server) -> None:
+    def fetch(kind: str, *wanted: str) -> tuple[int, bytes]:
+        with grpc.insecure_channel(s.endpoint, UNLIMITED) as channel, contextlib.closing(
+                mesh_kit.Stream(channel, names)) as stream:
+            try:
+                stream.send(kind, *wanted)
+                return 0, next(stream.call)
+            except grpc.RpcError:
+                return 429, stream.call.details().encode()
+
+    names = [f"default/s{i}" for i in range(1024)]
+    routes = [dict(path=f"/{i}", to={f"t{i}-{k}": 6 if k else 10 for k in range(16)},
+                   mirror={f"m{i}-{k}": 1 for k in range(16)}) for i in range(64)]
+    s.put_raw("config/mesh/mesh/traffic/", dict.fromkeys(names, json.dumps(dict(routes=routes))))
+    s.observe("xDS: all clusters", lambda: fetch(mesh_kit.CLUSTERS))
+    s.observe("xDS: named clusters", lambda: fetch(mesh_kit.CLUSTERS, *names))
+    s.observe("xDS: routes", lambda: fetch(mesh_kit.ROUTES, *names))
+
+
+def policies(s: Server) -> None:
+    names = [f"p{i}" for i in range(24)]
+    for name in names:
+        text = "".join(f'path "{name}/{k}" {{capabilities=["read"]}}\n' for k in range(6400))
+        assert s.ask("PUT", "/v1/sys/policy/" + name, dict(policy=text), "vault")[0] < 300
+    created = s.ask("POST", "/v1/auth/token/create", dict(policies=names), "vault")[1]
+    s.token = json.loads(created)["auth"]["client_token"]
+    for _ in range(3):
+        s.measure("/v1/auth/token/lookup-self", api="vault")
+
+
+def approvals(s: Server) -> None:
+    s.configs("one", 1, 1)
+    s.put_raw("config/default/r/", {f"k{i}": "${one/k0}" for i in range(100)})
+    s.put_raw("env/", {f"e{i}": '{"parent":"default"}' for i in range(196)})
+    s.ask("PUT", "/v1/guards/r/", dict(approvals=1, author_may_approve=True))
+    created = s.ask("POST", "/v1/drafts", dict(changes=[dict(key="one/k0", value=2)]))[1]
+    for verb in "approve", "approve", "publish":
+        s.measure(f"/v1/drafts/{json.loads(created)['id']}:{verb}", {})
+
+
 if __name__ == "__main__":
     for group in (files, changes, keys, transactions, patterns, services, vips, others, uncached,
-                  discovery, translated, watchers, transit):
+                  discovery, translated, watchers, transit, references, environments, targets,
+                  policies, approvals):
         if group.__name__ in sys.argv or len(sys.argv) == 1:
             server = Server(args=["--consul-config-prefix", "configs",
                                   "--flag-cache-bytes",
