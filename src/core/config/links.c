@@ -55,7 +55,6 @@ struct links {
     struct tree targets, sources;
     size_t n;           /* links that are references */
     size_t n_qualified; /* references that name an environment */
-    size_t n_targets;
     size_t n_records; /* sources that have a `record` */
 };
 
@@ -121,7 +120,6 @@ static void target_drop(struct links *l, struct outbound link)
     if (t->from.n)
         return;
     CHECK(tree_remove(&l->targets, &t->name) == &t->node);
-    l->n_targets--;
     VEC_CLOSE(&t->from, l->alloc);
     mem_free(l->alloc, t, sizeof(*t) + t->name.len);
 }
@@ -164,7 +162,6 @@ static struct target *target_at(struct links *l, struct span name)
     memcpy(t + 1, name.data, name.len);
     t->name = span_of(t + 1, name.len);
     tree_insert(&l->targets, &t->name, &t->node);
-    l->n_targets++;
     return t;
 }
 
@@ -456,11 +453,6 @@ void links_for_each_guarded_environment(const struct links *l,
             !visit(context, span_from(name, GUARDED_ENVIRONMENT.len)))
             return;
     }
-}
-
-size_t links_count_targets(const struct links *l)
-{
-    return l->n_targets;
 }
 
 void links_for_each_target(const struct links *l,

@@ -14,8 +14,6 @@ struct link_target {
 void links_for_each_target(const struct links *l,
                            void (*visit)(void *context, const struct link_target *target),
                            void *context);
-/* Returns the number of index entries that links_for_each_target examines. */
-size_t links_count_targets(const struct links *l);
 
 /* Like environment_parse_parent, but does not parse a record that the index has already parsed for
  * this store key. The index may be NULL or outdated. */

@@ -7,8 +7,7 @@
 
 enum {
     REFERENCES_BEFORE_BUILD = 1000,
-    TARGETS_PER_REFERENCE = 4, /* Listing so many targets costs as much as resolving a reference. */
-    ORIGINS_MAX = 10000,       /* With so many origins, all environments pass. */
+    LINKS_PER_REFERENCE = 4, /* Following this many links costs as much as one resolution. */
 };
 
 struct filter_target {
@@ -43,8 +42,8 @@ void reference_filter_close(struct reference_filter *f)
 
 bool reference_filter_should_build(const struct reference_filter *f)
 {
-    return !f->built && f->references > REFERENCES_BEFORE_BUILD +
-                                            links_count_targets(f->links) / TARGETS_PER_REFERENCE;
+    return !f->built &&
+           f->references > REFERENCES_BEFORE_BUILD + links_count(f->links) / LINKS_PER_REFERENCE;
 }
 
 static struct filter_name *find_or_add_name(struct reference_filter *f, struct span name)
@@ -73,8 +72,7 @@ static bool add_referrer(void *context, struct span key)
 static bool add_origin(void *context, struct span key)
 {
     struct reference_filter *f = context;
-    if (f->origins.n < ORIGINS_MAX)
-        VEC_PUSH(&f->origins, f->arena.alloc, key);
+    VEC_PUSH(&f->origins, f->arena.alloc, key);
     return add_referrer(f, key);
 }
 
@@ -185,12 +183,13 @@ static bool is_visible(const struct kv *kv, struct span key, const struct span *
 }
 
 bool reference_filter_passes_environments(const struct reference_filter *f,
-                                          const struct span *levels, size_t n_levels)
+                                          const struct span *levels, size_t n_levels,
+                                          size_t n_configs)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
     struct arena scratch;
     bool passes = false;
-    if (!f->built || f->origins.n == ORIGINS_MAX || !n_levels)
+    if (!f->built || f->origins.n > n_configs)
         return true;
     arena_open(&scratch, f->arena.alloc);
     /* References are looked up in all ancestors, even if the reader lists only its own configs. */

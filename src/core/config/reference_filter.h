@@ -43,9 +43,11 @@ void reference_filter_build(struct reference_filter *f);
 
 /* False if the config with this store key cannot depend on a change. */
 bool reference_filter_passes_config(const struct reference_filter *f, struct span key);
-/* False if no config of these environments can depend on a change when it is read in levels[0]. */
+/* False if no config of these environments can depend on a change when it is read in levels[0].
+ * Returns true if the check would cost more than examining the caller's `n_configs` configs. */
 bool reference_filter_passes_environments(const struct reference_filter *f,
-                                          const struct span *levels, size_t n_levels);
+                                          const struct span *levels, size_t n_levels,
+                                          size_t n_configs);
 
 /* The next two functions let one reader's search skip the references that it has already followed.
  * `followed` holds their texts, and belongs to that search. */

@@ -940,7 +940,8 @@ static bool environment_refers_to_plan(const struct rollout_plan *p,
     bool does = found.more && !reader->exact && !reader->flags;
     arena_open(&scratch, arena->alloc);
     bool filtered = reader->filter->built;
-    if (!reference_filter_passes_environments(reader->filter, reader->levels, reader->n_levels))
+    if (!reference_filter_passes_environments(reader->filter, reader->levels, reader->n_levels,
+                                              found.n))
         found.n = 0;
     for (size_t i = 0; i < found.n && !does && filtered == reader->filter->built; i++) {
         struct rollout_change own = { .key = kv_key(found.items[i]) };

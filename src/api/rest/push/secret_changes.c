@@ -15,7 +15,6 @@ struct search {
     struct secret *record; /* scratch space */
     struct jsonw w;
     int64_t revision;
-    bool unaffected;    /* The filter has ruled out all of the subscriber's configs. */
     size_t next_secret; /* The first of the filter's changed secrets that may still be found. */
 };
 
@@ -55,7 +54,7 @@ static bool is_complete(struct search *x)
     const struct reference_filter *f = x->user->filter;
     while (x->next_secret < f->secrets.n && was_examined(x, f->secrets.items[x->next_secret]))
         x->next_secret++;
-    return x->unaffected || (f->built && x->next_secret == f->secrets.n);
+    return f->built && x->next_secret == f->secrets.n;
 }
 
 static void examine_secret(void *context, struct span name_space, struct span path)
@@ -127,7 +126,6 @@ static void examine_config(struct search *x, size_t level, const struct kv_versi
     if (reference_filter_should_build(u->filter)) {
         reference_filter_add_rollouts(u->filter, u->view);
         reference_filter_build(u->filter);
-        x->unaffected = !reference_filter_passes_environments(u->filter, u->levels, u->n_levels);
     }
 }
 
@@ -141,9 +139,15 @@ static void examine_environment(struct search *x, size_t level)
     if (kv_range(u->kv, &range, x->arena, &found) != ERR_OK)
         return;
     rollout_apply_client_view_to_range_result(u->view, &range, x->arena, &found);
-    for (size_t i = 0; i < found.n && !is_complete(x); i++)
+    bool checked = false; /* The filter can be built during the loop. */
+    for (size_t i = 0; i < found.n && !is_complete(x); i++) {
+        if (!checked &&
+            !reference_filter_passes_environments(u->filter, u->levels, u->n_levels, found.n))
+            return;
+        checked = u->filter->built;
         if (resolve_has_references(kv_value(found.items[i])))
             examine_config(x, level, found.items[i]);
+    }
 }
 
 struct secret_changes push_find_rotated_secrets(const struct subscriber_secret_usage *usage,
@@ -163,8 +167,6 @@ struct secret_changes push_find_rotated_secrets(const struct subscriber_secret_u
     while (rest.len && span_sized(&rest, rest.len, &name))
         if (push_split_secret_name(name, &name_space, &path))
             examine_secret(&x, name_space, path);
-    x.unaffected =
-        !reference_filter_passes_environments(usage->filter, usage->levels, usage->n_levels);
     for (size_t level = 0; level < usage->n_levels && !is_complete(&x); level++)
         examine_environment(&x, level);
     jsonw_array_end(&x.w);

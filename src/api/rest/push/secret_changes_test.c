@@ -119,7 +119,7 @@ TEST(reference_filter_avoids_resolving_every_config)
         filter_open(&f, &filter, for_rollout);
         for (int i = 0; i < 4; i++)
             EXPECT(search(&f, &filter, i, SPAN("app/"), false) == (i % 2 == 0));
-        EXPECT(filter.references < 1100);
+        EXPECT(filter.references < 1800);
         reference_filter_close(&filter);
     }
     fixture_close(&f);
@@ -134,7 +134,24 @@ TEST(reference_filter_follows_a_shared_reference_once)
     for (int i = 0; i < 1000; i++)
         store(&f, TEXT(&f, "confman/config/e0/app/%d", i), TEXT(&f, "${db}${k%d}", i));
     filter_open(&f, &filter, false);
-    EXPECT(search(&f, &filter, 0, SPAN("app/"), false) == 1 && filter.references < 1300);
+    EXPECT(search(&f, &filter, 0, SPAN("app/"), false) == 1 && filter.references < 1800);
+    reference_filter_close(&filter);
+    fixture_close(&f);
+}
+
+TEST(reference_filter_costs_no_more_than_a_small_search)
+{
+    struct fixture f;
+    struct reference_filter filter;
+    struct span reader = SPAN("e2");
+    fixture_open(&f);
+    for (int i = 0; i < 2200; i++)
+        store(&f, TEXT(&f, "confman/config/e1/%d/%d", i % 2, i), SPAN("${secret:s/0}"));
+    filter_open(&f, &filter, false);
+    EXPECT(search(&f, &filter, 1, SPAN("0/"), false) == 1 && !filter.built);
+    reference_filter_build(&filter);
+    EXPECT(reference_filter_passes_environments(&filter, &reader, 1, 10));
+    EXPECT(!reference_filter_passes_environments(&filter, &reader, 1, 2200));
     reference_filter_close(&filter);
     fixture_close(&f);
 }
@@ -170,6 +187,9 @@ TEST(reference_filter_does_not_change_results)
             f.change.key = random_key(&f, &prng);
             store(&f, f.change.key, random_value(&f, &prng));
         }
+        /* Environments are only ruled out for a reader with enough configs. */
+        for (int i = 0; i < 200; i++)
+            store(&f, TEXT(&f, "confman/config/e%d/k%d/%d", i % 4, i % 5, i), SPAN("plain"));
         f.change = (struct rollout_change){ .key = random_key(&f, &prng), .deletes = round % 2 };
         f.rollouts.n = round % 3 == 1;
         if (!f.change.deletes)
