@@ -388,8 +388,6 @@ def references(s: Server) -> None:
     with contextlib.ExitStack() as stack:
         s.subscribe(stack, "prefix=b/&secrets=true", b"subscribed")
         rotate("hub", "last", "unreachable")
-        s.put_raw("config/default/b/", {f"k{i}": "${one}${hub}" for i in range(5000)})
-        rotate("unreachable")
     with contextlib.ExitStack() as stack:
         for i in range(198):
             s.subscribe(stack, f"prefix=c/&resolve=true&client=c{i}&environment=e{i}", b"view")

@@ -48,14 +48,3 @@ bool reference_filter_passes_config(const struct reference_filter *f, struct spa
 bool reference_filter_passes_environments(const struct reference_filter *f,
                                           const struct span *levels, size_t n_levels,
                                           size_t n_configs);
-
-/* The next two functions let one reader's search skip the references that it has already followed.
- * `followed` holds their texts, and belongs to that search. */
-
-/* False if resolving the config cannot reach a changed secret that the search has not reached. */
-bool reference_filter_has_unfollowed(const struct reference_filter *f, struct map *followed,
-                                     const struct kv_version *config, struct arena *arena);
-/* Records that resolve() has returned `result` for the config. `arena` must outlive `followed`. */
-void reference_filter_mark_followed(const struct reference_filter *f, struct map *followed,
-                                    const struct kv_version *config, enum err result,
-                                    struct arena *arena);

@@ -11,7 +11,6 @@ struct search {
     const struct subscriber_secret_usage *user;
     struct arena *arena;
     struct map seen;       /* the store keys of the secrets examined so far, indexed by hash */
-    struct map followed;   /* see reference_filter_mark_followed */
     struct secret *record; /* scratch space */
     struct jsonw w;
     int64_t revision;
@@ -106,8 +105,7 @@ static void examine_config(struct search *x, size_t level, const struct kv_versi
     const struct subscriber_secret_usage *u = x->user;
     struct span key = rollout_get_served_version_info(u->view, v).key, environment, name, value;
     struct arena scratch;
-    if (!reference_filter_passes_config(u->filter, key) ||
-        !reference_filter_has_unfollowed(u->filter, &x->followed, v, x->arena))
+    if (!reference_filter_passes_config(u->filter, key))
         return;
     arena_open(&scratch, x->arena->alloc);
     struct resolve_context r = { .world = u->world,
@@ -117,10 +115,8 @@ static void examine_config(struct search *x, size_t level, const struct kv_versi
                                  .on_secret = examine_secret,
                                  .on_secret_context = x };
     config_split_key(key, &environment, &name);
-    if (!is_overridden(u, level, name, &scratch)) {
+    if (!is_overridden(u, level, name, &scratch))
         r.err = resolve(&r, key, u->levels[0], kv_value(v), v->type, &value);
-        reference_filter_mark_followed(u->filter, &x->followed, v, r.err, x->arena);
-    }
     arena_close(&scratch);
     u->filter->references += r.n;
     if (reference_filter_should_build(u->filter)) {
@@ -160,7 +156,6 @@ struct secret_changes push_find_rotated_secrets(const struct subscriber_secret_u
     buf_open(&json, arena->alloc);
     struct search x = { .user = usage, .arena = &scratch };
     x.record = arena_alloc(&scratch, sizeof(*x.record));
-    map_open(&x.followed, arena->alloc);
     map_open(&x.seen, arena->alloc);
     jsonw_open(&x.w, &json);
     jsonw_array(&x.w);
@@ -170,7 +165,6 @@ struct secret_changes push_find_rotated_secrets(const struct subscriber_secret_u
     for (size_t level = 0; level < usage->n_levels && !is_complete(&x); level++)
         examine_environment(&x, level);
     jsonw_array_end(&x.w);
-    map_close(&x.followed);
     map_close(&x.seen);
     arena_close(&scratch);
     return (struct secret_changes){ x.revision, arena_take(arena, &json) };

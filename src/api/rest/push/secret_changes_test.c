@@ -125,20 +125,6 @@ TEST(reference_filter_avoids_resolving_every_config)
     fixture_close(&f);
 }
 
-TEST(reference_filter_follows_a_shared_reference_once)
-{
-    struct fixture f;
-    struct reference_filter filter;
-    fixture_open(&f);
-    store(&f, SPAN("confman/config/e0/db"), SPAN("${secret:s/0}${missing}${secret:s/1}"));
-    for (int i = 0; i < 1000; i++)
-        store(&f, TEXT(&f, "confman/config/e0/app/%d", i), TEXT(&f, "${db}${k%d}", i));
-    filter_open(&f, &filter, false);
-    EXPECT(search(&f, &filter, 0, SPAN("app/"), false) == 1 && filter.references < 1800);
-    reference_filter_close(&filter);
-    fixture_close(&f);
-}
-
 TEST(reference_filter_costs_no_more_than_a_small_search)
 {
     struct fixture f;
