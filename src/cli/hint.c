@@ -8,7 +8,7 @@ static const struct {
     { "Connection refused",
       "no server listens there: start one with `confman server`, or name another by --endpoint" },
     { "timed out", "check the address in --endpoint, and any firewall in between" },
-    { "wrong version number", "the server does not use TLS at this address: leave out --cacert" },
+    { "wrong version number", "the server speaks no TLS there: leave out --cacert" },
     { "speaks TLS here", "give --cacert FILE with the CA that signed its certificate" },
     { "or wants TLS",
       "if the server uses TLS, give --cacert FILE; otherwise check the port in --endpoint" },

@@ -285,7 +285,7 @@ static int unknown_verb(const struct options *o)
     const char *near = suggest_verb(o->args[0], known, n);
     return near ? cli_error(EXIT_USAGE, "%s: \"%s\" is not a verb; did you mean \"%s\"?", name,
                             o->args[0], near)
-                : cli_error(EXIT_USAGE, "%s: \"%s\" is not one of %s; see confman %s --help", name,
+                : cli_error(EXIT_USAGE, "%s: \"%s\" is none of %s; see confman %s --help", name,
                             o->args[0], list, name);
 }
 

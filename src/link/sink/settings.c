@@ -266,7 +266,7 @@ const char *sink_settings_parse_url_and_validate(struct sink_settings *s, struct
                "redis+sentinel://, kafka:// or https://; percent-encode / ? @ % in a password";
     for (size_t i = 0; i < SETTINGS; i++)
         if ((s->given >> i & 1) && !(table[i].types >> s->type & 1))
-            return arena_format(arena, "%s is not a setting of a %s sink", table[i].name,
+            return arena_format(arena, "%s is no setting of a %s sink", table[i].name,
                                 sink_type_name(s->type));
     if (s->n_properties && s->type != SINK_KAFKA)
         return "kafka is a setting of Kafka sinks only";
