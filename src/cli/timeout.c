@@ -2,10 +2,22 @@
  * endpoint at once. It holds other requests while it waits for an election, so the client times out
  * before it gets an error. */
 #include <string.h>
+#include <strings.h>
 #include "cli/client.h"
 #include "cli/dry_run.h"
 #include "cli/leader.h"
 #include "cli/message.h"
+
+/* True if --consistency serializable would let the read succeed without a leader. Other reads, such
+ * as those of secrets, always need a leader. */
+static bool can_read_stale(const struct options *o)
+{
+    if (!o->verb || (o->consistency && strcasecmp(o->consistency, "serializable") == 0))
+        return false;
+    if (strcmp(o->of->name, "auth") == 0)
+        return strcmp(o->args[0], "status") == 0;
+    return space_separated_list_contains("get config flag user role lease alarm", o->of->name);
+}
 
 int cli_report_timeout(const struct options *o, const char *endpoint, bool logging_in)
 {
@@ -35,6 +47,8 @@ int cli_report_timeout(const struct options *o, const char *endpoint, bool loggi
     if (o->verb && o->verb->effect != VERB_READS)
         return cli_error(EXIT_UNREACHABLE,
                          "the write may still take effect; check before you repeat it");
+    if (!can_read_stale(o))
+        return EXIT_UNREACHABLE;
     return cli_error(EXIT_UNREACHABLE,
                      "--consistency serializable reads this member's copy, which may be stale");
 }

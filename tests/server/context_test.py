@@ -407,8 +407,14 @@ class Members(Home):
         stale = ("get", "k", "--consistency", "serializable")
         wait_until(lambda: "has no leader" in self.attempt("put", "k", "w", TIMEOUT="2").stderr,
                    60, "a write names the cause")
-        self.assertIn("password needs a leader",
-                      self.cli(*stale, "--user", "root:pw", TIMEOUT="2", status=3))
+        with concurrent.futures.ThreadPoolExecutor(4) as pool:
+            login, key, *strict = pool.map(
+                lambda line: self.cli(*line.split(), TIMEOUT="2", status=3),
+                (" ".join(stale) + " --user root:pw", "get k", "secret get s",
+                 "auth can-i root read k"))
+        self.assertIn("password needs a leader", login)
+        self.assertIn("--consistency serializable", key)
+        self.assertNotIn("--consistency serializable", "".join(strict))
         self.assertEqual(self.cli(*stale), "k\nv\n")
 
     def test_commands_skip_an_endpoint_that_never_answers(self):
