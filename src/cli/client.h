@@ -95,18 +95,16 @@ int cli_report_timeout(const struct options *o, const char *endpoint, bool loggi
 
 /* ---- problem.c ---- */
 
-/* Prints an error response and returns EXIT_REFUSED. Vault's API answers an empty list with 404 and
- * no errors; for that, sets *answer to {} and returns EXIT_DONE. */
+/* Prints an error response and returns its exit status. Vault's API answers an empty list with 404
+ * and no errors; for that, sets *answer to {} and returns EXIT_DONE. */
 int cli_print_http_error(const struct options *o, int http_status, const char *request_id,
                          struct span *answer);
 /* Suppresses the messages of later HTTP errors whose detail contains `text`. NULL ends the
  * suppression. Returns true if an error was suppressed since the last call of this function. */
 bool cli_suppress_http_errors_containing(const char *text);
-/* Prints the error response of a download, and returns an exit status. A missing quorum gives
- * EXIT_UNREACHABLE, for consistency with ordinary reads. Those time out before the server reports
- * the missing quorum. */
-int cli_print_download_error(const struct options *o, int http_status, const char *request_id,
-                             struct span *answer);
+/* Returns the exit status for an error response: EXIT_REFUSED or EXIT_UNREACHABLE. With the option
+ * `quiet`, client_http returns EXIT_REFUSED for every error response instead. */
+int cli_http_error_exit_status(const struct options *o, int http_status, struct span answer);
 
 /* ---- own_keys.c: the server's own keys ---- */
 

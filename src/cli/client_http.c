@@ -155,7 +155,9 @@ bool client_write_is_uncertain(const struct client *c, int status)
 {
     if (!c->sent_write || status == EXIT_DONE)
         return false;
-    return status == EXIT_UNREACHABLE || cli_write_may_have_committed(c->http, buf_all(&c->in));
+    bool has_error_response = c->whole && c->http >= 300;
+    return (status == EXIT_UNREACHABLE && !has_error_response) ||
+           cli_write_may_have_committed(c->http, buf_all(&c->in));
 }
 
 int client_report_refusal(const struct client *c)
@@ -177,7 +179,7 @@ static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(v
         return status;
     struct span answer = buf_all(&c->in);
     if (c->http != 200 && c->http != 0)
-        return cli_print_download_error(c->options, c->http, c->request_id, &answer);
+        return cli_print_http_error(c->options, c->http, c->request_id, &answer);
     return c->whole ? EXIT_DONE
                     : cli_error(EXIT_UNREACHABLE,
                                 "%s: the response was cut off; a write may still have been applied",

@@ -17,13 +17,46 @@ bool cli_suppress_http_errors_containing(const char *text)
     return occurred;
 }
 
+/* Returns EXIT_UNREACHABLE if the server could not reach its leader or another region, or got no
+ * response in time. Otherwise returns EXIT_REFUSED. */
+static int exit_status_for(const struct options *o, int http_status, enum err e)
+{
+    /* The region commands refuse or postpone a change while a region is away. */
+    if (e == ERR_REGION_WAITING ||
+        (e == ERR_REGION_UNREACHABLE && o->of && strcmp(o->of->name, "region") == 0))
+        return EXIT_REFUSED;
+    static const enum err unreachable[] = { ERR_NO_LEADER,          ERR_STOPPED,
+                                            ERR_LEADER_CHANGED,     ERR_REGION_UNREACHABLE,
+                                            ERR_QUORUM_UNREACHABLE, ERR_FLAG_OVERRIDE,
+                                            ERR_FLAG_OVERRIDES_FULL };
+    for (size_t i = 0; i < sizeof(unreachable) / sizeof(*unreachable); i++)
+        if (e == unreachable[i])
+            return EXIT_UNREACHABLE;
+    return http_status == 504 || (http_status == 502 && e != ERR_TRANSIT) ? EXIT_UNREACHABLE
+                                                                          : EXIT_REFUSED;
+}
+
+int cli_http_error_exit_status(const struct options *o, int http_status, struct span answer)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *json = NULL;
+    if (http_status < 500 || jsonr_read(answer, &json, why) != ERR_OK)
+        return exit_status_for(o, http_status, ERR_OK);
+    const char *vault_text = json_string_value(json_array_get(json_object_get(json, "errors"), 0));
+    enum err e =
+        vault_text ? err_from_text(vault_text) : err_from_code(jsonr_get_string(json, "code"));
+    json_decref(json);
+    return exit_status_for(o, http_status, e);
+}
+
 int cli_print_http_error(const struct options *o, int http_status, const char *request_id,
                          struct span *answer)
 {
     char why[JSONR_WHY_MAX];
     json_t *json = NULL;
+    int failure = cli_http_error_exit_status(o, http_status, *answer);
     if (jsonr_read(*answer, &json, why) != ERR_OK)
-        return cli_error(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http_status,
+        return cli_error(failure, "the server answered HTTP %d: %.*s", http_status,
                          SPAN_ARG(*answer));
     const json_t *errors = json_object_get(json, "errors");
     const char *detail = json_string_value(json_object_get(json, "detail"));
@@ -37,12 +70,12 @@ int cli_print_http_error(const struct options *o, int http_status, const char *r
     if (!detail)
         detail = json_string_value(json_array_get(errors, 0));
     if (detail)
-        status = cli_print_server_error(o, EXIT_REFUSED, code, detail);
+        status = cli_print_server_error(o, failure, code, detail);
     else if (http_status == 404 && json_is_array(errors) && !json_array_size(errors))
         *answer = SPAN("{}");
     else
-        status = cli_error(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http_status,
-                           SPAN_ARG(*answer));
+        status =
+            cli_error(failure, "the server answered HTTP %d: %.*s", http_status, SPAN_ARG(*answer));
     if (detail) {
         cli_print_error_list(errors, detail);
         cli_print_change_impact_if_nontrivial(stderr, json);
@@ -52,17 +85,4 @@ int cli_print_http_error(const struct options *o, int http_status, const char *r
         cli_error(EXIT_DONE, "request ID: %s", request_id);
     json_decref(json);
     return status;
-}
-
-int cli_print_download_error(const struct options *o, int http_status, const char *request_id,
-                             struct span *answer)
-{
-    char why[JSONR_WHY_MAX];
-    json_t *json;
-    int status = cli_print_http_error(o, http_status, request_id, answer);
-    if (jsonr_read(*answer, &json, why) != ERR_OK)
-        return status;
-    enum err e = err_from_code(jsonr_get_string(json, "code"));
-    json_decref(json);
-    return e == ERR_NO_LEADER || e == ERR_TIMEOUT ? EXIT_UNREACHABLE : status;
 }

@@ -123,7 +123,12 @@ class StaleCopy(unittest.TestCase):
             self.assertIn("No changes", us.cli("plan", folder, "--consistency", "session"))
             configs = pathlib.Path(folder, "configs", "default.yaml")
             configs.write_text(configs.read_text().replace("wanted", "other"))
-            self.assertIn("may miss changes", us.cli("apply", folder, status=1))
+            self.assertIn("may miss changes", us.cli("apply", folder, status=3))
+            for line in ("config set k v", "role add r", "secret put s a=1", "approle put a",
+                         "flag delete f", "rollback v1 k"):
+                output = us.cli(*line.split(), status=3)
+                self.assertIn("cannot be reached", output)
+                self.assertNotIn("may have been applied", output)
 
     def set_up_routes(self, home):
         """Creates what the rows of lib.routes expect to exist."""

@@ -65,8 +65,9 @@ int directory_send_request(struct directory_command *r, const char *method, cons
 
 int directory_print_server_error(struct directory_command *r, int status)
 {
-    if (status == EXIT_REFUSED && r->client && r->http_status >= 300)
-        (void)client_report_refusal(r->client);
+    if (status == EXIT_REFUSED && r->client && r->http_status >= 300 &&
+        client_report_refusal(r->client) == EXIT_UNREACHABLE)
+        status = EXIT_UNREACHABLE;
     r->http_status = 0;
     return status;
 }

@@ -117,6 +117,10 @@ static json_t *request_confman(struct import *im, const char *path, const json_t
     buf_close(&b);
     if (status != EXIT_DONE && !answer.len)
         im->status = status;
+    else if (status != EXIT_DONE &&
+             cli_http_error_exit_status(&im->options, client_http_status(im->client), answer) ==
+                 EXIT_UNREACHABLE)
+        im->status = client_report_refusal(im->client);
     return data_of(im, status == EXIT_DONE, answer);
 }
 
