@@ -609,10 +609,30 @@ static int use_basic(struct client *c, const struct pb_authenticate_request *r)
     return EXIT_DONE;
 }
 
+/* The last login that was refused during an optional request. */
+static struct {
+    const char *user;
+    char endpoint[TCP_ADDRESS_MAX];
+} refused_login;
+
+void client_remember_wrong_password(const struct client *c)
+{
+    if (!span_is(buf_all(&c->text), err_text(ERR_AUTH_FAILED)))
+        return;
+    refused_login.user = c->options->user;
+    snprintf(refused_login.endpoint, sizeof(refused_login.endpoint), "%s", c->endpoint);
+}
+
 static int log_in(struct client *c, const struct pb_authenticate_request *r)
 {
     static bool login_failed; /* A command that connects several times waits only once. */
     struct buf request;
+    if (refused_login.user == c->options->user &&
+        strcmp(refused_login.endpoint, c->endpoint) == 0) {
+        if (!cli_errors_are_muted())
+            refused_login.endpoint[0] = 0;
+        return cli_print_grpc_error(c->options, EXIT_REFUSED, span_text(err_text(ERR_AUTH_FAILED)));
+    }
     if (c->options->basic_fallback &&
         (login_failed || endpoint_reports_no_leader(c->options, c->endpoint)))
         return use_basic(c, r);

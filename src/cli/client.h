@@ -25,6 +25,9 @@ void client_record_watch_refusal(struct client *c, struct span reason, bool at_c
 const char *client_endpoint(const struct client *c); /* the address that c is connected to */
 /* Logs in now instead of at the first call. Returns an exit status. */
 int client_log_in(struct client *c);
+/* Call this after a request whose errors were muted. If its password was wrong, later logins fail
+ * without a request until one has printed the error, so that the server counts only one failure. */
+void client_remember_wrong_password(const struct client *c);
 
 /* Reconnects after a member has rejected the stored login token as unknown. A restarted member
  * forgets password logins, but the other members keep them. The request functions below call this

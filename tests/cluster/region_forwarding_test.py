@@ -249,6 +249,15 @@ class Refusals(unittest.TestCase):
             r.cli("auth", "enable")
             r.headers["authorization"] = "Basic " + base64.b64encode(b"root:root").decode()
 
+    def test_a_wrong_password_is_sent_once_and_reported(self):
+        folder = self.all.folder + "/exported"
+        self.us.cli("export", "--dir", folder, "--token", self.key)
+        for line in "flag disable f", "config set k 1 --environment prod", "plan " + folder:
+            before = self.us.door.metrics()["confman_logins_failed_total"]
+            self.assertIn("user nobody at",
+                          self.us.cli(*line.split(), "--user", "nobody:wrong", status=1))
+            self.assertEqual(self.us.door.metrics()["confman_logins_failed_total"], before + 1)
+
     def limit(self, what, **limits):
         self.eu.do("PUT", "quotas/" + what, limits)
         self.addCleanup(self.eu.do, "DELETE", "quotas/" + what)

@@ -119,11 +119,12 @@ int directory_catch_up_with_home_region(struct directory_command *r, const char 
     *why_stale = NULL;
     if (has_chosen_consistency(r))
         return EXIT_DONE;
-    if (!connect_once(r))
-        return EXIT_UNREACHABLE;
+    int status = connect_once(r) ? client_log_in(r->client) : EXIT_UNREACHABLE;
+    if (status != EXIT_DONE)
+        return status;
     bool muted = cli_mute_errors(true);
-    int status = directory_send_request(r, "GET", "/v1/environments/default?consistency=home",
-                                        SPAN_NONE, &answer);
+    status = directory_send_request(r, "GET", "/v1/environments/default?consistency=home",
+                                    SPAN_NONE, &answer);
     cli_mute_errors(muted);
     *why_stale = catch_up_failure(r, status, answer);
     r->http_status = 0;
