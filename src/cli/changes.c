@@ -6,6 +6,7 @@
 #include "base/nearest.h"
 #include "cli/dry_run.h"
 #include "cli/message.h"
+#include "cli/missing.h"
 #include "cli/output.h"
 
 /* ---- output ---- */
@@ -226,6 +227,8 @@ int cli_check_environment_typo(const struct options *o)
     json_t *list = door_try(o, "GET", &path, SPAN_NONE);
     bool told = list && !jsonr_get_bool(list, "filtered");
     const char *near = told ? meant(list, option_text(o, "environment")) : NULL;
+    if (near && cli_environment_exists_at_home(o, option_text(o, "environment")))
+        near = NULL;
     if (near && !dry_run_is_active() && isatty(STDIN_FILENO) && isatty(STDERR_FILENO))
         status = confirmed(option_text(o, "environment"), near) ? EXIT_DONE : EXIT_USAGE;
     else if (near)

@@ -112,6 +112,18 @@ int door_read(const struct options *o, const char *method, struct buf *path, str
     return read_answer(o, method, path, body, 0, out);
 }
 
+/* Warns if this member still serves an object that the home region does not have. */
+static void warn_if_still_served(const struct options *o, struct buf *path)
+{
+    cli_clear_session_token_unless_user_set(o);
+    json_t *copy = door_try(o, "GET", path, SPAN_NONE);
+    if (copy)
+        cli_error(EXIT_DONE,
+                  "warning: it was deleted in the home region, but this member still serves "
+                  "it until the deletion arrives; see confman region status");
+    json_decref(copy);
+}
+
 int door_read_latest(const struct options *o, struct buf *path, json_t **out)
 {
     enum { HOME_TIMEOUT_MS = 2000 };
@@ -135,7 +147,12 @@ int door_read_latest(const struct options *o, struct buf *path, json_t **out)
     /* After a 404, the request is only repeated to print the error. */
     json_decref(*out);
     path->len = path_len;
-    return door_read(missing ? &home : o, "GET", path, SPAN_NONE, out);
+    status = door_read(missing ? &home : o, "GET", path, SPAN_NONE, out);
+    if (missing && status == EXIT_REFUSED) {
+        path->len = path_len;
+        warn_if_still_served(o, path);
+    }
+    return status;
 }
 
 int door_write(const struct options *o, struct buf *path, struct span body, bool print,

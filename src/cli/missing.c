@@ -89,6 +89,24 @@ bool cli_warn_if_name_contains_asterisk(const char *name)
     return star != NULL;
 }
 
+bool cli_environment_exists_at_home(const struct options *o, const char *name)
+{
+    struct buf path;
+    const json_t *one;
+    size_t i;
+    bool exists = false;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/environments");
+    json_t *list = door_try_latest(o, &path);
+    json_array_foreach(json_object_get(list, "items"), i, one)
+    {
+        exists = exists || strcmp(jsonr_get_string(one, "name"), name) == 0;
+    }
+    json_decref(list);
+    buf_close(&path);
+    return exists;
+}
+
 bool cli_warn_if_unknown_environment(const struct options *o, const char *name)
 {
     struct buf path;
@@ -108,7 +126,8 @@ bool cli_warn_if_unknown_environment(const struct options *o, const char *name)
                 strcmp(jsonr_get_string(one, "parent"), name) == 0;
         near = near ? near : nearest_word(name, &listed, 1);
     }
-    known = known || has_flags(o, name);
+    known = known || has_flags(o, name) ||
+            (o->verb->effect != VERB_READS && cli_environment_exists_at_home(o, name));
     if (!known && near)
         fprintf(stderr, "note: environment %s does not exist yet; did you mean %s?\n", name, near);
     else if (!known)

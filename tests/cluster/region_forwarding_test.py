@@ -198,6 +198,7 @@ class LaggingRegion(unittest.TestCase):
         grant = "--environment", "prod", "--verbs", "read", "--prefix"
         for prefix in "a", "ab":
             eu.cli("role", "grant", "r2", *grant, prefix)
+        eu.do("PUT", "flags/gone", {"percentage": 100})
         self.assertNotIn("warning", us.cli("flag", "set", "f", '{"percentage": 100}'))
         next(m for m in us.members if m is not us.door).kill()
         for name in "f", "new":
@@ -206,7 +207,19 @@ class LaggingRegion(unittest.TestCase):
         eu.do("PUT", "service-accounts/ci", dict(roles=[]))
         eu.cli("role", "revoke", "r2", *grant, "a")
         eu.cli("role", "grant", "r2", *grant, "ac")
+        eu.do("PUT", "environments/prod2", dict(parent="default"))
+        eu.do("DELETE", "flags/gone")
+        eu.do("POST", "import?format=flags", {"flags": {}, "$evaluators": {"all": {"==": [1, 1]}}})
+        flags = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()), "flags.json")
+        flags.write_text(json.dumps(dict(flags=dict(ruled=dict(
+            state="ENABLED", variants=dict(on=True, off=False), defaultVariant="off",
+            targeting={"if": [{"$ref": "all"}, "on", "off"]})))))
+        self.assertIn("1 flags", us.cli("flag", "import", flags, "-e", "prod", "--dry-run"))
+        self.assertNotIn("spelling", us.cli("config", "set", "k", "v", "-e", "prod2", "--dry-run"))
+        self.assertIn("deleted in the home region", us.cli("flag", "disable", "gone", status=1))
         with ThreadPoolExecutor(8) as pool:
+            eu.cli("export", "--dir", flags.parent / "exported")
+            plan = pool.submit(us.cli, "plan", flags.parent / "exported", status=3)
             preview = pool.submit(us.do, "POST", "txn?dry_run=true",
                                   dict(changes=[dict(key="k", value=1)]))
             for output in pool.map(lambda line: us.cli(*line.split()), (
@@ -214,6 +227,7 @@ class LaggingRegion(unittest.TestCase):
                     "service-account set ci --disabled", "role add r",
                     "role revoke r2 %s ac" % " ".join(grant))):
                 self.assertIn("still serves the old state", output)
+        self.assertIn("has not received the home region's", plan.result())
         self.assertNotIn("x-confman-replication", preview.result().headers)
         for path in "f?environment=prod", "new":
             self.assertEqual(eu.get("flags/" + path)["definition"],

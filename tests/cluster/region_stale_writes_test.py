@@ -7,6 +7,7 @@ import os
 import pathlib
 import re
 import unittest
+from unittest import mock
 
 import pytest
 
@@ -16,6 +17,7 @@ from lib.region_secrets import TEXT, decrypts, encrypt, vault
 from lib.regions import Federation, eventually
 from lib.route_client import Client, substitute
 from lib.routes import Selection, label
+from lib.sink_targets import Web
 
 # Writes that concern only the region that receives them, or that every region may make.
 REGIONAL = Selection(
@@ -56,6 +58,14 @@ def prepare(home, one, number):
     return words
 
 
+class VaultWithOnePolicy(Web):
+    def answer(self, request, body):
+        data = {"/v1/sys/mounts": {}, "/v1/sys/auth": {},
+                "/v1/sys/policies/acl/?list=true": dict(keys=["kept"]),
+                "/v1/sys/policies/acl/kept": dict(policy="# there")}.get(request.path)
+        return (404, dict(errors=[])) if data is None else (200, dict(data=data))
+
+
 @confman_only
 class StaleCopy(unittest.TestCase):
     def call(self, region, path, method="POST", **body):
@@ -88,6 +98,13 @@ class StaleCopy(unittest.TestCase):
         self.assertIn("check-and-set parameter required", refused.json["errors"][0])
 
         self.call(us, "secret/metadata/never-written", "DELETE")
+
+        source = self.enterContext(VaultWithOnePolicy())
+        self.enterContext(mock.patch.dict(os.environ, VAULT_TOKEN="t"))
+        both.proxy.tell("delay", eu.door.number, us.door.number, 500)
+        self.call(eu, "sys/policies/acl/kept", policy="# here")
+        us.cli("secret", "import", "--from-vault", source.url, status=1)
+        self.assertEqual(self.call(eu, "sys/policies/acl/kept", "GET")["policy"], "# here")
 
     @pytest.mark.check
     def test_plan_does_not_trust_its_copy_when_the_home_region_refuses_the_caller(self):

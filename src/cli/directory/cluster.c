@@ -127,6 +127,14 @@ int directory_catch_up_with_home_region(struct directory_command *r, const char 
                                     SPAN_NONE, &answer);
     cli_mute_errors(muted);
     *why_stale = catch_up_failure(r, status, answer);
+    if (!*why_stale && cli_get_session_token(&r->options)[0]) {
+        if (get_path(r, "/v1/environments/default", &answer) == EXIT_UNREACHABLE)
+            return EXIT_UNREACHABLE;
+        if (span_is(r->error_code, err_code(ERR_SESSION_NOT_READY)))
+            return cli_error(EXIT_UNREACHABLE,
+                             "this region has not received the home region's latest "
+                             "writes in time; try again, or run the command in the home region");
+    }
     r->http_status = 0;
     r->error_code = SPAN_NONE;
     return EXIT_DONE;

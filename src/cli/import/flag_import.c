@@ -136,18 +136,14 @@ static int write_flags(const struct options *o, json_t *flags, const json_t *sha
  * which replace the environment's own, and those that it inherits. */
 static json_t *rules_after_import(const struct options *o, const json_t *file)
 {
-    struct options quiet = *o;
-    json_t *rules = json_object(), *answer = NULL;
+    json_t *rules = json_object();
     struct buf path;
     json_object_update(rules, json_object_get(file, "$evaluators"));
-    quiet.quiet = true;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/flags?rules=true");
     path_query(&path, "environment", option_text(o, "environment"));
     /* Print no errors here; the import request will report an unreachable server. */
-    cli_mute_errors(true);
-    (void)door_read(&quiet, "GET", &path, SPAN_NONE, &answer);
-    cli_mute_errors(false);
+    json_t *answer = door_try_latest(o, &path);
     const json_t *levels = json_object_get(answer, "rules");
     for (size_t i = json_object_size(rules) ? 1 : 0; i < json_array_size(levels); i++)
         json_object_update_missing(rules,

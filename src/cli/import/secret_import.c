@@ -657,6 +657,19 @@ static int confirm_overwrite(const struct options *o)
     return cli_prompt_confirmation(o);
 }
 
+/* Waits until the server has the home region's latest writes. An item that it has not received
+ * would otherwise look new, and be overwritten. Vault's API catches up before a write but has no
+ * such read, so this sends an empty dry run. The mount need not exist. */
+static void catch_up_with_home_region(struct import *im)
+{
+    json_t *body = json_pack("{s{}sb}", "secrets", "dry_run", true);
+    json_decref(request_confman(im, "sys/import/secret/", body));
+    json_decref(body);
+    int http = client_http_status(im->client);
+    if (im->status == EXIT_DONE && http > 404)
+        im->status = client_report_refusal(im->client);
+}
+
 int cli_run_secret_import_command(const struct options *o, struct arena *arena)
 {
     struct import im = { .options = *o, .arena = arena, .why = "" };
@@ -672,6 +685,7 @@ int cli_run_secret_import_command(const struct options *o, struct arena *arena)
     buf_open(&im.answer, &cli_heap);
     json_t *all = json_pack("[oooo]", im.counts = json_object(), im.left = json_object(),
                             im.replaced_defaults = json_array(), im.batch = json_object());
+    catch_up_with_home_region(&im);
     copy_engines(&im, false);
     each_in(&im, "sys/policies/acl/", copy_policy);
     each_in(&im, "sys/policies/password/", copy_policy);

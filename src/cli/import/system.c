@@ -121,10 +121,13 @@ static bool must_keep_labels(const struct import_state *m, const char *id)
     if (m->kind->read != import_read_spring_cloud_config || (m->below && m->below[0]))
         return false;
     buf_open(&path, &cli_heap);
-    buf_text(&path, "/v1/config?limit=1&consistency=linearizable");
+    buf_text(&path, "/v1/config?limit=1");
     path_query(&path, "prefix", LABEL_MARK);
     path_query(&path, "environment", environment_of(id));
-    json_t *list = door_try(m->o, "GET", &path, SPAN_NONE);
+    struct options home = *m->o;
+    home.consistency = "home";
+    json_t *list = door_try(&home, "GET", &path, SPAN_NONE);
+    cli_clear_session_token_unless_user_set(m->o);
     json_t *items = json_object_get(list, "items");
     bool none = json_is_array(items) && !json_array_size(items);
     json_decref(list);
