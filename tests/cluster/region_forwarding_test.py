@@ -5,6 +5,7 @@ import contextlib
 import http.client
 import json
 import pathlib
+import subprocess
 import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -14,7 +15,7 @@ import pytest
 
 from lib.discovery import b64
 from lib.etcd_api import pb
-from lib.node import confman_only
+from lib.node import confman_bin, confman_only
 from lib.regions import Federation, eventually, request
 
 pytestmark = pytest.mark.check
@@ -366,8 +367,31 @@ class Refusals(unittest.TestCase):
         self.limit("prefix/confman/env/", rate=1, burst=1)
         self.assertEqual([self.vault().status for _ in range(5)], [200] * 5)
 
+    def in_context(self, name, *words):
+        return subprocess.run([confman_bin(), *words], capture_output=True, text=True, check=False,
+                              env=dict(HOME=self.all.folder, CONFMAN_CONTEXT=name))
+
+    @contextlib.contextmanager
+    def outage_with_pending_commands(self):
+        """Cuts the link, and checks commands that start before the region has noticed that."""
+        for name, more in ("plain", ()), ("brief", ("--timeout", "1")):
+            self.eu.do("PUT", "flags/" + name, dict(percentage=5))
+            self.in_context("", "context", "add", name, "--endpoint", self.us.door.endpoint,
+                            "--token", self.key, *more).check_returncode()
+        self.all.settle()
+        with self.all.without(self.us), ThreadPoolExecutor(3) as pool:
+            plain, brief = (pool.submit(self.in_context, name, "flag", "disable", name)
+                            for name in ("plain", "brief"))
+            unknown = pool.submit(self.us.cli, "config", "set", "lost", "v", "--token", self.key,
+                                  status=3)
+            yield
+        unknown.result()
+        self.assertIn("in region us only", plain.result().stdout)
+        self.assertIn("no answer in time", brief.result().stderr)
+        eventually(lambda: self.us.door.metrics()["confman_flag_overrides"] == 0)
+
     def test_an_outdated_region_does_not_deny_that_a_mount_exists(self):
-        with self.all.without(self.us):
+        with self.outage_with_pending_commands():
             request(self.eu.vault, "POST", "/v1/sys/mounts/new", dict(type="kv"),
                     {"X-Vault-Token": self.key})
             eventually(lambda: not any(r["connected"] for r in self.us.get("regions")["regions"]

@@ -5,6 +5,7 @@
 #include "cli/changes.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/contexts.h"
 #include "cli/document.h"
 #include "cli/door.h"
 #include "cli/dry_run.h"
@@ -473,8 +474,8 @@ static int send_change(const struct options *o, json_t *change, const char *expe
     /* A region waits up to 15 s for a silent home before it switches the flag off locally. */
     enum { OVERRIDE_TIMEOUT_MS = 20000 };
     struct options waiting = *o;
-    if (strcmp(o->args[0], "disable") == 0 && !o->timeout_given &&
-        o->timeout_ms < OVERRIDE_TIMEOUT_MS)
+    bool has_timeout = o->timeout_given || (o->context && o->context->timeout_ms);
+    if (strcmp(o->args[0], "disable") == 0 && !has_timeout)
         waiting.timeout_ms = OVERRIDE_TIMEOUT_MS;
     int status = door_post_expecting(&waiting, &path, buf_all(&body), expected, met, &answer);
     if (status == EXIT_DONE && o->json) {
