@@ -106,6 +106,12 @@ class StaleCopy(unittest.TestCase):
         us.cli("secret", "import", "--from-vault", source.url, status=1)
         self.assertEqual(self.call(eu, "sys/policies/acl/kept", "GET")["policy"], "# here")
 
+    def test_a_sealed_server_imports_policies(self):
+        eu, = self.enterContext(Federation(sealed=True, eu=1)).ready()
+        source = self.enterContext(VaultWithOnePolicy())
+        self.enterContext(mock.patch.dict(os.environ, VAULT_TOKEN="t"))
+        self.assertIn("policies: 1 created", eu.cli("secret", "import", "--from-vault", source.url))
+
     @pytest.mark.check
     def test_plan_does_not_trust_its_copy_when_the_home_region_refuses_the_caller(self):
         both = self.enterContext(Federation(eu=1, us=1))

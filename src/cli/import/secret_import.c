@@ -666,7 +666,8 @@ static void catch_up_with_home_region(struct import *im)
     json_decref(request_confman(im, "sys/import/secret/", body));
     json_decref(body);
     int http = client_http_status(im->client);
-    if (im->status == EXIT_DONE && http > 404)
+    /* The server checks its seal after it has caught up, and only some items need the seal. */
+    if (im->status == EXIT_DONE && http > 404 && strcmp(im->why, "Vault is sealed") != 0)
         im->status = client_report_refusal(im->client);
 }
 
