@@ -186,7 +186,10 @@ class WithoutFailover(ThreeRegions):
             self.assertEqual(ap.ask("PUT", "flags/" + name, definition).status, 503)
         self.assertEqual(ap.ask("PUT", "flags/plain", KILLED, if_match='"7"').status, 412)
         txn = dict(changes=[dict(kind="flag", key="changed", value=KILLED)], change_log="outage")
-        ap.do("POST", "txn?dry_run=true", txn)
+        self.assertTrue(ap.do("POST", "txn?dry_run=true", txn).json["local_override"])
+        for words in ("disable", "changed"), ("set", "changed", json.dumps(KILLED)):
+            self.assertIn("would be switched off in region ap only",
+                          ap.cli("flag", *words, "--dry-run"))
         self.assertTrue(is_on(ap, "changed"))
         a = ap.do("PUT", "flags/plain", KILLED)
         self.assertEqual((a.status, a.json["local_override"]), (202, True))

@@ -122,7 +122,7 @@ static void respond_with_outcome(struct large *x, struct change_outcome *o)
     o->version = -1;
     for (size_t i = 0; i < c->n && i < LARGE_LISTED_MAX; i++)
         c->items[i].before = kv_get(kv, c->items[i].key, 0);
-    rest_respond_unwritten_change(o, kv, &x->call->arena, &a);
+    rest_respond_unwritten_change(x->call->rest, o, kv, &x->call->arena, &a);
     answer(x, &a);
 }
 

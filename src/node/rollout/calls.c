@@ -156,7 +156,7 @@ static bool validate_start(struct request_state *a)
     s->wave_limits = call->node->machine.level >= MACHINE_LEVEL_WAVE_LIMITS;
     rollout_validate_start_request(s, call->node->machine.kv, &call->arena, &o);
     if (o.kind != OUTCOME_WRITES) {
-        rest_respond_unwritten_change(&o, call->node->machine.kv, &call->arena, &out);
+        rest_respond_unwritten_change(call->rest, &o, call->node->machine.kv, &call->arena, &out);
         respond(a, &out);
         return false;
     }

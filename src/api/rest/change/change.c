@@ -91,8 +91,8 @@ void change_write(struct jsonw *w, const struct change_set *c, struct arena *are
         jsonw_put_bool(w, "truncated", true);
 }
 
-void change_plan_answer(const struct change_set *c, const struct kv *kv, struct arena *arena,
-                        struct http_answer *out)
+void change_plan_answer(const struct rest_call *call, const struct change_set *c,
+                        const struct kv *kv, struct arena *arena, struct http_answer *out)
 {
     struct jsonw *w = http_begin_json_response(arena);
     counts_write(w, c, kv_revision(kv));
@@ -103,7 +103,10 @@ void change_plan_answer(const struct change_set *c, const struct kv *kv, struct 
         change_set_write_impact_json(w, c, kv, arena);
     change_write(w, c, arena);
     service_write_changes_json(w, c, arena);
-    change_write_rollout_warning(w, c, arena);
+    if (c->dry_run && call->override_region.len)
+        rest_add_flag_override_warning(w, call, arena);
+    else
+        change_write_rollout_warning(w, c, arena);
     http_finish_json_response(w, 200, arena, out);
 }
 
@@ -191,7 +194,7 @@ void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct are
         return;
     *writes = o.kind == OUTCOME_WRITES;
     if (!*writes) {
-        rest_respond_unwritten_change(&o, kv, arena, out);
+        rest_respond_unwritten_change(call, &o, kv, arena, out);
         return;
     }
     call->request.type = REQUEST_TXN;

@@ -27,8 +27,8 @@ enum rest_format {
 
 struct change_set *change_begin(struct rest_call *call, struct arena *arena);
 /* The answer to a dry run. */
-void change_plan_answer(const struct change_set *c, const struct kv *kv, struct arena *arena,
-                        struct http_answer *out);
+void change_plan_answer(const struct rest_call *call, const struct change_set *c,
+                        const struct kv *kv, struct arena *arena, struct http_answer *out);
 /* What would be changed, as the members of an object that is open. */
 void change_write(struct jsonw *w, const struct change_set *c, struct arena *arena);
 /* Writes the field "warning" if a rollout keeps clients from getting the requested values. */

@@ -287,5 +287,5 @@ void draft_told(const struct rest_call *call, const struct kv *kv, struct arena 
     if (draft_find_requested(call->change, kv, arena, &d, &o))
         answer(call, kv, 200, arena, out);
     else
-        rest_respond_unwritten_change(&o, kv, arena, out);
+        rest_respond_unwritten_change(call, &o, kv, arena, out);
 }

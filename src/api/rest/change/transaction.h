@@ -22,8 +22,9 @@ void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct are
 enum err rest_parse_import_file(const struct rest_call *call, struct span file, struct arena *arena,
                                 const char **detail) MUST_CHECK;
 /* Responds to a change that writes nothing: a dry run, a no-op, or a rejected change. */
-void rest_respond_unwritten_change(const struct change_outcome *o, const struct kv *kv,
-                                   struct arena *arena, struct http_answer *out);
+void rest_respond_unwritten_change(const struct rest_call *call, const struct change_outcome *o,
+                                   const struct kv *kv, struct arena *arena,
+                                   struct http_answer *out);
 
 /* The progress of listing drafts. It must start zeroed. */
 struct draft_listing {

@@ -71,12 +71,13 @@ void rest_refusal(const struct rest_call *call, enum err e, const char *detail, 
         http_build_error(e, detail, arena, out);
 }
 
-void rest_respond_unwritten_change(const struct change_outcome *o, const struct kv *kv,
-                                   struct arena *arena, struct http_answer *out)
+void rest_respond_unwritten_change(const struct rest_call *call, const struct change_outcome *o,
+                                   const struct kv *kv, struct arena *arena,
+                                   struct http_answer *out)
 {
     CHECK(o->kind != OUTCOME_WRITES);
     if (o->kind == OUTCOME_PLANNED)
-        change_plan_answer(o->set, kv, arena, out);
+        change_plan_answer(call, o->set, kv, arena, out);
     else if (o->kind == OUTCOME_INVALID)
         change_problem(o->set, arena, out);
     else if (o->kind == OUTCOME_RULE_VIOLATED)
@@ -122,7 +123,7 @@ bool rest_check(struct rest_call *call, const struct kv *kv, struct arena *arena
     else if (o.kind == OUTCOME_RULE_VIOLATED && dry && call->change)
         refuse_dry_run(call, &o, kv, arena, refusal);
     else if (o.kind != OUTCOME_WRITES)
-        rest_respond_unwritten_change(&o, kv, arena, refusal);
+        rest_respond_unwritten_change(call, &o, kv, arena, refusal);
     return o.kind == OUTCOME_WRITES;
 }
 

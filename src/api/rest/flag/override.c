@@ -32,10 +32,12 @@ void rest_add_flag_override_warning(struct jsonw *w, const struct rest_call *cal
 {
     if (!call->override_region.len)
         return;
+    bool dry_run = call->change && call->change->dry_run;
     jsonw_put_bool(w, "local_override", true);
     jsonw_put_text(w, "warning",
                    arena_format_span(arena,
-                                     "switched off in region %.*s only, because the home region "
-                                     "is unavailable; the change is sent there when it is back",
-                                     SPAN_ARG(call->override_region)));
+                                     "%sswitched off in region %.*s only, because the home region "
+                                     "is unavailable; the change %s sent there when it is back",
+                                     dry_run ? "would be " : "", SPAN_ARG(call->override_region),
+                                     dry_run ? "would be" : "is"));
 }
