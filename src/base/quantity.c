@@ -38,9 +38,9 @@ static int64_t size_unit(struct span name)
 bool quantity_parse_size(struct span text, int64_t *out)
 {
     enum { FRACTION_DIGITS_MAX = 12 };
-    uint64_t whole, fraction = 0;
+    uint64_t integer, fraction = 0;
     __int128 scale = 1;
-    size_t digits = number_digits(text, &whole);
+    size_t digits = number_digits(text, &integer);
     if (!digits)
         return false;
     text = span_from(text, digits);
@@ -55,7 +55,7 @@ bool quantity_parse_size(struct span text, int64_t *out)
     if (text.len > 1 && text.data[0] == ' ')
         text = span_from(text, 1);
     __int128 unit = size_unit(text);
-    __int128 bytes = whole * unit + fraction * unit / scale;
+    __int128 bytes = integer * unit + fraction * unit / scale;
     if (!unit || fraction * unit % scale || bytes > INT64_MAX)
         return false;
     *out = (int64_t)bytes;

@@ -204,12 +204,12 @@ static const char *meant(const json_t *list, const char *name)
     return nearest_word(name, names, n);
 }
 
-static bool confirmed(const char *name, const char *near)
+static bool confirmed(const char *name, const char *suggestion)
 {
     char answer[16] = "";
     fprintf(stderr,
             "There is no environment \"%s\" yet, but there is \"%s\". Create \"%s\"? [y/N] ", name,
-            near, name);
+            suggestion, name);
     fflush(stderr);
     return fgets(answer, sizeof(answer), stdin) && (answer[0] == 'y' || answer[0] == 'Y');
 }
@@ -225,16 +225,16 @@ int cli_check_environment_typo(const struct options *o)
     /* Look for a similar name only if the complete list of environments is available. A user who
      * may write configs may be allowed to list only some environments, or none. */
     json_t *list = door_try(o, "GET", &path, SPAN_NONE);
-    bool told = list && !jsonr_get_bool(list, "filtered");
-    const char *near = told ? meant(list, option_text(o, "environment")) : NULL;
-    if (near && cli_environment_exists_at_home(o, option_text(o, "environment")))
-        near = NULL;
-    if (near && !dry_run_is_active() && isatty(STDIN_FILENO) && isatty(STDERR_FILENO))
-        status = confirmed(option_text(o, "environment"), near) ? EXIT_DONE : EXIT_USAGE;
-    else if (near)
+    bool complete = list && !jsonr_get_bool(list, "filtered");
+    const char *suggestion = complete ? meant(list, option_text(o, "environment")) : NULL;
+    if (suggestion && cli_environment_exists_at_home(o, option_text(o, "environment")))
+        suggestion = NULL;
+    if (suggestion && !dry_run_is_active() && isatty(STDIN_FILENO) && isatty(STDERR_FILENO))
+        status = confirmed(option_text(o, "environment"), suggestion) ? EXIT_DONE : EXIT_USAGE;
+    else if (suggestion)
         cli_error(EXIT_DONE,
                   "this creates the environment \"%s\", but there is a \"%s\"; check the spelling",
-                  option_text(o, "environment"), near);
+                  option_text(o, "environment"), suggestion);
     json_decref(list);
     buf_close(&path);
     return status;

@@ -17,12 +17,12 @@ static int download(struct client *c, time_t quiet_s, int (*take)(void *, struct
                     void *context)
 {
     int status = EXIT_DONE;
-    time_t heard = time(NULL);
+    time_t last_received = time(NULL);
     while (status == EXIT_DONE && !c->over) {
         status = client_poll(c, true);
         if (c->in.len)
-            heard = time(NULL);
-        if (status == EXIT_DONE && time(NULL) - heard > quiet_s)
+            last_received = time(NULL);
+        if (status == EXIT_DONE && time(NULL) - last_received > quiet_s)
             return cli_error(EXIT_UNREACHABLE, "%s: the download stalled; try again", c->endpoint);
         if (c->http != 200) /* Keep the body of an error for its message. */
             continue;

@@ -356,8 +356,8 @@ bool connection_forces_tls(const struct options *o)
  * the members are local. The list is cached, since a command may contact every member. */
 static bool is_local_member(const struct options *o, const char *endpoint)
 {
-    static char asked[LOCAL_LIST_BYTES], members[LOCAL_LIST_BYTES];
-    if (!members[0] || strcmp(asked, o->named_endpoint) != 0) {
+    static char queried_endpoint[LOCAL_LIST_BYTES], members[LOCAL_LIST_BYTES];
+    if (!members[0] || strcmp(queried_endpoint, o->named_endpoint) != 0) {
         struct options named = *o;
         struct arena arena;
         bool hushed = cli_mute_errors(true);
@@ -365,7 +365,7 @@ static bool is_local_member(const struct options *o, const char *endpoint)
         arena_open(&arena, &cli_heap);
         const char *list = connection_list_members(&named, &arena).addresses;
         snprintf(members, sizeof(members), "%s", strlen(list) < sizeof(members) ? list : "");
-        snprintf(asked, sizeof(asked), "%s", o->named_endpoint);
+        snprintf(queried_endpoint, sizeof(queried_endpoint), "%s", o->named_endpoint);
         arena_close(&arena);
         cli_mute_errors(hushed);
     }

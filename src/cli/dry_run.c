@@ -74,10 +74,10 @@ enum dry_run_action dry_run_classify_http(const char *method, const char *path, 
     if (!state.options || space_separated_list_contains("GET HEAD LIST", method) ||
         span_starts(span_text(path), SPAN(DRY_RUN_PATH_PREFIX "/")))
         return DRY_RUN_SEND;
-    bool asked = has_dry_run_parameter(path);
+    bool requested = has_dry_run_parameter(path);
     if (starts_with_one_of(path, with_changes))
-        return asked ? DRY_RUN_SEND : DRY_RUN_QUERY;
-    if ((asked && starts_with_one_of(path, honored)) ||
+        return requested ? DRY_RUN_SEND : DRY_RUN_QUERY;
+    if ((requested && starts_with_one_of(path, honored)) ||
         (starts_with_one_of(path, with_field) && has_dry_run_field(body)))
         return DRY_RUN_SEND;
     return DRY_RUN_PREFIX;
@@ -327,8 +327,8 @@ int cli_confirm_file_overwrite(const struct options *o, const char *path,
 
 int cli_run_or_dry_run_command(const struct options *o, struct arena *arena)
 {
-    bool asks = cli_needs_confirmation(o) && (o->verb->risk || destroys(o));
-    if (!o->dry_run && !asks)
+    bool prompts = cli_needs_confirmation(o) && (o->verb->risk || destroys(o));
+    if (!o->dry_run && !prompts)
         return o->verb->run(o, arena);
     /* Do a dry run also before asking for confirmation, so that the user is not asked to confirm a
      * request that would fail. */

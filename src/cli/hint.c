@@ -3,7 +3,7 @@
 #include "cli/message.h"
 
 static const struct {
-    const char *said, *hint;
+    const char *error_text, *hint;
 } hints[] = {
     { "Connection refused",
       "no server listens there: start one with `confman server`, or name another by --endpoint" },
@@ -31,7 +31,7 @@ static const struct {
 void cli_print_error_hint(const char *message)
 {
     for (size_t i = 0; i < sizeof(hints) / sizeof(hints[0]); i++) {
-        if (strstr(message, hints[i].said)) {
+        if (strstr(message, hints[i].error_text)) {
             cli_error(EXIT_DONE, "%s", hints[i].hint);
             return;
         }

@@ -111,7 +111,7 @@ bool cli_warn_if_unknown_environment(const struct options *o, const char *name)
 {
     struct buf path;
     const json_t *one;
-    const char *near = NULL;
+    const char *suggestion = NULL;
     size_t i;
     if (strcmp(name, "default") == 0)
         return false;
@@ -124,12 +124,13 @@ bool cli_warn_if_unknown_environment(const struct options *o, const char *name)
         const char *listed = jsonr_get_string(one, "name");
         known = known || strcmp(listed, name) == 0 ||
                 strcmp(jsonr_get_string(one, "parent"), name) == 0;
-        near = near ? near : nearest_word(name, &listed, 1);
+        suggestion = suggestion ? suggestion : nearest_word(name, &listed, 1);
     }
     known = known || has_flags(o, name) ||
             (o->verb->effect != VERB_READS && cli_environment_exists_at_home(o, name));
-    if (!known && near)
-        fprintf(stderr, "note: environment %s does not exist yet; did you mean %s?\n", name, near);
+    if (!known && suggestion)
+        fprintf(stderr, "note: environment %s does not exist yet; did you mean %s?\n", name,
+                suggestion);
     else if (!known)
         fprintf(stderr, "note: environment %s does not exist yet; see confman environment list\n",
                 name);

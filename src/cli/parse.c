@@ -191,15 +191,15 @@ static int unknown_option(const struct cli_command *c, const char *name)
         if (option_lookup(c, cli_globals.options[i]->name))
             names[n++] = cli_globals.options[i]->name;
     bool etcdctl_output = strcmp(name, "write-out") == 0 && option_lookup(c, "output");
-    const char *near = etcdctl_output ? "output" : NULL;
-    for (size_t i = 0; i < n && !near && name[0]; i++)
+    const char *suggestion = etcdctl_output ? "output" : NULL;
+    for (size_t i = 0; i < n && !suggestion && name[0]; i++)
         if (strncmp(names[i], name, strlen(name)) == 0) /* an abbreviation, such as --env */
-            near = names[i];
-    near = near ? near : nearest_word(name, names, n);
-    return near ? cli_error(EXIT_USAGE, "%s: unknown option --%s; did you mean --%s?", c->name,
-                            name, near)
-                : cli_error(EXIT_USAGE, "%s: unknown option --%s; see confman %s --help", c->name,
-                            name, c->name);
+            suggestion = names[i];
+    suggestion = suggestion ? suggestion : nearest_word(name, names, n);
+    return suggestion ? cli_error(EXIT_USAGE, "%s: unknown option --%s; did you mean --%s?",
+                                  c->name, name, suggestion)
+                      : cli_error(EXIT_USAGE, "%s: unknown option --%s; see confman %s --help",
+                                  c->name, name, c->name);
 }
 
 static int bad_value(const struct cli_option *option, const char *text)
@@ -282,11 +282,11 @@ static int unknown_verb(const struct options *o)
     if (suggest_command(o->of, o->args[0]))
         return cli_error(EXIT_USAGE, "%s: \"%s\" is not a verb; use confman %s", name, o->args[0],
                          suggest_command(o->of, o->args[0]));
-    const char *near = suggest_verb(o->args[0], known, n);
-    return near ? cli_error(EXIT_USAGE, "%s: \"%s\" is not a verb; did you mean \"%s\"?", name,
-                            o->args[0], near)
-                : cli_error(EXIT_USAGE, "%s: \"%s\" is none of %s; see confman %s --help", name,
-                            o->args[0], list, name);
+    const char *suggestion = suggest_verb(o->args[0], known, n);
+    return suggestion ? cli_error(EXIT_USAGE, "%s: \"%s\" is not a verb; did you mean \"%s\"?",
+                                  name, o->args[0], suggestion)
+                      : cli_error(EXIT_USAGE, "%s: \"%s\" is none of %s; see confman %s --help",
+                                  name, o->args[0], list, name);
 }
 
 int cli_report_usage_error(const struct options *o)

@@ -359,12 +359,13 @@ void cli_print_error_list(const json_t *errors, const char *headline)
         const char *at = pointer_to_print(one);
         const char *what = json_string_value(json_object_get(one, "detail"));
         size_t n = at ? strlen(at) : 0;
-        bool told = at && what && strncmp(headline, at, n) == 0 &&
-                    strncmp(headline + n, ": ", 2) == 0 && strcmp(headline + n + 2, what) == 0;
+        bool in_headline = at && what && strncmp(headline, at, n) == 0 &&
+                           strncmp(headline + n, ": ", 2) == 0 &&
+                           strcmp(headline + n + 2, what) == 0;
         const char *key = json_string_value(json_object_get(one, "key"));
         if (repeats_earlier_error(errors, i))
             continue;
-        if (what && !told && (key || n || strcmp(headline, what) != 0))
+        if (what && !in_headline && (key || n || strcmp(headline, what) != 0))
             cli_print_error_detail("%s%s%s%s%s", key ? key : "", key && n ? " " : "", at ? at : "",
                                    key || n ? ": " : "", what);
     }

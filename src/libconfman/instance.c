@@ -103,10 +103,10 @@ static bool read_id(const struct rpc *call, char out[INSTANCE_ID_MAX + 1])
     struct arena arena;
     struct alloc heap;
     struct jdoc *root;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     alloc_heap(&heap);
     arena_open(&arena, &heap);
-    bool ok = jdoc_read(buf_all(&call->in), &arena, &root, &fault) == ERR_OK;
+    bool ok = jdoc_read(buf_all(&call->in), &arena, &root, &error) == ERR_OK;
     const struct jdoc *id =
         ok && root->type == JDOC_OBJECT ? jdoc_member(root, SPAN("instance_id")) : NULL;
     ok = id && id->type == JDOC_STRING && id->text.len && id->text.len <= INSTANCE_ID_MAX &&

@@ -120,7 +120,7 @@ static void update_lease(struct lease_holder *t, int64_t lease, int64_t ttl_s)
         abandon(&t->taking);
     monitor_enter(c->monitor);
     t->lease = ended ? 0 : lease;
-    t->until_ms = ended ? 0 : t->asked_ms + ttl_s * 1000;
+    t->until_ms = ended ? 0 : t->requested_ms + ttl_s * 1000;
     t->held = t->held && !ended;
     t->over = t->over || (ended && t->kind != HOLDER_ELECTION);
     monitor_wake(c->monitor);
@@ -135,7 +135,7 @@ static void on_granted(struct confman *c, struct rpc *call)
     struct arena arena;
     struct span message;
     arena_open(&arena, &c->alloc);
-    t->asking = NULL;
+    t->pending_rpc = NULL;
     if (call->error.code == CONFMAN_OK &&
         (!rpc_message(call, &message) ||
          pb_lease_grant_response_decode(message, &arena, &r) != ERR_OK || !r.id || r.ttl <= 0))
@@ -155,7 +155,7 @@ static void on_renewed(struct confman *c, struct rpc *call)
     struct arena arena;
     struct span message;
     arena_open(&arena, &c->alloc);
-    t->asking = NULL;
+    t->pending_rpc = NULL;
     bool ok = call->error.code == CONFMAN_OK && rpc_message(call, &message) &&
               pb_lease_keep_alive_response_decode(message, &arena, &r) == ERR_OK;
     if (ok || call->error.code == CONFMAN_NOT_FOUND)
@@ -170,7 +170,7 @@ static void on_revoked(struct confman *c, struct rpc *call)
 {
     struct lease_holder *t = call->owner;
     (void)c;
-    t->asking = NULL;
+    t->pending_rpc = NULL;
     rpc_free(call);
 }
 
@@ -180,23 +180,23 @@ static void send_lease_request(struct lease_holder *t)
     struct pb_lease_keep_alive_request keep = { .id = t->lease };
     struct pb_lease_revoke_request revoke = { .id = t->lease };
     int64_t timeout_ms = t->client->timeout_ms;
-    t->asked_ms = loop_lasting_ms();
+    t->requested_ms = loop_lasting_ms();
     if (t->leaving) {
-        t->asking = new_call(t, "/etcdserverpb.Lease/LeaseRevoke", timeout_ms, on_revoked);
-        pb_lease_revoke_request_encode(&revoke, &t->asking->body);
+        t->pending_rpc = new_call(t, "/etcdserverpb.Lease/LeaseRevoke", timeout_ms, on_revoked);
+        pb_lease_revoke_request_encode(&revoke, &t->pending_rpc->body);
     } else if (t->lease) {
         /* Time out a renewal after at most a third of the TTL. The client counts the renewed TTL
          * from the time it first sent the request, so a later response would leave too little of
          * it. */
-        t->asking = new_call(t, "/etcdserverpb.Lease/LeaseKeepAlive",
-                             t->ttl_s * 1000 / 3 < timeout_ms ? t->ttl_s * 1000 / 3 : timeout_ms,
-                             on_renewed);
-        pb_lease_keep_alive_request_encode(&keep, &t->asking->body);
+        t->pending_rpc = new_call(
+            t, "/etcdserverpb.Lease/LeaseKeepAlive",
+            t->ttl_s * 1000 / 3 < timeout_ms ? t->ttl_s * 1000 / 3 : timeout_ms, on_renewed);
+        pb_lease_keep_alive_request_encode(&keep, &t->pending_rpc->body);
     } else {
-        t->asking = new_call(t, "/etcdserverpb.Lease/LeaseGrant", timeout_ms, on_granted);
-        pb_lease_grant_request_encode(&grant, &t->asking->body);
+        t->pending_rpc = new_call(t, "/etcdserverpb.Lease/LeaseGrant", timeout_ms, on_granted);
+        pb_lease_grant_request_encode(&grant, &t->pending_rpc->body);
     }
-    rpc_start(t->client, t->asking);
+    rpc_start(t->client, t->pending_rpc);
 }
 
 /* ---- functions that run on the library's background thread ---- */
@@ -213,8 +213,8 @@ static bool step(struct lease_holder *t)
     if (closing) {
         abandon(&t->taking);
         if (t->lease && !t->leaving)
-            abandon(&t->asking); /* cancels a renewal in flight */
-        if (t->asking)
+            abandon(&t->pending_rpc); /* cancels a renewal in flight */
+        if (t->pending_rpc)
             return false;
         if (!t->lease || t->leaving)
             return true;
@@ -224,7 +224,7 @@ static bool step(struct lease_holder *t)
     }
     if (t->over)
         return false;
-    if (!t->asking && due)
+    if (!t->pending_rpc && due)
         send_lease_request(t);
     if (t->lease && t->kind != HOLDER_LEASE && !t->held && !t->taking &&
         (due || t->error.code == CONFMAN_OK))
@@ -262,7 +262,7 @@ int64_t lease_holder_next_timeout_ms(const struct confman *c, int64_t ms)
 {
     int64_t now_ms = client_now((struct confman *)(uintptr_t)c);
     for (const struct lease_holder *t = c->tenures; t; t = t->next)
-        if (!t->asking && !t->over && t->due_ms - now_ms < ms)
+        if (!t->pending_rpc && !t->over && t->due_ms - now_ms < ms)
             ms = t->due_ms > now_ms ? t->due_ms - now_ms : 1;
     return ms;
 }

@@ -22,11 +22,11 @@ struct lease_holder {
     struct buf key; /* the lock's key */
     struct confman_error error;
     /* The following fields are used only by the library's background thread. */
-    struct rpc *asking; /* the grant, renewal or revocation in flight */
+    struct rpc *pending_rpc; /* the grant, renewal or revocation in flight */
     /* The Lock or Campaign request in flight. It stays pending while another client holds the lock
      * or leadership. */
     struct rpc *taking;
-    int64_t asked_ms, due_ms;
+    int64_t requested_ms, due_ms;
     bool leaving;
 };
 

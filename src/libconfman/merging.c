@@ -174,9 +174,9 @@ static bool write_sibling(const struct merging *m, struct buf *body)
 {
     struct arena arena;
     struct jdoc *v;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     arena_open(&arena, body->alloc);
-    bool good = m->text && jdoc_read(span_text(m->text), &arena, &v, &fault) == ERR_OK;
+    bool good = m->text && jdoc_read(span_text(m->text), &arena, &v, &error) == ERR_OK;
     arena_close(&arena);
     buf_text(body, "{\"value\":");
     buf_text(body, good ? m->text : "");

@@ -50,13 +50,13 @@ bool service_load_cache(struct confman_service *s, struct confman_error *error)
     struct arena arena;
     struct span text, body;
     struct jdoc *v = NULL;
-    struct jdoc_fault fault;
+    struct jdoc_fault problem;
     char why[CONFMAN_TEXT_MAX];
     arena_open(&arena, &s->alloc);
     bool ok = kept_read(s->cache_file, &arena, &text, why);
     if (ok && text.data) {
         ok = cache_body(text, &body, why);
-        if (ok && (jdoc_read(body, &arena, &v, &fault) != ERR_OK || !is_same_service(s, v) ||
+        if (ok && (jdoc_read(body, &arena, &v, &problem) != ERR_OK || !is_same_service(s, v) ||
                    !service_apply_instance_list_update(s, v, &arena))) {
             snprintf(why, sizeof(why), "it belongs to another service");
             ok = false;

@@ -2,30 +2,31 @@
  * callers. */
 #include "libconfman/service_int.h"
 
-static struct span string_field(const struct jdoc *told, const char *name, struct arena *arena)
+static struct span string_field(const struct jdoc *message, const char *name, struct arena *arena)
 {
-    const struct jdoc *v = jdoc_get(told, name);
+    const struct jdoc *v = jdoc_get(message, name);
     return jdoc_is(v, JDOC_STRING) ? arena_copy(arena, v->text) : SPAN_NONE;
 }
 
 /* Parses the service's mesh settings. If this release cannot parse the traffic policy, the default
  * applies; if it cannot parse the allowed callers, they count as unknown. */
-static struct service_mesh_policy *read_policy(struct confman_service *s, const struct jdoc *told)
+static struct service_mesh_policy *read_policy(struct confman_service *s,
+                                               const struct jdoc *message)
 {
     struct service_mesh_policy *p = mem_zero(&s->alloc, sizeof(*p));
     struct arena *arena = &p->memory;
     struct buf json;
     arena_open_small(arena, &s->alloc);
     if (!mesh_parse_service_name(span_text(s->service), span_text(s->ns), arena, &p->name) ||
-        !jdoc_is(told, JDOC_OBJECT))
-        told = NULL;
+        !jdoc_is(message, JDOC_OBJECT))
+        message = NULL;
     buf_open(&json, &s->alloc);
-    if (told)
-        jdoc_write(told, &json);
+    if (message)
+        jdoc_write(message, &json);
     p->json = arena_take(arena, &json);
-    p->domain = string_field(told, "domain", arena);
-    struct span traffic = string_field(told, "traffic", arena),
-                callers = string_field(told, "callers", arena);
+    p->domain = string_field(message, "domain", arena);
+    struct span traffic = string_field(message, "traffic", arena),
+                callers = string_field(message, "callers", arena);
     p->has_traffic =
         traffic.len && mesh_parse_traffic_config(&(struct mesh_config_parser){ .arena = arena },
                                                  traffic, p->name, &p->traffic);
@@ -48,7 +49,7 @@ void service_mesh_policy_free(struct service_mesh_policy *p)
 
 /* Applies the service's mesh settings from the server. The application's own options take
  * precedence over them. */
-void service_set_mesh_policy(struct confman_service *s, const struct jdoc *told)
+void service_set_mesh_policy(struct confman_service *s, const struct jdoc *message)
 {
     static const enum balance_policy ways[] = { [MESH_PICK_LEAST] = BALANCE_LEAST,
                                                 [MESH_PICK_ROUND] = BALANCE_ROUND,
@@ -58,7 +59,7 @@ void service_set_mesh_policy(struct confman_service *s, const struct jdoc *told)
                                                  * each call, so only the application can enable
                                                  * it. */
                                                 [MESH_PICK_HASH] = BALANCE_LEAST };
-    struct service_mesh_policy *old = s->policy, *p = read_policy(s, told);
+    struct service_mesh_policy *old = s->policy, *p = read_policy(s, message);
     const struct mesh_traffic *t = &p->traffic;
     monitor_enter(s->client->monitor);
     s->policy = p;

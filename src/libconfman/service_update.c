@@ -183,12 +183,12 @@ static void update_subsets(struct confman_service *s, struct seat *seat, const s
     seat->subsets = subsets;
 }
 
-static void update_instance(struct confman_service *s, const struct told_instance *told)
+static void update_instance(struct confman_service *s, const struct told_instance *update)
 {
-    uint64_t key = hash_bytes(told->id, 0);
-    const char *identity = told->mesh_port ? s->identity : NULL;
-    int port = identity ? told->mesh_port : told->port;
-    if ((s->tag && !has_tag(told->tags, span_text(s->tag))) || (told->mesh_port && !port) ||
+    uint64_t key = hash_bytes(update->id, 0);
+    const char *identity = update->mesh_port ? s->identity : NULL;
+    int port = identity ? update->mesh_port : update->port;
+    if ((s->tag && !has_tag(update->tags, span_text(s->tag))) || (update->mesh_port && !port) ||
         (s->policy->traffic.tls_only && !identity)) {
         remove_seat(s, key);
         return;
@@ -197,22 +197,22 @@ static void update_instance(struct confman_service *s, const struct told_instanc
     if (!seat) {
         seat = mem_zero(&s->alloc, sizeof(*seat));
         seat->key = key;
-        seat->id = copy_text(s, told->id);
+        seat->id = copy_text(s, update->id);
         map_set(&s->by_id, key, seat);
         VEC_PUSH(&s->seats, &s->alloc, seat);
     }
-    bool home = s->zone && span_is(told->zone, s->zone);
+    bool home = s->zone && span_is(update->zone, s->zone);
     bool moved =
-        !span_equal(seat->host, told->host) || seat->port != port || seat->identity != identity;
-    s->changed = s->changed || seat->weight != told->weight || seat->home != home || moved;
-    seat->weight = told->weight;
+        !span_equal(seat->host, update->host) || seat->port != port || seat->identity != identity;
+    s->changed = s->changed || seat->weight != update->weight || seat->home != home || moved;
+    seat->weight = update->weight;
     seat->home = home;
     seat->port = port;
     seat->identity = identity;
-    update_subsets(s, seat, told->tags);
+    update_subsets(s, seat, update->tags);
     seat->seen = true;
-    replace_text(s, &seat->host, told->host);
-    replace_text(s, &seat->json, told->json);
+    replace_text(s, &seat->host, update->host);
+    replace_text(s, &seat->json, update->json);
     if (!moved)
         return;
     char *address = (char *)(uintptr_t)seat->host.data;
@@ -275,27 +275,27 @@ static void update_unavailable(struct confman_service *s, const struct jdoc *out
     s->home_out = (size_t)n;
 }
 
-bool service_apply_instance_list_update(struct confman_service *s, const struct jdoc *told,
+bool service_apply_instance_list_update(struct confman_service *s, const struct jdoc *message,
                                         struct arena *arena)
 {
-    const struct jdoc *full = jdoc_member(told, SPAN("full"));
-    const struct jdoc *down = jdoc_member(told, SPAN("down"));
+    const struct jdoc *full = jdoc_member(message, SPAN("full"));
+    const struct jdoc *down = jdoc_member(message, SPAN("down"));
     bool all = jdoc_is(full, JDOC_BOOL) && full->truth;
     if (!jdoc_is(down, JDOC_ARRAY))
         return false;
     if (all)
-        service_set_mesh_policy(s, jdoc_member(told, SPAN("mesh")));
+        service_set_mesh_policy(s, jdoc_member(message, SPAN("mesh")));
     for (size_t i = 0; all && i < s->seats.n; i++)
         s->seats.items[i]->seen = false;
     for (uint32_t i = 0; i < down->n; i++)
         if (jdoc_is(&down->items[i], JDOC_STRING))
             remove_seat(s, hash_bytes(down->items[i].text, 0));
-    if (!update_instances(s, jdoc_member(told, SPAN("up")), arena) ||
-        !update_instances(s, jdoc_member(told, SPAN("changed")), arena))
+    if (!update_instances(s, jdoc_member(message, SPAN("up")), arena) ||
+        !update_instances(s, jdoc_member(message, SPAN("changed")), arena))
         return false;
     if (all)
         drop_unseen(s);
-    update_unavailable(s, jdoc_member(told, SPAN("out")));
+    update_unavailable(s, jdoc_member(message, SPAN("out")));
     s->changed = s->changed || !s->known;
     s->known = true;
     return true;

@@ -278,9 +278,9 @@ static void on_event(void *context, const struct dial_event *event)
         agent_conn_send(r->link, buf_all(&out));
         buf_reset(&out);
     }
-    bool heard = event->in.len || event->state != DIAL_OPEN || r->target.kind == PROBE_TCP;
+    bool has_response = event->in.len || event->state != DIAL_OPEN || r->target.kind == PROBE_TCP;
     bool known =
-        heard && r->exchange && probe_exchange_receive(r->exchange, event->in, ended, &out);
+        has_response && r->exchange && probe_exchange_receive(r->exchange, event->in, ended, &out);
     if (out.len && !ended)
         agent_conn_send(r->link, buf_all(&out));
     buf_close(&out);

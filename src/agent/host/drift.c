@@ -6,9 +6,9 @@
 /* Returns NULL if the text is not JSON. */
 static const struct jdoc *parse(struct agent *a, struct span text)
 {
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *doc;
-    return jdoc_read_large(text, &a->sync.arena, &doc, &fault) == ERR_OK ? doc : NULL;
+    return jdoc_read_large(text, &a->sync.arena, &doc, &error) == ERR_OK ? doc : NULL;
 }
 
 /* True if two JSON values differ. Either may be NULL, which stands for an absent field. */

@@ -359,7 +359,7 @@ void agent_upstream_send_request(struct agent *a, struct upstream_request *reque
 {
     request->agent = a;
     request->server =
-        request == &a->sync.heartbeat && a->no_quorum ? a->sync.next_to_ask : a->servers.current;
+        request == &a->sync.heartbeat && a->no_quorum ? a->sync.next_to_query : a->servers.current;
     request->tried = 0;
     request->sent = request->abandoned = request->was_rate_limited = false;
     buf_open(&request->request, &cli_heap);

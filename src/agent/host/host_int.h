@@ -418,7 +418,7 @@ struct agent_sync {
     uint64_t old_address;
     /* Index of the member that gets the next heartbeat while the agent searches for a member with a
      * quorum. */
-    size_t next_to_ask;
+    size_t next_to_query;
     /* True if the last response to a heartbeat or to another of the agent's own requests reported
      * that there is no quorum. */
     bool lacks_quorum;

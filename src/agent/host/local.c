@@ -177,9 +177,9 @@ static void take_health(struct local_read *l, const struct jdoc *listed)
 static void take_answer(struct local_read *l, enum consul_op op, struct span body)
 {
     bool one = op == CONSUL_AGENT_SERVICE || op == CONSUL_AGENT_HEALTH_ID;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *doc;
-    if (jdoc_read_large(body, l->arena, &doc, &fault) != ERR_OK)
+    if (jdoc_read_large(body, l->arena, &doc, &error) != ERR_OK)
         return; /* The response for an unknown service is plain text, not JSON. */
     for (uint32_t i = 0; i < (one ? 1 : doc->n); i++) {
         const struct jdoc *listed = one ? doc : &doc->items[i];

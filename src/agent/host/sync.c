@@ -183,7 +183,7 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
      * find one that has. Send all other requests to the member that has just answered, because it
      * is known to be reachable. */
     bool follows = a->no_quorum && (r->status == 200 || agent_is_not_found_response(r));
-    a->sync.next_to_ask = (x->server + 1) % a->servers.n;
+    a->sync.next_to_query = (x->server + 1) % a->servers.n;
     if (follows)
         a->servers.current = x->server;
     /* Prefer a member with a quorum. A member without one cannot pass heartbeats to the leader, and
@@ -402,10 +402,10 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
 /* Returns the body of a successful response if it is JSON of this type, or else NULL. */
 static const struct jdoc *read_body(struct agent *a, const struct http1_response *r, bool array)
 {
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *doc;
     bool ok =
-        r && r->status == 200 && jdoc_read_large(r->body, &a->sync.arena, &doc, &fault) == ERR_OK;
+        r && r->status == 200 && jdoc_read_large(r->body, &a->sync.arena, &doc, &error) == ERR_OK;
     return ok && doc->type == (array ? JDOC_ARRAY : JDOC_OBJECT) ? doc : NULL;
 }
 

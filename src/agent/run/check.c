@@ -87,9 +87,9 @@ static void on_timeout(void *context)
         return;
     }
     finish_probe(l, CONFMAN_CRITICAL,
-                 l->command ? "the check's command timed out"
-                 : l->asked ? "the health check timed out"
-                            : "it accepts no connections on its port");
+                 l->command        ? "the check's command timed out"
+                 : l->request_sent ? "the health check timed out"
+                                   : "it accepts no connections on its port");
 }
 
 /* ---- TCP and HTTP probes ---- */
@@ -112,8 +112,8 @@ static void on_rest_of_response(void *context, int fd, int events)
 static void on_response(void *context, int fd, int events)
 {
     struct health_check *l = context;
-    size_t room = sizeof(l->answer) - 1 - l->n;
-    long n = tcp_read(fd, l->answer + l->n, room);
+    size_t available = sizeof(l->answer) - 1 - l->n;
+    long n = tcp_read(fd, l->answer + l->n, available);
     (void)events;
     if (n == TCP_AGAIN)
         return;
@@ -143,7 +143,7 @@ static void on_connected(void *context, int fd, int events)
         finish_probe(l, CONFMAN_PASSING, NULL);
         return;
     }
-    l->asked = true; /* the request fits into any socket buffer, so one write is enough */
+    l->request_sent = true; /* the request fits into any socket buffer, so one write is enough */
     if (tcp_write(fd, span_text(l->request)) != (long)strlen(l->request)) {
         finish_probe(l, CONFMAN_CRITICAL, "the connection for the check broke");
         return;
@@ -179,7 +179,7 @@ void health_check_start(struct health_check *l)
     bool refused;
     l->n = 0;
     l->status = 0;
-    l->asked = false;
+    l->request_sent = false;
     l->late = (struct loop_timer){ .callback = on_timeout, .context = l };
     loop_timer_set(l->loop, &l->late,
                    loop_clock_us() / 1000 + (l->command ? EXEC_TIMEOUT_MS : PROBE_TIMEOUT_MS));

@@ -22,7 +22,7 @@ struct health_check {
     /* The fields below hold the state of the probe in progress. */
     struct loop_timer late;
     int fd, child;
-    bool asked;
+    bool request_sent;
     char answer[64];
     size_t n;   /* bytes of the response that have been read */
     int status; /* the response's HTTP status, or 0 while the status line is incomplete */

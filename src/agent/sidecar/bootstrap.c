@@ -108,7 +108,7 @@ static const char *reserve_port(struct sidecar *s, struct ports *held, const cha
     char why[TCP_WHY_MAX];
     bool fixed = atoi(a->port) > 0;
     int64_t port = 0;
-    bool remembered = number_read(sidecar_read_file(s->keeper.dir, file, s->arena), &port);
+    bool remembered = number_read(sidecar_read_file(s->renewer.dir, file, s->arena), &port);
     for (int tries = 0; tries < (fixed ? 1 : PORT_TRIES); tries++) {
         if (tries || !remembered)
             port = PORT_FIRST + (int64_t)(loop_random() % PORTS);
@@ -117,7 +117,7 @@ static const char *reserve_port(struct sidecar *s, struct ports *held, const cha
         if (tcp_listen(a, &held->fds[held->n], why) != ERR_OK)
             continue;
         held->n++;
-        return fixed || sidecar_write_file(s->keeper.dir, file, span_text(a->port))
+        return fixed || sidecar_write_file(s->renewer.dir, file, span_text(a->port))
                    ? address_text(a, s->arena)
                    : NULL;
     }
@@ -135,7 +135,7 @@ static void export_variable(struct sidecar *s, const char *name, const char *val
  * own. */
 static const char *variable_of(struct sidecar *s, struct mesh_name name)
 {
-    char *text = arena_text(s->arena, span_equal(name.ns, s->keeper.name.ns)
+    char *text = arena_text(s->arena, span_equal(name.ns, s->renewer.name.ns)
                                           ? name.service
                                           : mesh_format_name("", name, s->arena));
     for (char *c = text; *c; c++)
@@ -148,7 +148,7 @@ static int add_upstream(struct sidecar *s, struct ports *held, const char *optio
     struct span at = span_text(option), service = span_cut(&at, '=');
     struct tcp_address a = { .host = "127.0.0.1" };
     struct mesh_name name;
-    if (!mesh_parse_service_name(service, s->keeper.name.ns, s->arena, &name) ||
+    if (!mesh_parse_service_name(service, s->renewer.name.ns, s->arena, &name) ||
         (at.len && (tcp_parse((const char *)at.data, &a, NULL) != ERR_OK || !is_ip(a.host))))
         return cli_error(EXIT_USAGE, "--upstream %s: must be [NAMESPACE/]SERVICE[=IP:PORT]",
                          option);
@@ -255,7 +255,7 @@ static json_t *envoy_bootstrap(struct sidecar *s, json_t *upstreams, const struc
     json_t *admin =
         json_pack("{s:{s:{s:s,s:i}}}", "address", "pipe", "path", "admin.sock", "mode", 0600);
     return json_pack("{s:o,s:o,s:o,s:{s:o}}", "node",
-                     node_of(&s->keeper, s->id, settings, s->arena), "admin", admin,
+                     node_of(&s->renewer, s->id, settings, s->arena), "admin", admin,
                      "dynamic_resources", dynamic, "static_resources", "clusters", clusters);
 }
 
@@ -269,7 +269,7 @@ int sidecar_write_envoy_bootstrap_and_set_env(struct sidecar *s)
         (tcp_parse(option_text(o, "otlp"), &otlp, &tls) != ERR_OK || tls || !otlp.port[0]))
         return cli_error(EXIT_USAGE, "--otlp must be the HOST:PORT of a collector without TLS");
     json_t *upstreams = json_object();
-    export_variable(s, "CONFMAN_MESH_DIR", s->keeper.dir);
+    export_variable(s, "CONFMAN_MESH_DIR", s->renewer.dir);
     export_variable(s, "CONFMAN_MESH_JOIN", ""); /* hides the join token from the application */
     int status = choose_ports(s, &held, upstreams);
     while (held.n)
@@ -277,10 +277,10 @@ int sidecar_write_envoy_bootstrap_and_set_env(struct sidecar *s)
     if (s->proxy)
         export_proxy(s);
     s->id = option_text_or(o, "id",
-                           arena_format(s->arena, "%.*s-%lld", SPAN_ARG(s->keeper.name.service),
+                           arena_format(s->arena, "%.*s-%lld", SPAN_ARG(s->renewer.name.service),
                                         (long long)option_number(o, "port")));
     if (status == EXIT_DONE)
-        status = write_json(s->keeper.dir, "envoy.json", envoy_bootstrap(s, upstreams, &otlp),
+        status = write_json(s->renewer.dir, "envoy.json", envoy_bootstrap(s, upstreams, &otlp),
                             &s->bootstrap_hash);
     json_decref(upstreams);
     return status;

@@ -11,7 +11,7 @@ enum { SAVE_MS = 1000 };
 
 void xds_relay_load_cache(struct xds_relay *r)
 {
-    struct span file = sidecar_read_file(r->sidecar->keeper.dir, CACHE_FILE, &r->turn), one;
+    struct span file = sidecar_read_file(r->sidecar->renewer.dir, CACHE_FILE, &r->turn), one;
     uint64_t sum;
     r->current_s = loop_wall_now_ms() / 1000;
     bool good = span_u64(&file, &sum) && sum == hash_bytes(file, r->sidecar->bootstrap_hash) &&
@@ -36,21 +36,21 @@ void xds_relay_save_cache(struct xds_relay *r)
         buf_sized(&body, buf_all(&r->cache[type]));
     buf_u64(&file, hash_bytes(buf_all(&body), r->sidecar->bootstrap_hash));
     buf_span(&file, buf_all(&body));
-    sidecar_write_file(r->sidecar->keeper.dir, CACHE_FILE, buf_all(&file));
+    sidecar_write_file(r->sidecar->renewer.dir, CACHE_FILE, buf_all(&file));
     buf_close(&body);
     buf_close(&file);
 }
 
-/* Builds an xDS response with the named resources. Each is taken from the new response `news` if it
- * is there, and otherwise from the cache. */
-static struct span merge_with_cache(struct xds_relay *r, const struct xds_response *news,
+/* Builds an xDS response with the named resources. Each is taken from the new response `update`
+ * if it is there, and otherwise from the cache. */
+static struct span merge_with_cache(struct xds_relay *r, const struct xds_response *update,
                                     const struct xds_list *names)
 {
     struct xds_response old,
-        out = { .type = news->type, .version = SPAN("cached"), .nonce = SPAN("cached") };
-    const struct xds_list *lists[] = { &old.resources, &news->resources };
+        out = { .type = update->type, .version = SPAN("cached"), .nonce = SPAN("cached") };
+    const struct xds_list *lists[] = { &old.resources, &update->resources };
     struct map by_name;
-    xds_decode_response(buf_all(&r->cache[news->type]), &r->turn, &old);
+    xds_decode_response(buf_all(&r->cache[update->type]), &r->turn, &old);
     map_open(&by_name, &cli_heap);
     for (size_t k = 0; k < 2; k++)
         for (size_t i = 0; i < lists[k]->n; i++)
@@ -62,17 +62,17 @@ static struct span merge_with_cache(struct xds_relay *r, const struct xds_respon
             xds_list_append(&r->turn, &out.resources, *found);
     }
     map_close(&by_name);
-    if (xds_type_requires_full_state(news->type))
-        out.resources = news->resources;
+    if (xds_type_requires_full_state(update->type))
+        out.resources = update->resources;
     return xds_encode_response(&out, &r->turn);
 }
 
-void xds_relay_merge_into_cache(struct xds_relay *r, const struct xds_response *news,
+void xds_relay_merge_into_cache(struct xds_relay *r, const struct xds_response *update,
                                 const struct xds_list *subscribed_names)
 {
-    struct span all = merge_with_cache(r, news, subscribed_names);
-    buf_reset(&r->cache[news->type]);
-    buf_span(&r->cache[news->type], all);
+    struct span all = merge_with_cache(r, update, subscribed_names);
+    buf_reset(&r->cache[update->type]);
+    buf_span(&r->cache[update->type], all);
     if (!r->save_ms)
         r->save_ms = loop_now_ms(r->loop) + SAVE_MS;
 }

@@ -24,9 +24,9 @@ static int start_exec_hook(struct cert_renewer *k)
 
 static int renew_until_stopped(struct sidecar *s, int *relay)
 {
-    struct cert_renewer *k = &s->keeper;
+    struct cert_renewer *k = &s->renewer;
     struct pollfd signals = { .fd = process_signals(), .events = POLLIN };
-    int64_t told = 0;
+    int64_t reported_generation = 0;
     int running = 0, id, status, number;
     for (bool typed, ended;;) {
         status = cert_renewer_refresh_roots_and_cert_if_due(k);
@@ -34,8 +34,9 @@ static int renew_until_stopped(struct sidecar *s, int *relay)
             return status;
         if (k->held.chain.len)
             xds_relay_ensure_running(s, relay);
-        if (cert_renewer_has_valid_cert(k) && told != k->held.generation && !running) {
-            told = k->held.generation;
+        if (cert_renewer_has_valid_cert(k) && reported_generation != k->held.generation &&
+            !running) {
+            reported_generation = k->held.generation;
             running = start_exec_hook(k);
             process_notify("READY=1");
         }
@@ -55,7 +56,7 @@ static int renew_until_stopped(struct sidecar *s, int *relay)
 int sidecar_run_certificate_command(const struct options *o, struct arena *arena)
 {
     struct sidecar s = { .options = o, .arena = arena };
-    struct cert_renewer *k = &s.keeper;
+    struct cert_renewer *k = &s.renewer;
     int relay = 0, ignored;
     int status = cert_renewer_open(k, o, arena);
     if (status == EXIT_DONE && !option_flag(o, "once"))

@@ -33,15 +33,15 @@ struct span sidecar_read_file(const char *dir, const char *name, struct arena *a
 
 int sidecar_read_trimmed_file(const char *path, struct arena *arena, struct span *out)
 {
-    struct buf raw, room;
+    struct buf raw, converted;
     struct span text = SPAN_NONE;
     const char *why;
     size_t line;
     buf_open(&raw, arena->alloc);
-    buf_open(&room, arena->alloc);
+    buf_open(&converted, arena->alloc);
     int status = door_file(path, &raw);
     if (status == EXIT_DONE &&
-        text_normalize_to_utf8_and_lf(buf_all(&raw), &room, &text, &why, &line) != ERR_OK)
+        text_normalize_to_utf8_and_lf(buf_all(&raw), &converted, &text, &why, &line) != ERR_OK)
         status = cli_error(EXIT_USAGE, "%s:%zu: %s", path, line, why);
     while (text.len && text.data[text.len - 1] <= ' ')
         text.len--;
@@ -51,7 +51,7 @@ int sidecar_read_trimmed_file(const char *path, struct arena *arena, struct span
         status = cli_error(EXIT_USAGE, "%s is empty", path);
     *out = span_of(arena_text(arena, text), text.len);
     buf_close(&raw);
-    buf_close(&room);
+    buf_close(&converted);
     return status;
 }
 

@@ -65,7 +65,7 @@ int sidecar_send_http(const char *address, const char *method, const char *path,
 static json_t *registration(struct sidecar *s, int64_t epoch)
 {
     const struct options *o = s->options;
-    struct arena *arena = &s->keeper.scratch;
+    struct arena *arena = &s->renewer.scratch;
     json_t *metadata = json_object(), *tags = json_array();
     for (int i = 0; i < option_list(o, "metadata")->n; i++) {
         struct span value = span_text(option_list(o, "metadata")->items[i]),
@@ -78,8 +78,8 @@ static json_t *registration(struct sidecar *s, int64_t epoch)
     for (struct span rest = span_text(option_text_or(o, "tags", "")); rest.len;)
         json_array_append_new(tags, json_string(arena_text(arena, span_cut(&rest, ','))));
     return json_pack("{s:s,s:s,s:s,s:s*,s:s*,s:i,s:i,s:o,s:o}", "ns",
-                     arena_text(arena, s->keeper.name.ns), "service",
-                     arena_text(arena, s->keeper.name.service), "id", s->id, "host",
+                     arena_text(arena, s->renewer.name.ns), "service",
+                     arena_text(arena, s->renewer.name.service), "id", s->id, "host",
                      option_text(o, "host"), "zone", option_text(o, "zone"), "port",
                      option_flag(o, "only-mesh") ? 0 : (int)option_number(o, "port"), "ttl_s",
                      TTL_S, "metadata", metadata, "tags", tags);
@@ -90,29 +90,29 @@ static int register_instance(struct sidecar *s)
     int64_t epoch = s->shared->epoch;
     json_t *answer;
     int status =
-        cert_renewer_send_request(&s->keeper, "/v1/register", registration(s, epoch), &answer);
+        cert_renewer_send_request(&s->renewer, "/v1/register", registration(s, epoch), &answer);
     const char *id = json_string_value(json_object_get(answer, "instance_id"));
     if (id && !s->instance[0])
         SIDECAR_LOG("registered as %s, with mutual TLS on port %d", id, s->mesh_port);
     if (id) {
         snprintf(s->instance, sizeof(s->instance), "%s", id);
-        s->told_epoch = epoch;
+        s->registered_epoch = epoch;
     } else if (!s->refused) {
-        SIDECAR_LOG("cannot register: %s", s->keeper.why);
+        SIDECAR_LOG("cannot register: %s", s->renewer.why);
     }
     s->refused = !id;
     json_decref(answer);
     return status;
 }
 
-static int send_heartbeat(struct sidecar *s, const char *fault)
+static int send_heartbeat(struct sidecar *s, const char *error)
 {
     json_t *answer, *body = json_pack("{s:s,s:s,s:s*}", "instance_id", s->instance, "status",
-                                      fault ? "critical" : "passing", "output", fault);
-    int status = cert_renewer_send_request(&s->keeper, "/v1/heartbeat", body, &answer);
+                                      error ? "critical" : "passing", "output", error);
+    int status = cert_renewer_send_request(&s->renewer, "/v1/heartbeat", body, &answer);
     json_decref(answer);
     if (status == EXIT_REFUSED &&
-        !s->keeper.busy) /* the instance was deregistered in the meantime */
+        !s->renewer.busy) /* the instance was deregistered in the meantime */
         s->instance[0] = 0;
     return status;
 }
@@ -122,7 +122,7 @@ static const char *unhealthy_reason(struct sidecar *s, bool envoy_runs)
     const char *path = option_text(s->options, "health");
     if (!envoy_runs)
         return "Envoy is not running";
-    if (!cert_renewer_has_valid_cert(&s->keeper))
+    if (!cert_renewer_has_valid_cert(&s->renewer))
         return "its certificate has expired";
     if (s->app && sidecar_send_http(s->app, path ? "GET" : NULL, path, NULL) / 100 != 2)
         return path ? "the program does not answer its health check with 2xx"
@@ -134,18 +134,18 @@ void sidecar_report_health(struct sidecar *s, bool envoy_runs)
 {
     if (loop_lasting_ms() < s->check_ms)
         return;
-    const char *fault = unhealthy_reason(s, envoy_runs);
-    if (fault && s->healthy)
-        SIDECAR_LOG("not healthy: %s", fault);
-    if (s->healthy != !fault)
+    const char *error = unhealthy_reason(s, envoy_runs);
+    if (error && s->healthy)
+        SIDECAR_LOG("not healthy: %s", error);
+    if (s->healthy != !error)
         s->beat_ms = 0;
-    s->healthy = !fault;
-    if (s->app && !fault && (!s->instance[0] || s->told_epoch != s->shared->epoch))
+    s->healthy = !error;
+    if (s->app && !error && (!s->instance[0] || s->registered_epoch != s->shared->epoch))
         s->beat_ms = register_instance(s) == EXIT_DONE ? 0 : s->beat_ms;
-    if (s->instance[0] && loop_lasting_ms() >= s->beat_ms && send_heartbeat(s, fault) == EXIT_DONE)
+    if (s->instance[0] && loop_lasting_ms() >= s->beat_ms && send_heartbeat(s, error) == EXIT_DONE)
         s->beat_ms = loop_lasting_ms() + HEARTBEAT_MS;
-    s->shared->ready = !fault && (!s->app || s->instance[0] || s->keeper.away);
-    s->check_ms = loop_lasting_ms() + (fault && !s->instance[0] ? FIRST_CHECK_MS : CHECK_MS);
+    s->shared->ready = !error && (!s->app || s->instance[0] || s->renewer.away);
+    s->check_ms = loop_lasting_ms() + (error && !s->instance[0] ? FIRST_CHECK_MS : CHECK_MS);
 }
 
 bool sidecar_deregister(struct sidecar *s)
@@ -154,10 +154,10 @@ bool sidecar_deregister(struct sidecar *s)
     s->shared->ready = false;
     if (!s->instance[0])
         return false;
-    if (cert_renewer_send_request(&s->keeper, "/v1/deregister",
+    if (cert_renewer_send_request(&s->renewer, "/v1/deregister",
                                   json_pack("{s:s}", "instance_id", s->instance),
                                   &answer) != EXIT_DONE)
-        SIDECAR_LOG("cannot deregister: %s", s->keeper.why);
+        SIDECAR_LOG("cannot deregister: %s", s->renewer.why);
     json_decref(answer);
     return true;
 }

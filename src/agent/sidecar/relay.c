@@ -75,7 +75,7 @@ struct link {
     /* `at` is the index of the current cluster member; `failures` counts consecutive failures. */
     size_t at, failures;
     bool live; /* the member has responded */
-    int64_t began_ms, dial_ms, heard_ms, ping_ms, leave_ms;
+    int64_t began_ms, dial_ms, last_seen_ms, ping_ms, leave_ms;
     char why[TCP_WHY_MAX];
 };
 
@@ -174,7 +174,7 @@ static void from_member(struct link *l, struct span message)
     struct xds_response response;
     if (!xds_decode_response(message, &l->relay->turn, &response) || response.type >= XDS_SECRET)
         return;
-    if (l->failures >= 2 * l->relay->sidecar->keeper.n_members)
+    if (l->failures >= 2 * l->relay->sidecar->renewer.n_members)
         SIDECAR_LOG("receiving the configuration from a member again");
     l->live = true;
     l->failures = 0;
@@ -200,7 +200,7 @@ static struct span secrets_response(struct xds_relay *r, const struct xds_reques
 static void respond_locally(struct link *l)
 {
     struct xds_relay *r = l->relay;
-    bool alone = !l->live && (l->failures >= r->sidecar->keeper.n_members ||
+    bool alone = !l->live && (l->failures >= r->sidecar->renewer.n_members ||
                               loop_now_ms(r->loop) - l->began_ms > CACHE_FALLBACK_MS);
     for (int type = alone ? 0 : XDS_SECRET; type <= XDS_SECRET; type++) {
         struct subscription *s = &l->subscriptions[type];
@@ -277,7 +277,7 @@ static const struct h2_events events = {
 static void subscribe(struct link *l)
 {
     struct xds_relay *r = l->relay;
-    bool choosy = l->failures < r->sidecar->keeper.n_members;
+    bool choosy = l->failures < r->sidecar->renewer.n_members;
     const struct http_header headers[] = {
         { SPAN(":method"), SPAN("POST") },
         { SPAN(":scheme"), span_text(l->tls ? "https" : "http") },
@@ -309,22 +309,22 @@ static void subscribe(struct link *l)
         r->report_ms = loop_now_ms(r->loop);
 }
 
-static void on_member_event(void *context, const struct dial_event *news)
+static void on_member_event(void *context, const struct dial_event *event)
 {
     struct link *l = context;
-    l->heard_ms = loop_now_ms(l->relay->loop);
-    if (news->state == DIAL_OPEN)
+    l->last_seen_ms = loop_now_ms(l->relay->loop);
+    if (event->state == DIAL_OPEN)
         subscribe(l);
-    if (news->in.len && l->h2 && !l->member.broken && h2_feed(l->h2, news->in) != ERR_OK)
+    if (event->in.len && l->h2 && !l->member.broken && h2_feed(l->h2, event->in) != ERR_OK)
         l->member.broken = true;
-    if (news->state == DIAL_REFUSED || news->state == DIAL_FAILED)
-        snprintf(l->why, sizeof(l->why), "%s", news->why);
-    l->member.broken |= news->state > DIAL_DATA;
+    if (event->state == DIAL_REFUSED || event->state == DIAL_FAILED)
+        snprintf(l->why, sizeof(l->why), "%s", event->why);
+    l->member.broken |= event->state > DIAL_DATA;
 }
 
 static bool dial_member(struct link *l)
 {
-    const struct cert_renewer *k = &l->relay->sidecar->keeper;
+    const struct cert_renewer *k = &l->relay->sidecar->renewer;
     const char *member = k->members[l->at % k->n_members];
     struct tls_options tls = { .cert_file = k->chain_file,
                                .key_file = k->key_file,
@@ -348,7 +348,7 @@ static bool dial_member(struct link *l)
     struct dial_options o = { .address = &found[l->at / k->n_members % n],
                               .tls = l->tls,
                               .name = named.port[0] ? named.host : "localhost" };
-    l->heard_ms = l->ping_ms = loop_now_ms(l->relay->loop);
+    l->last_seen_ms = l->ping_ms = loop_now_ms(l->relay->loop);
     l->dial = dial_open(&cli_heap, l->relay->loop, &o, on_member_event, l, &refused, l->why);
     return l->dial != NULL;
 }
@@ -370,7 +370,7 @@ static void disconnect_member(struct link *l)
 
 static void next_member(struct link *l)
 {
-    size_t rounds = 2 * l->relay->sidecar->keeper.n_members;
+    size_t rounds = 2 * l->relay->sidecar->renewer.n_members;
     l->failures += !l->live;
     disconnect_member(l);
     l->at++;
@@ -388,7 +388,7 @@ static void maintain_member(struct link *l)
     if (!l->dial && l->node.len && now >= l->dial_ms)
         m->broken = !dial_member(l);
     if (m->broken || (l->live && now > l->leave_ms) ||
-        (l->dial && now - l->heard_ms > (l->live ? SILENCE_MS : CONNECT_MS)))
+        (l->dial && now - l->last_seen_ms > (l->live ? SILENCE_MS : CONNECT_MS)))
         next_member(l);
     if (!l->h2)
         return;
@@ -416,7 +416,7 @@ static void link_open(void *context, struct h2_stream *s, const struct http_requ
     struct link *l = mem_zero(&cli_heap, sizeof(*l));
     *l = (struct link){ .next = r->links,
                         .relay = r,
-                        .at = r->sidecar->keeper.member,
+                        .at = r->sidecar->renewer.member,
                         .began_ms = loop_now_ms(r->loop) };
     r->links = l;
     side_open(l, &l->client, s);
@@ -518,7 +518,7 @@ static void tick(void *context)
     int64_t now = loop_now_ms(r->loop);
     if (r->credentials.generation < r->sidecar->shared->generation || !r->credentials.chain.len) {
         arena_reset(&r->memory);
-        sidecar_load_tls_credentials(r->sidecar->keeper.dir, &r->memory, &r->credentials);
+        sidecar_load_tls_credentials(r->sidecar->renewer.dir, &r->memory, &r->credentials);
         for (struct link *l = r->links; l; l = l->next)
             l->subscriptions[XDS_SECRET].owed = true;
     }
@@ -542,7 +542,7 @@ static int relay_run(void *sidecar)
                            .loop = loop_open(&cli_heap),
                            .tick = { .callback = tick, .context = &r } };
     arena_open(&r.turn, &cli_heap);
-    arena_open(&r.memory, &s->keeper.wiping);
+    arena_open(&r.memory, &s->renewer.wiping);
     buf_open(&r.token, &cli_heap);
     buf_open(&r.out, &cli_heap);
     buf_open(&r.log, &cli_heap);
@@ -589,10 +589,10 @@ int xds_relay_open_listeners(struct sidecar *s, const char *dir)
 
 void xds_relay_ensure_running(struct sidecar *s, int *process)
 {
-    s->shared->generation = s->keeper.held.generation;
+    s->shared->generation = s->renewer.held.generation;
     if (*process)
         return;
-    cert_renewer_disconnect(&s->keeper);
+    cert_renewer_disconnect(&s->renewer);
     if (process_fork(relay_run, s, process) != ERR_OK)
         *process = 0;
 }

@@ -57,19 +57,19 @@ static int request_member(struct cert_renewer *k, bool as_service, const char *p
     if (k->as_service != as_service)
         cert_renewer_disconnect(k);
     k->as_service = as_service;
-    k->asking = *k->options;
-    k->asking.endpoint = k->members[k->member];
-    k->asking.quiet = true;
-    if (as_service && cert_renewer_connects_with_tls(k, k->asking.endpoint)) {
-        k->asking.cert = k->chain_file;
-        k->asking.key = k->key_file;
-        k->asking.token = "";
+    k->request_options = *k->options;
+    k->request_options.endpoint = k->members[k->member];
+    k->request_options.quiet = true;
+    if (as_service && cert_renewer_connects_with_tls(k, k->request_options.endpoint)) {
+        k->request_options.cert = k->chain_file;
+        k->request_options.key = k->key_file;
+        k->request_options.token = "";
     }
     /* Suppress error messages if the outage was already reported (`away`). Suppress them on a
      * reused connection too, where an error may only mean that the member has closed it. */
     cli_mute_errors(k->away || k->client);
     if (!k->client)
-        k->client = client_open(&k->asking);
+        k->client = client_open(&k->request_options);
     int status = k->client ? client_http(k->client, body.len ? "POST" : "GET", path, body, &text)
                            : EXIT_UNREACHABLE;
     cli_mute_errors(false);

@@ -61,7 +61,7 @@ static int exec_envoy(void *context)
         name = path;
     sigemptyset(&none);
     sigprocmask(SIG_SETMASK, &none, NULL);
-    if (chdir(s->keeper.dir) != 0 || (v->validating && !freopen("/dev/null", "w", stdout)))
+    if (chdir(s->renewer.dir) != 0 || (v->validating && !freopen("/dev/null", "w", stdout)))
         return EXIT_REFUSED;
     execlp(name, name, "--config-path", "envoy.json", "--mode",
            v->validating ? "validate" : "serve", "--base-id",
@@ -145,7 +145,7 @@ static int validate(struct supervisor *v)
     while (v->validator && !v->stops)
         poll_events(v);
     if (v->verdict && v->verdict != EXIT_NO_ENVOY && !v->stops)
-        SIDECAR_LOG("this Envoy rejects %s/envoy.json", v->sidecar.keeper.dir);
+        SIDECAR_LOG("this Envoy rejects %s/envoy.json", v->sidecar.renewer.dir);
     return v->verdict;
 }
 
@@ -206,7 +206,7 @@ static void step(struct supervisor *v)
 
 static void supervise(struct supervisor *v)
 {
-    struct cert_renewer *k = &v->sidecar.keeper;
+    struct cert_renewer *k = &v->sidecar.renewer;
     for (; !v->stops; poll_events(v)) {
         /* Skip certificate renewal while Envoy is starting and the certificate is still valid, so
          * that slow cluster members cannot delay the start. */
@@ -298,11 +298,11 @@ static int check_options(const struct options *o)
  * 107 bytes, so the directory is addressed through its file descriptor. */
 static int open_channels(struct sidecar *s)
 {
-    int dir = open(s->keeper.dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    int dir = open(s->renewer.dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     mkfifoat(dir, "callers.fifo", 0600);
     s->callers_fd = openat(dir, "callers.fifo", O_RDWR | O_NONBLOCK | O_CLOEXEC);
     if (s->callers_fd < 0)
-        return cli_error(EXIT_USAGE, "--dir %s: %s", s->keeper.dir, strerror(errno));
+        return cli_error(EXIT_USAGE, "--dir %s: %s", s->renewer.dir, strerror(errno));
     s->admin = arena_format(s->arena, "unix:/proc/self/fd/%d/admin.sock", dir);
     return xds_relay_open_listeners(s, arena_format(s->arena, "/proc/self/fd/%d", dir));
 }
@@ -317,7 +317,7 @@ int run_sidecar(const struct options *o, struct arena *arena)
         return status;
     v.signals = process_signals();
     rendered_open(&s->variables);
-    status = cert_renewer_open(&s->keeper, o, arena);
+    status = cert_renewer_open(&s->renewer, o, arena);
     if (status == EXIT_DONE)
         status = open_channels(s);
     if (status == EXIT_DONE)
@@ -332,6 +332,6 @@ int run_sidecar(const struct options *o, struct arena *arena)
         status = v.status;
     }
     rendered_close(&s->variables);
-    cert_renewer_close(&s->keeper);
+    cert_renewer_close(&s->renewer);
     return status;
 }

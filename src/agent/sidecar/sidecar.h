@@ -60,7 +60,7 @@ struct cert_renewer {
     const char *members[RENEWER_MEMBERS_MAX];
     size_t n_members, member;
     struct file *lock;
-    struct options asking;
+    struct options request_options;
     struct client *client;
     /* True if the connection in `client` authenticates with the service's certificate. */
     bool as_service;
@@ -108,7 +108,7 @@ struct sidecar_shared {
 struct sidecar {
     const struct options *options;
     struct arena *arena;
-    struct cert_renewer keeper;
+    struct cert_renewer renewer;
     struct sidecar_shared *shared;
     /* `id` is the service instance's ID. The others are the addresses of the application, of
      * Envoy's inbound and outbound (`proxy`) listeners, and of Envoy's admin API. */
@@ -122,7 +122,7 @@ struct sidecar {
 
     char instance[2048]; /* registered instance ID; "" if not registered */
     bool healthy, refused;
-    int64_t told_epoch, check_ms, beat_ms;
+    int64_t registered_epoch, check_ms, beat_ms;
 };
 
 /* Chooses the ports, writes Envoy's bootstrap file and sets the application's environment variables

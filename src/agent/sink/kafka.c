@@ -43,7 +43,7 @@ static bool search_whole_topic(struct sink_target *t, struct position_search *s)
 static bool may_use_topic(struct sink_target *t, const struct position_search *s)
 {
     return !s->foreign || t->settings->overwrite ||
-           sink_set_error(&t->fault, true,
+           sink_set_error(&t->error, true,
                           "the topic belongs to another sink; set overwrite to take it over");
 }
 
@@ -72,7 +72,7 @@ static bool read_position(struct sink_target *t)
         return false;
     for (int64_t end_ms = loop_lasting_ms() + t->settings->timeout_s * 1000; !s.reached;) {
         if (loop_lasting_ms() > end_ms)
-            return sink_set_error(&t->fault, false,
+            return sink_set_error(&t->error, false,
                                   "the position cannot be read while a transaction is open");
         t->position[0] = 0;
         if (!kafka_read_topic(k, KAFKA_POSITION, TAIL_OFFSETS, on_position_record, &s))
@@ -110,7 +110,7 @@ static bool open_kafka(struct sink_target *t)
         .timeout_s = s->timeout_s,
         .read_only = t->read_only,
     };
-    t->connection = kafka_open(&o, &t->heap, &t->fault);
+    t->connection = kafka_open(&o, &t->heap, &t->error);
     if (!t->connection || t->read_only)
         return t->connection != NULL;
     return check_owner(t) && kafka_init_transactions(t->connection) && read_position(t) &&

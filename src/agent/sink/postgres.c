@@ -81,7 +81,7 @@ static void on_misfit_row(void *context, const struct span *columns, size_t n)
 {
     struct sink_target *t = context;
     (void)n;
-    sink_set_error(&t->fault, true, "%s", arena_text(&t->scratch, columns[0]));
+    sink_set_error(&t->error, true, "%s", arena_text(&t->scratch, columns[0]));
 }
 
 static void on_tables_row(void *context, const struct span *columns, size_t n)
@@ -149,14 +149,14 @@ static bool open_postgres(struct sink_target *t)
 {
     const struct postgres_options o = { t->settings->to, t->password, t->settings->timeout_s,
                                         true };
-    t->connection = postgres_open(&o, &t->heap, &t->fault);
+    t->connection = postgres_open(&o, &t->heap, &t->error);
     if (!t->connection || t->read_only)
         return t->connection != NULL;
     if (!begin_txn(t) || !run_sql(t, create_tables))
         return false;
     if (!try_tables(t))
-        return t->fault.refused &&
-               sink_set_error(&t->fault, true, "the tables cannot hold the data: %s", t->fault.why);
+        return t->error.refused &&
+               sink_set_error(&t->error, true, "the tables cannot hold the data: %s", t->error.why);
     /* Read the feed position with an upsert instead of a SELECT. The upsert locks the row, so it
      * waits if a previous sink process is still committing a new position. */
     return read_position(t,

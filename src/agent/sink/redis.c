@@ -49,11 +49,11 @@ static bool open_redis(struct sink_target *t)
     const struct sink_settings *s = t->settings;
     const char *tag = strchr(s->key_prefix, '{');
     t->connection =
-        redis_open_url(&s->url, t->password, s->ca_file, s->timeout_s, &t->heap, &t->fault);
+        redis_open_url(&s->url, t->password, s->ca_file, s->timeout_s, &t->heap, &t->error);
     if (!t->connection)
         return false;
     if (redis_is_cluster(t->connection) && (!tag || tag[1] == '}' || !strchr(tag, '}')))
-        return sink_set_error(&t->fault, true,
+        return sink_set_error(&t->error, true,
                               "a transaction of Redis Cluster stays within one slot: "
                               "set key_prefix to a hash tag, such as \"{confman}\"");
     return redis_follow_redirect(t->connection, position_key(t)) && watch_position(t, t->position);
@@ -64,10 +64,10 @@ static bool open_redis(struct sink_target *t)
 static bool is_master(struct sink_target *t)
 {
     enum { RECHECK_MS = 1000 };
-    if (loop_lasting_ms() - t->asked_ms < RECHECK_MS)
+    if (loop_lasting_ms() - t->requested_ms < RECHECK_MS)
         return true;
     bool still = redis_is_still_master(t->connection);
-    t->asked_ms = loop_lasting_ms();
+    t->requested_ms = loop_lasting_ms();
     return still;
 }
 

@@ -238,7 +238,7 @@ static int write_with_pauses(struct runner *r)
         if (!r->target.retry_after_ms || pauses == PAUSED_WRITES_MAX)
             return TARGET_FAILED;
         r->session.report.retries++;
-        set_state(r, "failing", r->target.fault.why);
+        set_state(r, "failing", r->target.error.why);
         report(r, false);
         sleep_ms(r, r->target.retry_after_ms);
         if (is_interrupted(r))
@@ -352,7 +352,7 @@ static void close_target(struct runner *r)
 
 static int fail_permanently(struct runner *r, const char *why)
 {
-    sink_set_error(&r->target.fault, true, "%s", why);
+    sink_set_error(&r->target.error, true, "%s", why);
     return TARGET_FAILED;
 }
 
@@ -528,7 +528,7 @@ static int check_ownership(struct runner *r)
     if (status != EXIT_DONE || !e)
         return status;
     sink_set_error(
-        &t->fault, true,
+        &t->error, true,
         "the target has configs or flags that this sink can no longer verify or did not "
         "write, such as %.256s in environment %.50s; overwrite replaces them, and confman "
         "import reads them",
@@ -903,7 +903,7 @@ static void back_off(struct runner *r)
 static void target_failed(struct runner *r)
 {
     r->session.report.retries++;
-    set_state(r, "failing", r->target.fault.why);
+    set_state(r, "failing", r->target.error.why);
     if (!r->reported_ms)
         report(r, true);
     close_target(r);
@@ -936,10 +936,10 @@ static int run(struct runner *r)
             printf("caught up at revision %" PRId64 "\n", r->cursor.revision);
             return EXIT_DONE;
         }
-        if (status == TARGET_FAILED && gives_up && (r->target.fault.refused || once)) {
+        if (status == TARGET_FAILED && gives_up && (r->target.error.refused || once)) {
             cli_mute_errors(false);
-            return cli_error(r->target.fault.refused ? EXIT_REFUSED : EXIT_UNREACHABLE,
-                             "sink %s: %s", r->target.name, r->target.fault.why);
+            return cli_error(r->target.error.refused ? EXIT_REFUSED : EXIT_UNREACHABLE,
+                             "sink %s: %s", r->target.name, r->target.error.why);
         }
         if (status == TARGET_FAILED)
             target_failed(r);

@@ -30,7 +30,7 @@ struct sink_target {
     struct alloc heap;
     /* `arena` is reset when the target is closed, and `scratch` after each operation. */
     struct arena arena, scratch;
-    struct sink_error fault;
+    struct sink_error error;
     void *connection;
     /* The change feed position that is stored at the target; "" if there is none. */
     char position[POSITION_MAX];
@@ -67,7 +67,7 @@ struct sink_target {
     size_t batch_bytes, refused_bytes;
     /* When the sink last asked Redis's sentinels for the primary, or a webhook for its feed
      * position. */
-    int64_t asked_ms;
+    int64_t requested_ms;
     struct sink_batch batch; /* The input of the write and refresh operations. */
     /* The target's configs and flags, as returned by the list operation. */
     struct sink_entries content;

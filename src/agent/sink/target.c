@@ -36,7 +36,7 @@ bool sink_target_read_password(struct sink_target *t)
     const char *file = s->secret_file ? s->secret_file : s->password_file;
     char why[CIPHER_WHY_MAX];
     return !file || cipher_text_file(file, t->password, sizeof(t->password), why) == ERR_OK ||
-           sink_set_error(&t->fault, true, "%s", why);
+           sink_set_error(&t->error, true, "%s", why);
 }
 
 void sink_copy_feed_position(char out[POSITION_MAX], struct span text)
@@ -57,7 +57,7 @@ void sink_format_feed_position_prefix(const struct sink_target *t, struct buf *o
 bool sink_fail_with_feed_position_mismatch(struct sink_target *t)
 {
     return sink_set_error(
-        &t->fault, false,
+        &t->error, false,
         "the target's position has changed: it lost writes, or another runner wrote");
 }
 
@@ -68,7 +68,7 @@ bool sink_target_check_not_owned_by_other_cluster(struct sink_target *t,
            span_starts(span_text(stored_feed_position), span_text(t->cluster)) ||
            t->settings->overwrite ||
            sink_set_error(
-               &t->fault, true,
+               &t->error, true,
                "the target holds data from another cluster; set overwrite to take it over");
 }
 

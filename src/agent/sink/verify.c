@@ -81,7 +81,7 @@ static int list_target(struct verifier *v)
         (void)ops->close(t);
     return good ? EXIT_DONE
                 : cli_error(EXIT_UNREACHABLE, "sink %s: cannot read the target: %s", t->name,
-                            t->fault.why);
+                            t->error.why);
 }
 
 /* Adds to v->changed the configs and flags that have changed since the compared revision

@@ -37,7 +37,7 @@ static bool sign(struct sink_target *t, struct span body, struct fetch *f)
     }
     buf_close(&key);
     buf_close(&text);
-    return good || sink_set_error(&t->fault, true,
+    return good || sink_set_error(&t->error, true,
                                   "secret_file must hold at least 24 bytes in base64, as "
                                   "\"openssl rand -base64 32\" prints them");
 }
@@ -80,7 +80,7 @@ static bool shrink_batches(struct sink_target *t)
     for (size_t i = 0; i < b->n; i++)
         bytes += message_bytes(t, &b->changes[i]);
     if (b->n == 1)
-        return sink_set_error(&t->fault, true,
+        return sink_set_error(&t->error, true,
                               "the receiver answered HTTP 413 to the single change of %.*s in "
                               "environment %.*s, which has %zu bytes; raise the receiver's limit",
                               SPAN_ARG(b->changes[0].key), SPAN_ARG(b->changes[0].environment),
@@ -90,7 +90,7 @@ static bool shrink_batches(struct sink_target *t)
         t->refused_bytes = bytes;
         t->batch_bytes = bytes / 2 < t->batch_bytes ? bytes / 2 : t->batch_bytes;
     }
-    return sink_set_error(&t->fault, true, "the receiver answered HTTP 413");
+    return sink_set_error(&t->error, true, "the receiver answered HTTP 413");
 }
 
 static bool set_status_error(struct sink_target *t, const struct fetch *f)
@@ -104,9 +104,9 @@ static bool set_status_error(struct sink_target *t, const struct fetch *f)
     if (f->status == 429 && pause_s < 1)
         pause_s = 1;
     if (refused || pause_s < 1)
-        return sink_set_error(&t->fault, refused, "the receiver answered HTTP %d", f->status);
+        return sink_set_error(&t->error, refused, "the receiver answered HTTP %d", f->status);
     t->retry_after_ms = pause_s * 1000;
-    return sink_set_error(&t->fault, false, "the receiver answered HTTP %d; waiting for %lld s",
+    return sink_set_error(&t->error, false, "the receiver answered HTTP %d; waiting for %lld s",
                           f->status, (long long)pause_s);
 }
 
@@ -127,29 +127,29 @@ static bool post(struct sink_target *t, const char *body, struct span *answer)
     enum err e = fetch_do(&f);
     *answer = arena_take(&t->scratch, &received);
     if (e == ERR_BAD_REQUEST)
-        return sink_set_error(&t->fault, true,
+        return sink_set_error(&t->error, true,
                               "a webhook needs https://, unless it is on this machine");
     if (e != ERR_OK)
-        return sink_set_error(&t->fault, false, "%s", f.why);
+        return sink_set_error(&t->error, false, "%s", f.why);
     return f.status / 100 == 2 || set_status_error(t, &f);
 }
 
 /* Asks the webhook receiver for its change feed position, which it returns if it stores one. The
  * nonce gives each query a new webhook id. */
-static bool ask_position(struct sink_target *t, char out[POSITION_MAX], bool *forgets)
+static bool request_position(struct sink_target *t, char out[POSITION_MAX], bool *forgets)
 {
     struct span answer;
     struct jdoc *doc;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     const struct jdoc *position = NULL;
     const char *body =
         arena_format(&t->scratch, "{\"type\":\"position\",\"sink\":\"%s\",\"nonce\":\"%llx\"}",
                      t->name, (unsigned long long)loop_random());
     t->batch.n = 0;
-    t->asked_ms = loop_lasting_ms();
+    t->requested_ms = loop_lasting_ms();
     if (!post(t, body, &answer))
         return false;
-    if (jdoc_read(answer, &t->scratch, &doc, &fault) == ERR_OK && doc->type == JDOC_OBJECT)
+    if (jdoc_read(answer, &t->scratch, &doc, &error) == ERR_OK && doc->type == JDOC_OBJECT)
         position = jdoc_member(doc, SPAN("position"));
     *forgets = !position;
     if (position && position->type == JDOC_STRING)
@@ -161,7 +161,7 @@ static bool open_webhook(struct sink_target *t)
 {
     t->batch_bytes = (size_t)t->settings->batch_bytes;
     t->refused_bytes = SIZE_MAX;
-    return ask_position(t, t->position, &t->forgets);
+    return request_position(t, t->position, &t->forgets);
 }
 
 /* Checks that the webhook receiver still stores the expected feed position. A receiver's data
@@ -171,9 +171,9 @@ static bool check_webhook(struct sink_target *t)
     int64_t check_s = t->settings->check_s < 0 ? COMPARE_DEFAULT_S : t->settings->check_s;
     char now[POSITION_MAX] = "";
     bool forgets;
-    if (t->forgets || !check_s || loop_lasting_ms() - t->asked_ms < check_s * 1000)
+    if (t->forgets || !check_s || loop_lasting_ms() - t->requested_ms < check_s * 1000)
         return true;
-    return ask_position(t, now, &forgets) &&
+    return request_position(t, now, &forgets) &&
            (strcmp(now, t->position) == 0 || sink_fail_with_feed_position_mismatch(t));
 }
 
@@ -196,7 +196,7 @@ static bool write_webhook(struct sink_target *t)
     buf_put(&b, "]}", 3);
     /* Postpone the next periodic check of the receiver's feed position. This write makes the same
      * check, because the receiver compares its position with the request's "previous" field. */
-    t->asked_ms = loop_lasting_ms();
+    t->requested_ms = loop_lasting_ms();
     bool good = post(t, (const char *)b.data, &answer);
     buf_close(&b);
     return good;

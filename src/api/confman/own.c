@@ -66,9 +66,9 @@ static enum err refuse(struct request_builder *m, const char *detail)
 static const char *json_error(struct request_builder *m, struct span text, bool object)
 {
     struct jdoc *doc;
-    struct jdoc_fault fault;
-    if (jdoc_read(text, m->arena, &doc, &fault) != ERR_OK)
-        return fault.why;
+    struct jdoc_fault error;
+    if (jdoc_read(text, m->arena, &doc, &error) != ERR_OK)
+        return error.why;
     return !object || doc->type == JDOC_OBJECT ? NULL : "it has another type";
 }
 
@@ -338,9 +338,9 @@ int native_grpc_status_from_rest(int status, struct span problem, struct arena *
                                  const char **text)
 {
     struct jdoc *doc;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     *text = "refused";
-    if (jdoc_read(problem, arena, &doc, &fault) != ERR_OK)
+    if (jdoc_read(problem, arena, &doc, &error) != ERR_OK)
         return code_of(status, NULL);
     const struct jdoc *code = jdoc_get_typed(doc, "code", JDOC_STRING);
     const struct jdoc *detail = jdoc_get_typed(doc, "detail", JDOC_STRING);

@@ -103,7 +103,7 @@ const char *consul_acl_add_policy(struct consul_acl *a, struct span text, bool i
                                   const char *source_label)
 {
     char why[HCL_WHY_MAX];
-    const char *name, *fault = NULL;
+    const char *name, *error = NULL;
     /* Reject a policy that contains an escaped NUL character, because it would truncate a name. */
     if (text.len && memmem(text.data, text.len, "\\u0000", 6))
         return arena_format(a->arena, "%s has a NUL character", source_label);
@@ -112,16 +112,16 @@ const char *consul_acl_add_policy(struct consul_acl *a, struct span text, bool i
         return arena_format(a->arena, "%s cannot be read: %s", source_label, why);
     json_object_foreach(root, name, value)
     {
-        if (!fault &&
+        if (!error &&
             !read_section(a, name, value,
                           (struct acl_rule){ .prefix = is_legacy_token, .origin = source_label }))
-            fault = arena_format(a->arena,
+            error = arena_format(a->arena,
                                  "%s has %s rules that are not understood, or the token has more "
                                  "than %d rules",
                                  source_label, name, ACL_RULES_MAX);
     }
     json_decref(root);
-    return fault;
+    return error;
 }
 
 void consul_acl_add_service_identity(struct consul_acl *a, struct span service)

@@ -213,14 +213,14 @@ bool consul_validate_check(struct consul_request_parser *r, const struct parsed_
 {
     const char *why = NULL, *type;
     bool alias = c->alias.len || c->alias_node.len;
-    bool asks = target_of(c, &type).len || c->args.n || c->foreign;
+    bool is_active = target_of(c, &type).len || c->args.n || c->foreign;
     if (c->interval_ms > 0 && c->ttl_ms > 0)
         why = "Interval and TTL cannot both be specified";
-    else if (asks && !alias && c->interval_ms <= 0)
+    else if (is_active && !alias && c->interval_ms <= 0)
         why = "Interval must be > 0 for Script, HTTP, or TCP checks";
     else if (alias && c->ttl_ms > 0)
         why = "TTL must be not be set for Alias checks";
-    else if (!asks && !alias && c->ttl_ms <= 0)
+    else if (!is_active && !alias && c->ttl_ms <= 0)
         why = "TTL must be > 0 for TTL checks";
     else
         why = unsupported_error(r, c);

@@ -212,7 +212,7 @@ bool consul_decode_object(struct consul_request_parser *r, const struct jdoc *v,
 
 bool consul_parse_json_body(struct consul_request_parser *r, const struct jdoc **out)
 {
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *doc;
     struct span body = r->http->body;
     /* Skip a UTF-8 byte order mark, which some editors write. */
@@ -220,10 +220,10 @@ bool consul_parse_json_body(struct consul_request_parser *r, const struct jdoc *
         body = span_from(body, 3);
     if (!http_trim(body).len)
         return consul_reject_request(r, 400, "Request decode failed: EOF");
-    enum err e = jdoc_read(body, r->arena, &doc, &fault);
+    enum err e = jdoc_read(body, r->arena, &doc, &error);
     if (e == ERR_BODY_NOT_JSON)
-        return consul_reject_request(r, 400, "Request decode failed: %s at byte %zu", fault.why,
-                                     fault.place);
+        return consul_reject_request(r, 400, "Request decode failed: %s at byte %zu", error.why,
+                                     error.place);
     if (e != ERR_OK)
         return consul_reject_request(r, 413, "Request decode failed: %s", err_text(e));
     *out = doc;

@@ -125,10 +125,10 @@ void consul_copy_definition(const struct consul_definition *d, struct arena *are
 {
     struct source s;
     struct jdoc *v;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     open_source(&s, arena);
     *out = (struct consul_definition){ .kind = d->kind, .json = arena_copy(arena, d->json) };
-    CHECK(jdoc_read_large(out->json, arena, &v, &fault) == ERR_OK);
+    CHECK(jdoc_read_large(out->json, arena, &v, &error) == ERR_OK);
     CHECK(decode(&s.r, v, out));
 }
 
@@ -413,11 +413,11 @@ static void unwrap_blocks(struct jdoc *v)
 
 static bool parse_json(struct source *s, struct span text, struct jdoc **out)
 {
-    struct jdoc_fault fault = { .why = "the text is too large" };
-    if (jdoc_read(text, s->r.arena, out, &fault) == ERR_OK)
+    struct jdoc_fault error = { .why = "the text is too large" };
+    if (jdoc_read(text, s->r.arena, out, &error) == ERR_OK)
         return true;
-    s->place = text.data == s->text.data ? fault.place : 0;
-    return consul_reject_request(&s->r, 400, "Request decode failed: %s", fault.why);
+    s->place = text.data == s->text.data ? error.place : 0;
+    return consul_reject_request(&s->r, 400, "Request decode failed: %s", error.why);
 }
 
 static bool parse_hcl(struct source *s, struct jdoc **out)

@@ -183,7 +183,7 @@ struct list_item_start consul_begin_list_item(const struct consul_response_write
 
 static bool passes_filter(struct consul_response_writer *t, struct span element, bool named)
 {
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *doc;
     struct buf b;
     grant_steps(t, 0);
@@ -194,7 +194,7 @@ static bool passes_filter(struct consul_response_writer *t, struct span element,
     buf_span(&b, element);
     buf_text(&b, named ? "}" : "");
     arena_reset(&t->parse);
-    enum err e = jdoc_read(buf_all(&b), &t->parse, &doc, &fault);
+    enum err e = jdoc_read(buf_all(&b), &t->parse, &doc, &error);
     t->run.exhausted = e == ERR_BODY_TOO_LARGE;
     bool out = e == ERR_OK &&
                consul_filter_matches(t->call->filter, named ? &doc->items[0] : doc, &t->run);

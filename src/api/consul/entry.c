@@ -221,9 +221,9 @@ static bool read_registration(struct consul_request_parser *r, struct given_entr
         out->facts.more = id;
         out->facts.n_more = 1;
     }
-    const char *fault = catalog_validate_record(&out->facts, SPAN_NONE);
-    if (fault)
-        return consul_reject_request(r, 400, "Invalid node: %s", fault);
+    const char *error = catalog_validate_record(&out->facts, SPAN_NONE);
+    if (error)
+        return consul_reject_request(r, 400, "Invalid node: %s", error);
     out->has_service = g->service && g->service->type != JDOC_NULL;
     return (!out->has_service || consul_decode_service_registration(r, g->service)) &&
            read_checks(r, g, out);

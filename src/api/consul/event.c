@@ -43,9 +43,9 @@ bool consul_user_event_is_valid_and_has_name(struct span event, struct span name
 {
     struct arena arena;
     struct jdoc *doc;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     arena_open(&arena, alloc);
-    bool valid = jdoc_read(event, &arena, &doc, &fault) == ERR_OK && doc->type == JDOC_OBJECT;
+    bool valid = jdoc_read(event, &arena, &doc, &error) == ERR_OK && doc->type == JDOC_OBJECT;
     for (uint32_t i = 0; valid && i < doc->n; i++)
         valid = doc->items[i].type != JDOC_ARRAY && doc->items[i].type != JDOC_OBJECT;
     const struct jdoc *stated = valid ? jdoc_get(doc, "Name") : NULL;

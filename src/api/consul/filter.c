@@ -31,7 +31,7 @@ struct filter {
     size_t through_list;
     struct span value;
     int64_t number; /* the parsed value for a NUMBER field */
-    bool truth;     /* the parsed value for a BOOL field */
+    bool boolean;   /* the parsed value for a BOOL field */
     const pcre2_code *pattern;
     /* A multiplier for the estimated CPU cost of a regex match. It grows with the pattern's
      * non-ASCII characters and Unicode properties, because PCRE2 tests those one by one in a
@@ -68,8 +68,8 @@ struct parser {
     size_t at;
     struct arena *arena;
     const char *why; /* the message of an error that ends parsing, or NULL */
-    size_t far;      /* the furthest position that parsing reached */
-    unsigned wanted; /* bit mask of the tokens (enum token) that were expected at `far` */
+    size_t furthest; /* the furthest position that parsing reached */
+    unsigned wanted; /* bit mask of the tokens (enum token) that were expected at `furthest` */
     unsigned depth, matches;
 };
 
@@ -100,11 +100,11 @@ static bool skip_whitespace(struct parser *p)
 
 static bool note_expected(struct parser *p, enum token token)
 {
-    if (p->at > p->far) {
-        p->far = p->at;
+    if (p->at > p->furthest) {
+        p->furthest = p->at;
         p->wanted = 0;
     }
-    if (p->at == p->far)
+    if (p->at == p->furthest)
         p->wanted |= token;
     return false;
 }
@@ -656,7 +656,7 @@ static bool check_match(struct type_checker *m, struct filter *f)
                                          "Failed to coerce value \"%.*s\" for selector \"%.*s\": "
                                          "strconv.ParseInt: parsing \"%.*s\": invalid syntax",
                                          SPAN_ARG(f->value), SPAN_ARG(path), SPAN_ARG(f->value)));
-    if (type == FILTER_BOOL && !consul_parse_bool(f->value, &f->truth))
+    if (type == FILTER_BOOL && !consul_parse_bool(f->value, &f->boolean))
         return set_error(m, arena_format(m->arena,
                                          "Failed to coerce value \"%.*s\" for selector \"%.*s\": "
                                          "strconv.ParseBool: parsing \"%.*s\": invalid syntax",
@@ -705,7 +705,7 @@ static const char *wanted(const struct parser *p)
 /* Formats the syntax error as "1:5 (4): ...", with line, column and byte offset. */
 static const char *syntax_error(const struct parser *p)
 {
-    size_t at = p->why ? p->at : p->far, line = 1, column = 1;
+    size_t at = p->why ? p->at : p->furthest, line = 1, column = 1;
     for (size_t i = 0; i < at; i++) {
         bool end = p->text.data[i] == '\n';
         line += end;
@@ -861,7 +861,7 @@ static bool equals(const struct filter *f, const struct jdoc *v)
     if (v->type == JDOC_NUMBER)
         return read_number(v->text, &n) && n == f->number;
     if (v->type == JDOC_BOOL)
-        return v->truth == f->truth;
+        return v->truth == f->boolean;
     return v->type == JDOC_STRING && span_equal(v->text, f->value);
 }
 

@@ -236,11 +236,11 @@ void consul_build_kv_response(const struct consul_call *c, const struct consul_k
 static void write_results(struct jsonw *w, const struct consul_kv_plan *plan, int64_t revision)
 {
     jsonw_put_array(w, "Results");
-    for (size_t i = 0; i < plan->n_told; i++) {
+    for (size_t i = 0; i < plan->n_results; i++) {
         jsonw_object(w);
         jsonw_name(w, "KV");
-        write_entry(w, &plan->told[i].entry, plan->told[i].with_value,
-                    plan->told[i].absent ? 0 : revision);
+        write_entry(w, &plan->results[i].entry, plan->results[i].with_value,
+                    plan->results[i].absent ? 0 : revision);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -249,10 +249,10 @@ static void write_results(struct jsonw *w, const struct consul_kv_plan *plan, in
 static void write_errors(struct jsonw *w, const struct consul_kv_plan *plan)
 {
     jsonw_put_array(w, "Errors");
-    for (size_t i = 0; i < plan->n_faults; i++) {
+    for (size_t i = 0; i < plan->n_errors; i++) {
         jsonw_object(w);
-        jsonw_put_number(w, "OpIndex", (int64_t)plan->faults[i].op);
-        jsonw_put_string(w, "What", plan->faults[i].what);
+        jsonw_put_number(w, "OpIndex", (int64_t)plan->errors[i].op);
+        jsonw_put_string(w, "What", plan->errors[i].what);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -262,12 +262,12 @@ void consul_build_txn_response(const struct consul_kv_plan *plan, int64_t revisi
                                struct arena *arena, struct http_answer *out)
 {
     struct jsonw *w = http_begin_json_response(arena);
-    if (plan->n_faults) {
+    if (plan->n_errors) {
         jsonw_put_raw(w, "Results", SPAN("null"));
         write_errors(w, plan);
     } else {
         write_results(w, plan, revision);
         jsonw_put_raw(w, "Errors", SPAN("null"));
     }
-    http_finish_json_response(w, plan->n_faults ? 409 : 200, arena, out);
+    http_finish_json_response(w, plan->n_errors ? 409 : 200, arena, out);
 }

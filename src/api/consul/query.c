@@ -170,7 +170,7 @@ static const char *unsupported_field(const struct given_query *g)
 }
 
 /* Returns why the query is not valid, or NULL. */
-static const char *find_fault(const struct given_query *g)
+static const char *find_error(const struct given_query *g)
 {
     const struct prepared_query *q = &g->is;
     int64_t ns = 0;
@@ -210,8 +210,8 @@ static bool read_definition(struct consul_request_parser *r)
     if (unsupported_field(&g))
         return consul_reject_request(r, 400, "Invalid %s: it is not supported",
                                      unsupported_field(&g));
-    if (find_fault(&g))
-        return consul_reject_request(r, 400, "Invalid prepared query: %s", find_fault(&g));
+    if (find_error(&g))
+        return consul_reject_request(r, 400, "Invalid prepared query: %s", find_error(&g));
     buf_open(&b, r->arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);

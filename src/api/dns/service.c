@@ -116,11 +116,11 @@ static bool has_string_with_prefix(struct span json, struct span prefix)
 /* True if the instance's address is the name that is being looked up. */
 static bool points_to_itself(const struct dns_lookup *l, const struct catalog_instance *i)
 {
-    char room[DNS_NAME_MAX];
+    char buffer[DNS_NAME_MAX];
     struct catalog_record r;
     if (i->address.host != CATALOG_HOST_NAME || !i->record || l->zone->parsed == ZONE_TAGGED_MAX)
         return false;
-    struct span name = dns_zone_format_query_name_prefix(l, l->n + l->domain->labels, room);
+    struct span name = dns_zone_format_query_name_prefix(l, l->n + l->domain->labels, buffer);
     /* Search the raw record for the name first, which avoids parsing most records. */
     if (!has_string_with_prefix(kv_value(i->record), name))
         return false;
@@ -309,20 +309,20 @@ static void put_txt_records(struct dns_lookup *l, struct walk *w)
 {
     const struct catalog_instance *i;
     struct arena *arena = l->view->arena;
-    struct span told[ZONE_TEXTS_MAX * 4];
+    struct span texts[ZONE_TEXTS_MAX * 4];
     size_t n = 0;
     for (int looked = 0; looked < ZONE_TEXTS_MAX && (i = walk_next(w)) != NULL; looked++) {
         struct catalog_record r;
         catalog_read_instance_record(i, arena, &r);
-        for (size_t k = 0; k < r.n_meta && n < sizeof(told) / sizeof(told[0]); k++) {
+        for (size_t k = 0; k < r.n_meta && n < sizeof(texts) / sizeof(texts[0]); k++) {
             struct span text = ARENA_JOIN(arena, r.meta[k].name, SPAN("="), r.meta[k].value);
             size_t same = 0;
-            while (same < n && !span_equal(told[same], text))
+            while (same < n && !span_equal(texts[same], text))
                 same++;
             if (same < n)
                 continue;
-            told[n++] = text;
-            dns_put_txt_record(l->answer, l->owner, told[same]);
+            texts[n++] = text;
+            dns_put_txt_record(l->answer, l->owner, texts[same]);
         }
     }
     arena_reset(arena);
@@ -450,9 +450,9 @@ enum dns_code dns_zone_lookup_service(struct dns_lookup *l, size_t n_labels)
 {
     const struct dns_zone_settings *settings = &l->view->settings;
     enum catalog_status worst = settings->only_passing ? CATALOG_PASSING : CATALOG_WARNING;
-    char room[DNS_NAME_MAX];
+    char buffer[DNS_NAME_MAX];
     struct span name, tag;
-    split(l, n_labels, &name, &tag, room);
+    split(l, n_labels, &name, &tag, buffer);
     if (l->catalog != l->view->catalog && span_is(name, CATALOG_MEMBERS))
         /* The query asks for another region's "consul" service, which lists that region's cluster
          * members. This region does not know them, so answer SERVFAIL. */
@@ -499,8 +499,8 @@ static enum dns_code execute_query(struct dns_lookup *l, const struct prepared_q
 
 enum dns_code dns_zone_lookup_prepared_query(struct dns_lookup *l, size_t n_labels)
 {
-    char room[DNS_NAME_MAX];
-    struct span name = dns_zone_format_query_name_prefix(l, n_labels, room),
+    char buffer[DNS_NAME_MAX];
+    struct span name = dns_zone_format_query_name_prefix(l, n_labels, buffer),
                 first = dns_name_label_at(&l->name, 0);
     /* Use separate arenas, because the view's arena is reset while records are written. */
     struct arena arena, scratch;
@@ -511,7 +511,7 @@ enum dns_code dns_zone_lookup_prepared_query(struct dns_lookup *l, size_t n_labe
     if (n_labels >= 2 && first.data[0] == '_' &&
         dns_name_label_at(&l->name, n_labels - 1).data[0] == '_')
         /* The name has the form _NAME._PROTOCOL (RFC 2782), so extract NAME. */
-        name = span_from(dns_zone_format_query_name_prefix(l, n_labels - 1, room), 1);
+        name = span_from(dns_zone_format_query_name_prefix(l, n_labels - 1, buffer), 1);
     arena_open(&arena, l->zone->alloc);
     arena_open(&scratch, l->zone->alloc);
     if (here && l->view->kv && !is_protocol &&
@@ -545,11 +545,11 @@ static struct geo_answer locate(struct dns_lookup *l)
 
 enum dns_code dns_zone_lookup_service_with_geodns(struct dns_lookup *l, size_t n_labels)
 {
-    char room[DNS_NAME_MAX];
+    char buffer[DNS_NAME_MAX];
     struct catalog_region_query wish = { .here = l->view->catalog, .regions = l->view->regions };
     if (!wish.regions)
         return DNS_SERVFAIL;
-    split(l, n_labels, &wish.service, &wish.tag, room);
+    split(l, n_labels, &wish.service, &wish.tag, buffer);
     struct geo_answer found = locate(l);
     struct catalog_region_choice c =
         catalog_choose_region_for_service_lookup(&wish, found.regions, found.n);

@@ -264,29 +264,29 @@ static enum dns_code look(struct dns_lookup *l, const struct dns_question *q)
 /* Finishes the response. The TC flag is set only over UDP: a TCP client cannot retry for more, and
  * resolvers would discard the response. */
 static size_t finish(struct dns_response *a, enum dns_code code, bool udp,
-                     struct dns_zone_outcome *asked)
+                     struct dns_zone_outcome *outcome)
 {
-    asked->code = code;
-    asked->cut = a->cut;
+    outcome->code = code;
+    outcome->cut = a->cut;
     a->cut = a->cut && udp;
     return dns_finish_response(a, code);
 }
 
 size_t dns_zone_answer_query(struct dns_zone *z, const struct dns_zone_view *view,
-                             struct span message, bool udp, uint8_t *room, size_t most,
-                             struct dns_zone_outcome *asked)
+                             struct span message, bool udp, uint8_t *buffer, size_t most,
+                             struct dns_zone_outcome *outcome)
 {
     struct dns_question q;
     struct dns_response a;
     struct dns_lookup l;
     if (!dns_parse_query(message, &q))
         return 0;
-    dns_begin_response(&a, &q, room, udp && q.offered < most ? q.offered : most);
+    dns_begin_response(&a, &q, buffer, udp && q.offered < most ? q.offered : most);
     enum dns_code code = q.code;
     a.recursion = view->recursion && !view->closed;
     z->scanned = z->parsed = 0;
     z->query = z->failed_over = false;
-    z->forward = asked->forward = (struct dns_zone_forward){ 0 };
+    z->forward = outcome->forward = (struct dns_zone_forward){ 0 };
     if (code == DNS_OK) {
         l.zone = z;
         l.view = view;
@@ -300,34 +300,34 @@ size_t dns_zone_answer_query(struct dns_zone *z, const struct dns_zone_view *vie
         if (a.authoritative && !a.counts[DNS_ANSWERS] && !a.cut && l.domain)
             dns_zone_put_soa(&l);
     }
-    asked->query = z->query;
-    asked->failed_over = z->failed_over;
+    outcome->query = z->query;
+    outcome->failed_over = z->failed_over;
     if (z->forward.name_len && a.recursion && q.recursive)
-        asked->forward = (struct dns_zone_forward){ z->forward.name_at, z->forward.name_len, a.len,
-                                                    a.counts[DNS_ANSWERS], a.scope };
-    return finish(&a, code, udp, asked);
+        outcome->forward = (struct dns_zone_forward){ z->forward.name_at, z->forward.name_len,
+                                                      a.len, a.counts[DNS_ANSWERS], a.scope };
+    return finish(&a, code, udp, outcome);
 }
 
 size_t dns_zone_merge_recursor_reply(const struct dns_zone_settings *settings, struct span message,
-                                     struct span reply, bool udp, uint8_t *room, size_t most,
-                                     struct dns_zone_outcome *asked)
+                                     struct span reply, bool udp, uint8_t *buffer, size_t most,
+                                     struct dns_zone_outcome *outcome)
 {
-    const struct dns_zone_forward *f = &asked->forward;
+    const struct dns_zone_forward *f = &outcome->forward;
     struct dns_question q;
     struct dns_response a;
     CHECK(dns_parse_query(message, &q) && f->name_len);
-    dns_begin_response(&a, &q, room, udp && q.offered < most ? q.offered : most);
+    dns_begin_response(&a, &q, buffer, udp && q.offered < most ? q.offered : most);
     a.recursion = true;
     a.authoritative = reply.len && f->cnames;
     /* Answer SERVFAIL if no recursor replied. Do so even if a CNAME is already known, because a
      * CNAME without addresses would tell clients that there are none. */
     if (!reply.len)
-        return finish(&a, DNS_SERVFAIL, udp, asked);
+        return finish(&a, DNS_SERVFAIL, udp, outcome);
     if (!f->cnames)
-        return finish(&a, dns_copy_recursor_reply(&a, reply), udp, asked);
+        return finish(&a, dns_copy_recursor_reply(&a, reply), udp, outcome);
     a.len = f->len;
     a.counts[DNS_ANSWERS] = f->cnames;
     a.scope = f->scope;
     dns_copy_addresses_from_recursor_reply(&a, reply, f->name_at, settings->answer_limit);
-    return finish(&a, DNS_OK, udp, asked);
+    return finish(&a, DNS_OK, udp, outcome);
 }

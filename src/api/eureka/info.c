@@ -108,8 +108,8 @@ static void save_center(struct pair_list *s, const struct eureka_info *info)
 }
 
 /* Stores the Eureka fields that the catalog lacks in the record's extra pairs. `id` is the
- * catalog's ID for the instance, and `told` is the ID that the client gave. */
-static void save_more(const struct eureka_info *info, struct span id, struct span told,
+ * catalog's ID for the instance, and `client_id` is the ID that the client gave. */
+static void save_more(const struct eureka_info *info, struct span id, struct span client_id,
                       struct arena *arena, struct catalog_record *out)
 {
     struct pair_list s = { .arena = arena };
@@ -118,8 +118,8 @@ static void save_more(const struct eureka_info *info, struct span id, struct spa
         if (i != EUREKA_ID && i != EUREKA_APP_NAME && i != EUREKA_IP &&
             !(i == EUREKA_COORDINATES && span_is(info->texts[i], "false")))
             save(&s, eureka_text_names[i], info->texts[i]);
-    if (!span_equal(told, id))
-        save(&s, eureka_text_names[EUREKA_ID], told);
+    if (!span_equal(client_id, id))
+        save(&s, eureka_text_names[EUREKA_ID], client_id);
     save_number(&s, "port", info->port_on ? -1 : info->port, -1);
     save_number(&s, "securePort", info->secure_port, 0);
     save(&s, "secure", info->secure_on ? SPAN("true") : SPAN_NONE);
@@ -195,8 +195,8 @@ const char *eureka_info_to_catalog_record(const struct eureka_info *info, struct
                                           struct catalog_record *out, struct span *id)
 {
     struct span app = info->texts[EUREKA_APP_NAME], vip = info->texts[EUREKA_VIP_NAME];
-    struct span told = eureka_instance_id(info);
-    *id = catalog_id_of(app, told, arena);
+    struct span client_id = eureka_instance_id(info);
+    *id = catalog_id_of(app, client_id, arena);
     *out = (struct catalog_record){ .name = eureka_equal_ignoring_case(app, vip) ? vip : app,
                                     .address = info->texts[EUREKA_IP],
                                     .port = info->port_on     ? info->port
@@ -207,7 +207,7 @@ const char *eureka_info_to_catalog_record(const struct eureka_info *info, struct
                                     .warning = 1,
                                     .meta = info->meta,
                                     .n_meta = info->n_meta };
-    save_more(info, *id, told, arena, out);
+    save_more(info, *id, client_id, arena, out);
     make_checks(info, *id, arena, out);
     return validate_record(info, out, *id);
 }
@@ -277,10 +277,10 @@ static bool registered_via_eureka(const struct catalog_record *r)
 static struct span name_of(const struct catalog_record *r, struct span agent, struct span id,
                            struct arena *arena)
 {
-    struct span told = find_pair(r->more, r->n_more, eureka_text_names[EUREKA_ID]);
+    struct span client_id = find_pair(r->more, r->n_more, eureka_text_names[EUREKA_ID]);
     if (!registered_via_eureka(r))
         return joined(agent, id, arena);
-    return told.len ? told : id;
+    return client_id.len ? client_id : id;
 }
 
 void eureka_take_instance_snapshot(const struct catalog_instance *i, struct arena *arena,

@@ -65,12 +65,13 @@ static bool read_port(const struct jdoc *v, uint16_t *port, bool *on)
 {
     int64_t n = *port;
     struct span enabled = SPAN_NONE;
-    const struct jdoc *number = v, *truth = NULL;
+    const struct jdoc *number = v, *enabled_field = NULL;
     if (v->type == JDOC_OBJECT) {
         number = jdoc_get(v, "$");
-        truth = jdoc_get(v, "@enabled");
+        enabled_field = jdoc_get(v, "@enabled");
     }
-    if ((number && !number_of(number, UINT16_MAX, &n)) || (truth && !text_of(truth, &enabled)))
+    if ((number && !number_of(number, UINT16_MAX, &n)) ||
+        (enabled_field && !text_of(enabled_field, &enabled)))
         return false;
     *port = (uint16_t)n;
     if (enabled.len)
@@ -182,7 +183,7 @@ static enum err read_document(const struct http_request *http, struct arena *are
                               struct jdoc **out, const char **detail)
 {
     struct span type = SPAN_NONE, text = http->body, mark = SPAN("\xef\xbb\xbf");
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     char why[XML_WHY_MAX];
     struct buf json;
     (void)http_header_find(http, "content-type", &type);
@@ -200,8 +201,8 @@ static enum err read_document(const struct http_request *http, struct arena *are
     if (e != ERR_OK)
         return e;
     text = span_starts(text, mark) ? span_from(text, mark.len) : text;
-    e = jdoc_read(text, arena, out, &fault);
-    *detail = e == ERR_BODY_NOT_JSON ? fault.why : NULL;
+    e = jdoc_read(text, arena, out, &error);
+    *detail = e == ERR_BODY_NOT_JSON ? error.why : NULL;
     return e;
 }
 

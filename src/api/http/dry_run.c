@@ -33,13 +33,13 @@ bool http_wants_dry_run(const struct http_request *http, struct arena *arena)
 bool http_body_wants_dry_run(struct span body, struct arena *arena)
 {
     struct jdoc *doc;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     /* memchr is much faster than a search for the name, which can also be spelled with escapes. */
     bool possible =
         body.len &&
         ((memchr(body.data, '_', body.len) && span_contains(body, SPAN("\"dry_run\""))) ||
          (memchr(body.data, '\\', body.len) && span_contains(body, SPAN("\\u00"))));
-    if (!possible || jdoc_read(body, arena, &doc, &fault) != ERR_OK)
+    if (!possible || jdoc_read(body, arena, &doc, &error) != ERR_OK)
         return false;
     const struct jdoc *field = jdoc_get(doc, "dry_run");
     return field && (field->type != JDOC_BOOL || field->truth);

@@ -231,7 +231,7 @@ static enum err refuse_rest_parameter(void *context, struct span name, struct sp
     return ERR_OK;
 }
 
-static bool call_tool(struct message *m, struct http_request *ask)
+static bool call_tool(struct message *m, struct http_request *rest_request)
 {
     const char *why;
     const struct jdoc *arguments = jdoc_get(m->params, "arguments");
@@ -257,9 +257,9 @@ static bool call_tool(struct message *m, struct http_request *ask)
                       "a batch can have one tools/call; send this one separately", NULL);
         return false;
     }
-    *ask = *m->http;
-    if (mcp_tool_call_to_rest(jdoc_get_text(m->params, "name"), arguments, m->arena, m->call, ask,
-                              &why))
+    *rest_request = *m->http;
+    if (mcp_tool_call_to_rest(jdoc_get_text(m->params, "name"), arguments, m->arena, m->call,
+                              rest_request, &why))
         return true;
     /* Report invalid arguments as a failed tool result, not as a JSON-RPC error, so that the AI
      * model sees the message and can correct its call (server/tools, "Error Handling"). */
@@ -272,7 +272,7 @@ static bool call_tool(struct message *m, struct http_request *ask)
     return false;
 }
 
-static bool dispatch_request(struct message *m, struct http_request *ask)
+static bool dispatch_request(struct message *m, struct http_request *rest_request)
 {
     static const struct {
         const char *name;
@@ -287,7 +287,7 @@ static bool dispatch_request(struct message *m, struct http_request *ask)
     if (m->call->modern ? !check_modern(m, version) : !check_version_header(m))
         return false;
     if (span_is(m->method, "tools/call"))
-        return call_tool(m, ask);
+        return call_tool(m, rest_request);
     for (size_t i = 0; i < sizeof(methods) / sizeof(methods[0]); i++)
         if (span_is(m->method, methods[i].name) &&
             (m->call->modern ? methods[i].modern : methods[i].legacy)) {
@@ -311,7 +311,8 @@ static bool parse_id(const struct message *m, const struct jdoc *root, bool *not
     return true;
 }
 
-static bool handle_message(struct message *m, const struct jdoc *root, struct http_request *ask)
+static bool handle_message(struct message *m, const struct jdoc *root,
+                           struct http_request *rest_request)
 {
     bool notifies = false;
     m->method = jdoc_get_text(root, "method");
@@ -324,7 +325,7 @@ static bool handle_message(struct message *m, const struct jdoc *root, struct ht
         return false;
     }
     if (!notifies)
-        return dispatch_request(m, ask);
+        return dispatch_request(m, rest_request);
     if (check_version_header(m))
         *m->out = (struct http_answer){ .status = 202 };
     return false;
@@ -332,7 +333,8 @@ static bool handle_message(struct message *m, const struct jdoc *root, struct ht
 
 /* Handles a JSON-RPC batch. Only its first tool call is run, because one HTTP request can run only
  * one REST request. Without the version header, the oldest MCP revision is assumed. */
-static bool handle_batch(const struct message *m, const struct jdoc *root, struct http_request *ask)
+static bool handle_batch(const struct message *m, const struct jdoc *root,
+                         struct http_request *rest_request)
 {
     struct span version;
     struct buf b;
@@ -353,7 +355,7 @@ static bool handle_batch(const struct message *m, const struct jdoc *root, struc
                                .call = &call,
                                .out = &answer,
                                .has_tool_call = calls };
-        if (handle_message(&one, &root->items[i], ask)) {
+        if (handle_message(&one, &root->items[i], rest_request)) {
             calls = true;
             *m->call = call;
         }
@@ -373,23 +375,23 @@ static bool handle_batch(const struct message *m, const struct jdoc *root, struc
 }
 
 bool mcp_parse_message(const struct http_request *http, struct arena *arena, struct mcp_call *call,
-                       struct http_request *ask, struct http_answer *out)
+                       struct http_request *rest_request, struct http_answer *out)
 {
     struct message m = { .http = http, .arena = arena, .call = call, .out = out };
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *root;
     *call = (struct mcp_call){ .tool = NULL };
     if (!span_is(http->method, "POST")) { /* no SSE streams (GET) or sessions (DELETE) */
         http_build_error(ERR_METHOD_NOT_ALLOWED, "POST", arena, out);
         return false;
     }
-    if (jdoc_read(http->body, arena, &root, &fault) != ERR_OK) {
-        respond_error(&m, 400, PARSE_ERROR, fault.why ? fault.why : "the message is too large",
+    if (jdoc_read(http->body, arena, &root, &error) != ERR_OK) {
+        respond_error(&m, 400, PARSE_ERROR, error.why ? error.why : "the message is too large",
                       NULL);
         return false;
     }
-    return root->type == JDOC_ARRAY && root->n ? handle_batch(&m, root, ask)
-                                               : handle_message(&m, root, ask);
+    return root->type == JDOC_ARRAY && root->n ? handle_batch(&m, root, rest_request)
+                                               : handle_message(&m, root, rest_request);
 }
 
 /* ---- results ---- */
@@ -416,16 +418,16 @@ static struct span summarize(struct span body, struct arena *arena)
     return ARENA_JOIN(arena, span_of(body.data, keep), SPAN("\"truncated\":true}"));
 }
 
-static void result_write(const struct mcp_call *call, const struct http_answer *said,
+static void result_write(const struct mcp_call *call, const struct http_answer *response,
                          struct arena *arena, struct buf *b)
 {
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *tree;
-    bool good = said->status < 300;
-    struct span text = said->body;
+    bool good = response->status < 300;
+    struct span text = response->body;
     if (call->writes) {
         text = text.len > MCP_ANSWER_MAX ? summarize(text, arena) : text;
-    } else if (text.len > MCP_ANSWER_MAX || said->problem == ERR_ANSWER_TOO_LARGE) {
+    } else if (text.len > MCP_ANSWER_MAX || response->problem == ERR_ANSWER_TOO_LARGE) {
         good = false;
         text = SPAN("The result is too large for one response. Use a longer prefix, or a smaller "
                     "limit or page_size.");
@@ -441,26 +443,26 @@ static void result_write(const struct mcp_call *call, const struct http_answer *
         jdoc_write_text(span_text(call->note), b);
     }
     buf_format(b, "}],\"isError\":%s", good ? "false" : "true");
-    if (good && text.len && jdoc_read(text, arena, &tree, &fault) == ERR_OK &&
+    if (good && text.len && jdoc_read(text, arena, &tree, &error) == ERR_OK &&
         tree->type == JDOC_OBJECT) {
         buf_text(b, ",\"structuredContent\":");
         jdoc_write(tree, b);
     }
 }
 
-void mcp_encode_tool_result(const struct mcp_call *call, const struct http_answer *said,
+void mcp_encode_tool_result(const struct mcp_call *call, const struct http_answer *response,
                             struct arena *arena, struct http_answer *out)
 {
     struct message m = { .arena = arena, .call = (struct mcp_call *)(uintptr_t)call, .out = out };
     struct buf b;
     /* A 401 is passed through as an HTTP error, because the MCP client, not the AI model, must
      * authenticate. */
-    if (said->status == 401) {
-        *out = *said;
+    if (response->status == 401) {
+        *out = *response;
         return;
     }
     buf_open(&b, arena->alloc);
-    result_write(call, said, arena, &b);
+    result_write(call, response, arena, &b);
     respond_result(&m, buf_all(&b));
     buf_close(&b);
     if (call->batch.len)

@@ -204,7 +204,8 @@ static void add_hints(struct span tool, const struct jdoc *given, struct mcp_cal
 }
 
 bool mcp_tool_call_to_rest(struct span name, const struct jdoc *given, struct arena *arena,
-                           struct mcp_call *call, struct http_request *ask, const char **why)
+                           struct mcp_call *call, struct http_request *rest_request,
+                           const char **why)
 {
     const struct tool *t = tools;
     while (t < tools + TOOLS && !span_is(name, t->name))
@@ -217,10 +218,10 @@ bool mcp_tool_call_to_rest(struct span name, const struct jdoc *given, struct ar
         return false;
     call->writes = t->writes == YES;
     add_hints(name, given, call);
-    ask->method = span_text(t->method);
-    ask->path = write_to_arena(t, given, arena, write_path);
-    ask->query = write_to_arena(t, given, arena, write_query);
-    ask->body =
+    rest_request->method = span_text(t->method);
+    rest_request->path = write_to_arena(t, given, arena, write_path);
+    rest_request->query = write_to_arena(t, given, arena, write_query);
+    rest_request->body =
         strcmp(t->method, "GET") == 0 ? SPAN_NONE : write_to_arena(t, given, arena, write_body);
     return true;
 }

@@ -148,10 +148,10 @@ static struct span find_field(struct span object, struct span name)
 static struct span text_of(struct span value, struct arena *arena)
 {
     struct jdoc *v;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     if (!value.len || value.data[0] != '"')
         return value;
-    return memchr(value.data, '\\', value.len) && jdoc_read(value, arena, &v, &fault) == ERR_OK
+    return memchr(value.data, '\\', value.len) && jdoc_read(value, arena, &v, &error) == ERR_OK
                ? v->text
                : inside(value, '"');
 }

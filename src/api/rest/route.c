@@ -134,9 +134,9 @@ static enum err check_unused_body(const struct http_request *http, const struct 
                                   struct arena *arena, const char **detail)
 {
     struct jdoc *body;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     if (!http->body.len || !(c->deletes || c->route == ROUTE_LOGOUT || c->route == ROUTE_BATCH) ||
-        jdoc_read(http->body, arena, &body, &fault) != ERR_OK || body->type != JDOC_OBJECT ||
+        jdoc_read(http->body, arena, &body, &error) != ERR_OK || body->type != JDOC_OBJECT ||
         body->n == (jdoc_get(body, "dry_run") ? 1 : 0))
         return ERR_OK;
     return http_refuse(
@@ -394,14 +394,14 @@ enum err rest_parse_request(const struct http_request *http, struct arena *arena
         e = check_write(http, out, arena, detail);
     if (e != ERR_OK)
         return e;
-    struct http_request asked = *http;
-    e = asked.query.len ? extract_common_params(&asked, arena, out, detail) : ERR_OK;
-    if (e == ERR_OK && reads && asked.query.len)
-        e = rest_translate_paging_params(&asked, arena, out, detail);
+    struct http_request request = *http;
+    e = request.query.len ? extract_common_params(&request, arena, out, detail) : ERR_OK;
+    if (e == ERR_OK && reads && request.query.len)
+        e = rest_translate_paging_params(&request, arena, out, detail);
     if (e != ERR_OK)
         return e;
     *detail = NULL;
-    e = r->read(&asked, arena, out, detail);
+    e = r->read(&request, arena, out, detail);
     if (e == ERR_OK)
         e = check_headers(http, out, reads, arena, detail);
     apply_consistency(out);

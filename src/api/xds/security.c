@@ -43,7 +43,7 @@ struct span xds_encode_client_tls(struct xds_builder *m, struct mesh_name server
 {
     struct arena *a = m->arena;
     struct span peer =
-        xds_encode_string_matcher(a, mesh_format_spiffe_id(m->world->domain, server, a));
+        xds_encode_string_matcher(a, mesh_format_spiffe_id(m->view->domain, server, a));
     struct span alpn = TEXT(alpn_protocols, 4, protocol == MESH_HTTP ? "http/1.1" : "h2");
     return ALL(TEXT(name, 1, "envoy.transport_sockets.tls"),
                ANY(typed_config, 3, "extensions.transport_sockets.tls.v3.UpstreamTlsContext",
@@ -67,7 +67,7 @@ struct span xds_encode_server_tls(struct xds_builder *m, bool tcp)
 static struct span principal(struct xds_builder *m, struct mesh_name from)
 {
     struct arena *a = m->arena;
-    struct span domain = m->world->domain;
+    struct span domain = m->view->domain;
     struct span pattern = span_is(from.ns, "*")
                               ? arena_format_span(a, "spiffe://%.*s/*", SPAN_ARG(domain))
                               : mesh_format_spiffe_id(domain, from, a);
@@ -135,7 +135,7 @@ static bool load_rules(struct xds_builder *m, struct mesh_caller_rules *out,
     xds_lookup_service_and_track_dependency(m, m->client->name, false);
     if (!m->use || !m->use->permitted_rules)
         return false;
-    xds_load_authorization_rules(m->world->kv, m->client->name, m->arena, out, sources);
+    xds_load_authorization_rules(m->view->kv, m->client->name, m->arena, out, sources);
     return true;
 }
 
@@ -154,8 +154,8 @@ bool xds_rbac_has_http_path_rules(struct xds_builder *m)
 struct span xds_encode_rbac(struct xds_builder *m, bool tcp)
 {
     struct arena *a = m->arena;
-    struct mesh_name anybody = { SPAN("*"), SPAN("*") };
-    struct mesh_rule open = { .from = &anybody, .n_from = 1 };
+    struct mesh_name any_service = { SPAN("*"), SPAN("*") };
+    struct mesh_rule open = { .from = &any_service, .n_from = 1 };
     struct mesh_caller_rules callers;
     struct xds_source sources[MESH_LISTS];
     if (!load_rules(m, &callers, sources))

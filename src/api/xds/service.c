@@ -157,7 +157,7 @@ struct node_address {
 /* Gets an instance's IP address, resolving its host name if necessary. xDS clients would reject all
  * endpoints of the service if one of them were a host name. Returns false if the instance has no
  * address. */
-static bool resolve_address(struct xds_service *v, const struct xds_view *world,
+static bool resolve_address(struct xds_service *v, const struct xds_view *view,
                             const struct catalog_instance *i, struct arena *scratch,
                             struct node_address *last, struct catalog_address *out)
 {
@@ -174,15 +174,15 @@ static bool resolve_address(struct xds_service *v, const struct xds_view *world,
         buf_reset(&last->text);
         buf_span(&last->text, record.address);
     }
-    if (!record.address.len || !world->resolve)
+    if (!record.address.len || !view->resolve)
         return false;
-    enum xds_host found = world->resolve(world->context, record.address, out);
+    enum xds_host found = view->resolve(view->context, record.address, out);
     v->has_hosts = true;
     v->resolving |= found == XDS_HOST_PENDING;
     return found != XDS_HOST_UNKNOWN;
 }
 
-static void collect_instances(struct xds *x, struct xds_service *v, const struct xds_view *world,
+static void collect_instances(struct xds *x, struct xds_service *v, const struct xds_view *view,
                               const struct catalog_list *list, struct tree *out)
 {
     struct map before;
@@ -199,7 +199,7 @@ static void collect_instances(struct xds *x, struct xds_service *v, const struct
         struct catalog_address address;
         arena_reset(&parsed);
         if (!i->record || status == CATALOG_MAINTENANCE ||
-            !resolve_address(v, world, i, &parsed, &last, &address))
+            !resolve_address(v, view, i, &parsed, &last, &address))
             continue;
         struct sorted *one = ARENA_NEW(&x->scratch, struct sorted);
         bool healthy = status <= CATALOG_WARNING && catalog_instance_weight(i);
@@ -223,30 +223,30 @@ static void collect_instances(struct xds *x, struct xds_service *v, const struct
 
 /* Returns the service from the nearest region that has a healthy instance or, if there is none,
  * from the nearest that has an instance outside maintenance. The local region comes first. */
-static const struct catalog_service *find_service(const struct xds_view *world,
+static const struct catalog_service *find_service(const struct xds_view *view,
                                                   struct mesh_name name)
 {
-    const struct catalog_regions *all = world->regions;
+    const struct catalog_regions *all = view->regions;
     const struct catalog_region *other =
-        catalog_find_failover_region(world->catalog, all, name.ns, name.service, NULL, 0);
+        catalog_find_failover_region(view->catalog, all, name.ns, name.service, NULL, 0);
     const struct catalog_service *s =
-        catalog_find_service(other ? other->catalog : world->catalog, name.ns, name.service);
+        catalog_find_service(other ? other->catalog : view->catalog, name.ns, name.service);
     for (size_t i = 0; all && i < all->n && !catalog_has_instance_outside_maintenance(s); i++)
         s = catalog_find_service(all->items[i].catalog, name.ns, name.service);
     return s;
 }
 
-static void read_instances(struct xds *x, struct xds_service *v, const struct xds_view *world)
+static void read_instances(struct xds *x, struct xds_service *v, const struct xds_view *view)
 {
     static const struct tree_type by_locality = { .compare = compare_locality };
-    const struct catalog_service *found = find_service(world, v->name);
+    const struct catalog_service *found = find_service(view, v->name);
     struct tree sorted = { .type = &by_locality };
     struct tree_path path;
     struct arena old = v->memory;
     size_t meshed = 0;
     v->has_hosts = v->resolving = false;
     if (found)
-        collect_instances(x, v, world, &found->instances, &sorted);
+        collect_instances(x, v, view, &found->instances, &sorted);
     arena_open_small(&v->memory, x->alloc);
     v->instances = ARENA_ARRAY(&v->memory, struct xds_instance, found ? found->instances.n : 1);
     v->n = v->live = 0;

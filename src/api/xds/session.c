@@ -128,11 +128,11 @@ static void update_subscriptions(struct xds_session *s, enum xds_type type,
 static void apply_delta_request(struct xds_session *s, const struct xds_request *r)
 {
     struct xds_watch *w = &s->watches[r->type];
-    if (!w->asked && !r->names.n)
+    if (!w->requested && !r->names.n)
         w->wildcard = xds_type_requires_full_state(r->type);
     update_subscriptions(s, r->type, &r->dropped, false);
     update_subscriptions(s, r->type, &r->names, true);
-    for (size_t i = 0; i < r->initial.n && !w->asked; i++) {
+    for (size_t i = 0; i < r->initial.n && !w->requested; i++) {
         struct xds_session_resource *e = xds_find_or_add_resource(
             s, r->type, xds_find_protobuf_bytes_field(r->initial.items[i], 1));
         if (!number_digits(xds_find_protobuf_bytes_field(r->initial.items[i], 2), &e->hash) ||
@@ -231,8 +231,8 @@ static const char *handle_request(struct xds_session *s, const struct xds_reques
         apply_delta_request(s, r);
     else
         set_subscriptions(s, r);
-    w->dirty |= !w->asked;
-    w->asked = true;
+    w->dirty |= !w->requested;
+    w->requested = true;
     if (w->dirty)
         xds_prune_unused_resources(s, r->type);
     return w->n > XDS_NAMES_MAX ? "a stream subscribes to at most 8192 resources of a type" : NULL;

@@ -29,7 +29,7 @@ static struct xds_service_reference *use_of(struct xds_builder *m, struct mesh_n
         xds_release_cached_service(s->xds, v);
         return u;
     }
-    xds_reload_service_if_stale(s->xds, v, m->world);
+    xds_reload_service_if_stale(s->xds, v, m->view);
     u = mem_alloc(s->xds->alloc, sizeof(*u));
     *u = (struct xds_service_reference){ .service = v, .version = v->version, .shape = v->shape };
     update_permissions(s, u);
@@ -59,12 +59,12 @@ struct xds_service *xds_lookup_service_and_track_dependency(struct xds_builder *
     return none;
 }
 
-static void refresh_services(struct xds_session *s, const struct xds_view *world)
+static void refresh_services(struct xds_session *s, const struct xds_view *view)
 {
     bool reshaped = false;
     for (size_t i = 0; i < s->uses.n; i++) {
         struct xds_service_reference *u = s->uses.items[i];
-        xds_reload_service_if_stale(s->xds, u->service, world);
+        xds_reload_service_if_stale(s->xds, u->service, view);
         if (s->epoch != s->xds->epoch && update_permissions(s, u)) {
             reshaped = true;
             u->service->version++; /* forces the service's endpoints to be rebuilt */
@@ -116,7 +116,7 @@ struct response {
     struct xds_list fields;
     size_t bytes;     /* total size of the resources built for this response */
     size_t instances; /* total number of instances in the services that this response covers */
-    bool news;
+    bool has_changes;
 };
 
 /* Determines which Envoy clusters or listeners a wildcard subscription covers. If `keep` is set, it
@@ -183,21 +183,21 @@ static void add_entry(struct xds_builder *m, struct xds_session_resource *e, str
     struct arena *a = m->arena;
     bool delta = m->session->delta, all = !delta && xds_type_requires_full_state(m->type);
     struct span bytes = build_resource(m, e), name = e->named.name;
-    bool news = e->owed || e->hash != m->hash;
+    bool has_changes = e->owed || e->hash != m->hash;
     r->bytes += bytes.len;
     r->instances += e->use && e->use->permitted ? e->use->service->n : 0;
     e->owed = false;
     e->hash = m->hash;
-    if (news) {
+    if (has_changes) {
         e->in_flight = true;
         e->config_version = m->config_version;
-        r->news |= delta || all || bytes.len;
+        r->has_changes |= delta || all || bytes.len;
     }
-    if (news && delta && !bytes.len)
+    if (has_changes && delta && !bytes.len)
         add_field(r, BYTES(removed_resources, 6, name));
-    if (!bytes.len || !(news || all))
+    if (!bytes.len || !(has_changes || all))
         return;
-    if (news && m->type == XDS_CLUSTER)
+    if (has_changes && m->type == XDS_CLUSTER)
         resend_endpoints(m->session, name);
     bytes = MSG(resource, 2, TEXT(type_url, 1, xds_type_url(m->type)), BYTES(value, 2, bytes));
     if (delta)
@@ -215,7 +215,7 @@ static void send(struct xds_builder *m, struct response *r)
     snprintf(w->nonce, sizeof(w->nonce), "%llx", (unsigned long long)++s->nonce);
     xds_list_append(a, &r->fields,
                     ALL(BYTES(version_info, 1,
-                              arena_format_span(a, "%lld", (long long)kv_revision(m->world->kv))),
+                              arena_format_span(a, "%lld", (long long)kv_revision(m->view->kv))),
                         TEXT(type_url, 4, xds_type_url(m->type)), TEXT(nonce, 5, w->nonce)));
     w->in_flight = w->answered = true;
     s->ops->send(s->context, LIST(r->fields));
@@ -247,12 +247,12 @@ static void respond(struct xds_builder *m, enum xds_type type, bool keep)
 {
     struct xds_session *s = m->session;
     struct xds_watch *w = &s->watches[type];
-    struct response r = { .arena = m->arena, .news = !w->answered && w->wildcard };
+    struct response r = { .arena = m->arena, .has_changes = !w->answered && w->wildcard };
     struct xds_session_resource *e;
     struct tree_path path;
     uint8_t bit = (uint8_t)(1U << type);
     bool unwanted = false;
-    if (!w->asked || !w->dirty || w->in_flight || s->over_limit)
+    if (!w->requested || !w->dirty || w->in_flight || s->over_limit)
         return;
     w->dirty = false;
     m->type = type;
@@ -277,7 +277,7 @@ static void respond(struct xds_builder *m, enum xds_type type, bool keep)
     }
     m->arena = r.arena;
     arena_close(&scratch);
-    if (r.news && !s->over_limit)
+    if (r.has_changes && !s->over_limit)
         send(m, &r);
     if (unwanted)
         xds_prune_unused_resources(s, type);
@@ -289,7 +289,7 @@ static void respond(struct xds_builder *m, enum xds_type type, bool keep)
 
 static bool is_acknowledged(const struct xds_watch *w)
 {
-    return !w->asked || (!w->dirty && !w->in_flight);
+    return !w->requested || (!w->dirty && !w->in_flight);
 }
 
 /* True if the client has rejected (NACKed) any listener or route of this type, and so still uses an
@@ -305,15 +305,15 @@ static bool has_rejected(const struct xds_watch *w)
     return false;
 }
 
-bool xds_session_send_updates(struct xds_session *s, const struct xds_view *world)
+bool xds_session_send_updates(struct xds_session *s, const struct xds_view *view)
 {
     struct xds_builder m = {
-        .session = s, .client = &s->client, .world = world, .arena = &s->xds->scratch
+        .session = s, .client = &s->client, .view = view, .arena = &s->xds->scratch
     };
     struct xds_watch *clusters = &s->watches[XDS_CLUSTER], *listeners = &s->watches[XDS_LISTENER],
                      *routes = &s->watches[XDS_ROUTES];
     if (s->touches != s->xds->touches)
-        refresh_services(s, world);
+        refresh_services(s, view);
     respond(&m, XDS_CLUSTER, true);
     respond(&m, XDS_ENDPOINTS, false);
     /* Send listeners and routes only after Envoy has acknowledged the clusters, which it does once

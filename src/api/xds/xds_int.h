@@ -109,7 +109,7 @@ struct xds_session_resource {
 struct xds_watch {
     struct tree entries;
     size_t n;
-    bool asked, answered, wildcard, named, dirty, in_flight;
+    bool requested, answered, wildcard, named, dirty, in_flight;
     char nonce[24];
     struct buf reason; /* message of the last NACK */
 };
@@ -148,7 +148,7 @@ struct span xds_encode_address(struct arena *a, struct span text);
 struct xds_builder {
     struct xds_session *session;
     const struct xds_client *client;
-    const struct xds_view *world;
+    const struct xds_view *view;
     struct arena *arena;
     enum xds_type type;
     /* The first service that was looked up while building the current resource. */

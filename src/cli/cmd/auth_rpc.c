@@ -29,7 +29,7 @@ int auth_rpc_send(struct auth_rpc *c, const char *grpc_method)
 }
 
 /* Reports success by printing {"done":true} with --output json, and otherwise `text`. */
-static int told(const struct auth_rpc *c, const char *text)
+static int print_success(const struct auth_rpc *c, const char *text)
 {
     if (c->o->json)
         puts("{\"done\":true}");
@@ -42,7 +42,7 @@ int auth_rpc_send_and_print(struct auth_rpc *c, const char *grpc_method,
                             const char *success_message)
 {
     int status = auth_rpc_send(c, grpc_method);
-    return status == EXIT_DONE ? told(c, success_message) : status;
+    return status == EXIT_DONE ? print_success(c, success_message) : status;
 }
 
 void auth_rpc_print_user_or_role_names(const struct auth_rpc *c, const char *title,

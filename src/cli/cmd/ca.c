@@ -36,8 +36,8 @@ static const struct cli_option opt_this_region = {
 
 /* Sends a REST request and prints the response: as JSON with --output json, and otherwise by
  * calling `show`. */
-static int ask(const struct options *o, const char *method, const char *route, struct span body,
-               void (*show)(const json_t *answer))
+static int send_request(const struct options *o, const char *method, const char *route,
+                        struct span body, void (*show)(const json_t *answer))
 {
     struct buf path;
     json_t *answer;
@@ -128,7 +128,7 @@ static void show_status(const json_t *answer)
 static int ca_status(const struct options *o, struct arena *arena)
 {
     (void)arena;
-    return ask(o, "GET", "/v1/cluster/ca", SPAN_NONE, show_status);
+    return send_request(o, "GET", "/v1/cluster/ca", SPAN_NONE, show_status);
 }
 
 static void show_certificates(const json_t *answer)
@@ -153,7 +153,7 @@ static int ca_export(const struct options *o, struct arena *arena)
     (void)arena;
     anonymous.token = ""; /* the route needs no login, so do not ask for a password */
     if (o->n_args == 1)
-        return ask(&anonymous, "GET", "/v1/cluster/trust", SPAN_NONE, show_certificates);
+        return send_request(&anonymous, "GET", "/v1/cluster/trust", SPAN_NONE, show_certificates);
     int status =
         cli_confirm_file_overwrite(o, o->args[1], "a file of certificates", has_only_certificates);
     if (status != EXIT_DONE)
@@ -176,13 +176,14 @@ static int ca_rotate(const struct options *o, struct arena *arena)
 {
     struct span body;
     int status = cli_build_json_body_with_ca_cert_and_key(o, arena, &body);
-    return status == EXIT_DONE ? ask(o, "POST", "/v1/cluster/ca/rotate", body, show_cas) : status;
+    return status == EXIT_DONE ? send_request(o, "POST", "/v1/cluster/ca/rotate", body, show_cas)
+                               : status;
 }
 
 static int ca_finish(const struct options *o, struct arena *arena)
 {
     (void)arena;
-    return ask(o, "POST", "/v1/cluster/ca/finish", SPAN("{}"), show_cas);
+    return send_request(o, "POST", "/v1/cluster/ca/finish", SPAN("{}"), show_cas);
 }
 
 static const struct cli_verb ca_verbs[] = {
@@ -248,7 +249,7 @@ static int token_create(const struct options *o, struct arena *arena)
 {
     struct span body;
     int status = cli_build_join_token_request_body(o, arena, &body);
-    return status == EXIT_DONE ? ask(o, "POST", "/v1/cluster/tokens", body, show_new_token)
+    return status == EXIT_DONE ? send_request(o, "POST", "/v1/cluster/tokens", body, show_new_token)
                                : status;
 }
 
@@ -279,7 +280,7 @@ static void show_tokens(const json_t *answer)
 static int token_list(const struct options *o, struct arena *arena)
 {
     (void)arena;
-    return ask(o, "GET", "/v1/cluster/tokens", SPAN_NONE, show_tokens);
+    return send_request(o, "GET", "/v1/cluster/tokens", SPAN_NONE, show_tokens);
 }
 
 static void show_revoked(const json_t *answer)
@@ -296,8 +297,8 @@ static int token_revoke(const struct options *o, struct arena *arena)
     if (strlen(id) != ENROLL_ID_DIGITS || id[strspn(id, "0123456789abcdef")])
         return cli_error(EXIT_USAGE,
                          "join-token revoke: requires an ID from confman join-token list");
-    return ask(o, "DELETE", arena_format(arena, "/v1/cluster/tokens/%s", id), SPAN_NONE,
-               show_revoked);
+    return send_request(o, "DELETE", arena_format(arena, "/v1/cluster/tokens/%s", id), SPAN_NONE,
+                        show_revoked);
 }
 
 static const struct cli_verb token_verbs[] = {

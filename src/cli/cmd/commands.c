@@ -114,9 +114,10 @@ static int unknown(const char *name)
                                      "confman doctor for health, or confman hash for hashkv");
     for (int i = 0; i < COMMANDS; i++)
         names[i + 1] = cli_commands[i]->name;
-    const char *near = nearest_word(name, names, COMMANDS + 1);
-    return near ? cli_error(EXIT_USAGE, "unknown command \"%s\"; did you mean \"%s\"?", name, near)
-                : cli_error(EXIT_USAGE, "unknown command \"%s\"; see confman help", name);
+    const char *suggestion = nearest_word(name, names, COMMANDS + 1);
+    return suggestion ? cli_error(EXIT_USAGE, "unknown command \"%s\"; did you mean \"%s\"?", name,
+                                  suggestion)
+                      : cli_error(EXIT_USAGE, "unknown command \"%s\"; see confman help", name);
 }
 
 static bool is_help(const char *word)
@@ -154,10 +155,10 @@ static void warn_of_misspelled_variables(void)
             continue;
         const char *name = *entry + strlen(prefix);
         snprintf(given, sizeof(given), "%.*s", (int)strcspn(name, "="), name);
-        const char *near = nearest_word(given, names, sizeof(names) / sizeof(*names));
-        if (near && !space_separated_list_contains("ENDPOINT CONTEXT CONTEXTS", given))
+        const char *suggestion = nearest_word(given, names, sizeof(names) / sizeof(*names));
+        if (suggestion && !space_separated_list_contains("ENDPOINT CONTEXT CONTEXTS", given))
             cli_error(EXIT_DONE, "warning: %s%s has no effect; did you mean %s%s?", prefix, given,
-                      prefix, near);
+                      prefix, suggestion);
     }
 }
 

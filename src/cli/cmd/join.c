@@ -180,7 +180,7 @@ static int send_request(struct join *j, const char *endpoint)
     return status;
 }
 
-static int ask_cluster(struct join *j)
+static int request_join(struct join *j)
 {
     char one[TCP_ADDRESS_MAX];
     int status = EXIT_UNREACHABLE;
@@ -310,7 +310,7 @@ static int run_join(const struct options *o, struct arena *arena)
         return status;
     status = load_identity(&j);
     if (status == EXIT_DONE)
-        status = ask_cluster(&j);
+        status = request_join(&j);
     if (status == EXIT_DONE)
         status = check_own_seal(&j);
     if (status == EXIT_DONE)

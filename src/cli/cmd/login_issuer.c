@@ -185,13 +185,13 @@ static int wait_for_code(struct flow *f, struct span *code)
 /* Sends POST /v1/login without credentials, and closes body. */
 static int post_login(const struct options *o, struct buf *body, json_t **answer)
 {
-    struct options nobody = *o;
+    struct options anonymous = *o;
     struct buf path;
-    nobody.user = NULL;
-    nobody.token = "";
+    anonymous.user = NULL;
+    anonymous.token = "";
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/login");
-    int status = door_read(&nobody, "POST", &path, buf_all(body), answer);
+    int status = door_read(&anonymous, "POST", &path, buf_all(body), answer);
     buf_close(&path);
     buf_close(body);
     return status;
@@ -283,7 +283,7 @@ static int begin_device(const struct options *o, json_t **device)
     int status = post_login(o, &body, device);
     const char *url = string_field(*device, "verification_uri"),
                *code = string_field(*device, "user_code");
-    const char *whole = string_field(*device, "verification_uri_complete");
+    const char *complete_uri = string_field(*device, "verification_uri_complete");
     if (status != EXIT_DONE)
         return status;
     if (!url || !code || !string_field(*device, "device_code"))
@@ -293,9 +293,9 @@ static int begin_device(const struct options *o, json_t **device)
     fprintf(stderr, "Open this page on any device, and enter the code %s:\n",
             terminal_escape_single_line(code));
     fprintf(stderr, "%s\n", terminal_escape_single_line(url));
-    if (whole)
+    if (complete_uri)
         fprintf(stderr, "Or open this link, which includes the code: %s\n",
-                terminal_escape_single_line(whole));
+                terminal_escape_single_line(complete_uri));
     fflush(stderr);
     return EXIT_DONE;
 }

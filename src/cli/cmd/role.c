@@ -7,7 +7,8 @@
 #include "cli/output.h"
 #include "cli/table.h"
 
-static const char *const rights[] = { "read", "write", "readwrite" }; /* authpb.Permission.Type */
+static const char *const permission_names[] = { "read", "write",
+                                                "readwrite" }; /* authpb.Permission.Type */
 
 static int role_add(const struct options *o, struct arena *arena)
 {
@@ -82,7 +83,7 @@ static int role_get(const struct options *o, struct arena *arena)
     struct table *t = c->o->json ? NULL : table_open(columns, NULL);
     for (size_t i = 0; i < r.n_perm; i++) {
         int32_t type = r.perm[i].perm_type;
-        const char *right = type >= 0 && type < 3 ? rights[type] : "unknown";
+        const char *right = type >= 0 && type < 3 ? permission_names[type] : "unknown";
         write_permission(&w, &r.perm[i], right);
         if (t)
             add_permission(t, &r.perm[i], right);
@@ -103,7 +104,7 @@ static int role_grant(const struct options *o, struct arena *arena)
     struct pb_permission p = { .perm_type = -1, .key = span_text(c->o->args[3]) };
     struct pb_auth_role_grant_permission_request m = { .name = c->name, .perm = &p };
     for (int i = 0; i < 3; i++)
-        if (span_is(c->second, rights[i]))
+        if (span_is(c->second, permission_names[i]))
             p.perm_type = i;
     if (p.perm_type < 0)
         return cli_error(EXIT_USAGE,

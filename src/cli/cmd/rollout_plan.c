@@ -12,8 +12,8 @@
 static bool is_json(const char *text, enum jdoc_type type, struct arena *arena)
 {
     struct jdoc *v;
-    struct jdoc_fault fault;
-    return jdoc_read(span_text(text), arena, &v, &fault) == ERR_OK && v->type == type;
+    struct jdoc_fault error;
+    return jdoc_read(span_text(text), arena, &v, &error) == ERR_OK && v->type == type;
 }
 
 /* Writes a number field unless text is NULL. Returns false if text is not a number. */

@@ -40,16 +40,16 @@ int cli_run_pkcs11_command(int argc, char **argv)
     buf_open(&text, &cli_heap);
     buf_open(&in, &cli_heap);
     buf_open(&out, &cli_heap);
-    const char *fault = cipher_text_file(argv[4], pin, sizeof(pin), why) == ERR_OK ? NULL : why;
-    if (!fault && (door_file("-", &text) != EXIT_DONE || !text.len ||
+    const char *error = cipher_text_file(argv[4], pin, sizeof(pin), why) == ERR_OK ? NULL : why;
+    if (!error && (door_file("-", &text) != EXIT_DONE || !text.len ||
                    !base64_decode(span_of(text.data, text.len - 1), false, &in)))
-        fault = "the input is not a line of base64";
-    if (!fault)
-        fault = wrap_or_unwrap(&p, strcmp(argv[0], "unwrap") == 0, buf_all(&in), &out, &arena);
+        error = "the input is not a line of base64";
+    if (!error)
+        error = wrap_or_unwrap(&p, strcmp(argv[0], "unwrap") == 0, buf_all(&in), &out, &arena);
     buf_reset(&text);
     base64_encode(buf_all(&out), false, &text);
-    if (fault)
-        fprintf(stderr, "%s\n", fault);
+    if (error)
+        fprintf(stderr, "%s\n", error);
     else
         print_bytes(buf_all(&text));
     cipher_wipe(pin, sizeof(pin));
@@ -57,5 +57,5 @@ int cli_run_pkcs11_command(int argc, char **argv)
     buf_close(&in);
     buf_close(&out);
     arena_close(&arena);
-    return fault ? EXIT_REFUSED : EXIT_DONE;
+    return error ? EXIT_REFUSED : EXIT_DONE;
 }

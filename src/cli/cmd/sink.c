@@ -15,33 +15,34 @@
 static int read_file(const char *path, struct sink_settings *s, struct arena *arena)
 {
     char why[YAML_WHY_MAX] = "the file is too large";
-    const char *fault = NULL;
-    struct buf file, room, json;
+    const char *error = NULL;
+    struct buf file, converted, json;
     struct span text;
     size_t line;
     buf_open(&file, &cli_heap);
-    buf_open(&room, &cli_heap);
+    buf_open(&converted, &cli_heap);
     buf_open(&json, &cli_heap);
     int status = door_file(path, &file);
     if (status != EXIT_DONE)
         cli_error(status, "a sink needs its target: give --to URL, or its settings with --file");
     if (status == EXIT_DONE) {
-        if (text_normalize_to_utf8_and_lf(buf_all(&file), &room, &text, &fault, &line) != ERR_OK)
-            fault = arena_format(arena, "line %zu: %s", line, fault);
+        if (text_normalize_to_utf8_and_lf(buf_all(&file), &converted, &text, &error, &line) !=
+            ERR_OK)
+            error = arena_format(arena, "line %zu: %s", line, error);
         else if (yaml_json(text, NULL, &json, why) != ERR_OK)
-            fault = why;
+            error = why;
         else
-            fault = sink_settings_parse_json(s, buf_all(&json), arena);
+            error = sink_settings_parse_json(s, buf_all(&json), arena);
     }
     buf_close(&file);
-    buf_close(&room);
+    buf_close(&converted);
     buf_close(&json);
-    return fault ? cli_error(EXIT_USAGE, "%s: %s", path, fault) : status;
+    return error ? cli_error(EXIT_USAGE, "%s: %s", path, error) : status;
 }
 
 static int read_settings(const struct options *o, struct sink_settings *s, struct arena *arena)
 {
-    const char *fault = NULL, *file = option_text(o, "file");
+    const char *error = NULL, *file = option_text(o, "file");
     if (!feed_sink_name_is_valid(span_text(o->args[1])))
         return cli_error(EXIT_USAGE, FEED_NAME_RULE);
     sink_settings_init(s);
@@ -51,17 +52,17 @@ static int read_settings(const struct options *o, struct sink_settings *s, struc
         return EXIT_USAGE;
     s->to = option_text_or(o, "to", s->to);
     size_t in_file = s->n_environments;
-    for (int i = 0; i < option_list(o, "set")->n && !fault; i++) {
+    for (int i = 0; i < option_list(o, "set")->n && !error; i++) {
         const char *pair = option_list(o, "set")->items[i], *equals = strchr(pair, '=');
-        fault = equals ? sink_settings_set(s, span_of(pair, (size_t)(equals - pair)),
+        error = equals ? sink_settings_set(s, span_of(pair, (size_t)(equals - pair)),
                                            span_text(equals + 1), arena)
                        : "--set requires NAME=VALUE";
     }
     if (in_file && s->n_environments > in_file)
         cli_error(EXIT_DONE, "warning: --set environments adds to the environments in %s", file);
-    if (!fault)
-        fault = sink_settings_parse_url_and_validate(s, arena);
-    return fault ? cli_error(EXIT_USAGE, "sink %s: %s", o->args[1], fault) : EXIT_DONE;
+    if (!error)
+        error = sink_settings_parse_url_and_validate(s, arena);
+    return error ? cli_error(EXIT_USAGE, "sink %s: %s", o->args[1], error) : EXIT_DONE;
 }
 
 static int run(const struct options *o, struct arena *arena)

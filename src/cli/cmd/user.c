@@ -203,11 +203,11 @@ static void own_body(struct span old, struct span fresh, struct buf *b)
 static int own_password(const struct options *o, struct arena *arena, struct buf *fresh,
                         struct buf *path, struct buf *body)
 {
-    struct options nobody = *o; /* no login: the old password authenticates the request */
+    struct options anonymous = *o; /* no login: the old password authenticates the request */
     struct span user, old;
     json_t *answer = NULL;
-    nobody.user = NULL;
-    nobody.token = "";
+    anonymous.user = NULL;
+    anonymous.token = "";
     int status = credentials_read(o, &user, &old);
     if (status == EXIT_DONE)
         status = credentials_password(option_text(o, "new-password-file"), "the new password", true,
@@ -218,7 +218,7 @@ static int own_password(const struct options *o, struct arena *arena, struct buf
     path_add(path, arena_text(arena, user), "");
     path_query(path, "action", "password");
     own_body(old, buf_all(fresh), body);
-    status = door_ask(&nobody, "POST", path, buf_all(body), &answer);
+    status = door_ask(&anonymous, "POST", path, buf_all(body), &answer);
     if (status == EXIT_DONE && answer)
         puts("the password is changed; log in again where you were logged in");
     json_decref(answer);

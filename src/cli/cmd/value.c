@@ -38,7 +38,7 @@ static int write_operation(const struct options *o, const struct verb *v, struct
                            struct buf *out)
 {
     struct span first = o->n_args > 2 ? span_text(o->args[2]) : SPAN("1");
-    struct jdoc_fault fault = { .why = "it is too large" };
+    struct jdoc_fault error = { .why = "it is too large" };
     struct jdoc *value;
     struct jsonw w;
     int64_t n;
@@ -47,8 +47,8 @@ static int write_operation(const struct options *o, const struct verb *v, struct
     jsonw_name(&w, v->member);
     if (v->takes == TEXTS)
         write_texts(&w, o, 2);
-    else if (v->takes == JSON && jdoc_read(first, arena, &value, &fault) != ERR_OK)
-        return cli_error(EXIT_USAGE, "the value is not JSON: %s", fault.why);
+    else if (v->takes == JSON && jdoc_read(first, arena, &value, &error) != ERR_OK)
+        return cli_error(EXIT_USAGE, "the value is not JSON: %s", error.why);
     else if (v->takes == JSON)
         jsonw_raw(&w, first);
     else if (number_read(first, &n))

@@ -213,7 +213,7 @@ static void read_document(struct loader *l, struct source_file *file, enum docfi
 {
     struct directory_command *r = l->run;
     struct docfile doc;
-    struct buf room;
+    struct buf converted;
     const char *why;
     size_t line;
     if (docfile_read(file->text, (struct docfile_options){ .format = format }, r->arena, &doc) !=
@@ -221,11 +221,11 @@ static void read_document(struct loader *l, struct source_file *file, enum docfi
         refuse_path(r, file->path, doc.why ? doc.why : "has too many values; split it");
         return;
     }
-    buf_open(&room, &cli_heap);
-    if (text_normalize_to_utf8_and_lf(file->text, &room, &file->text, &why, &line) == ERR_OK &&
-        room.len)
+    buf_open(&converted, &cli_heap);
+    if (text_normalize_to_utf8_and_lf(file->text, &converted, &file->text, &why, &line) == ERR_OK &&
+        converted.len)
         file->text = arena_copy(r->arena, file->text);
-    buf_close(&room);
+    buf_close(&converted);
     l->file = file;
     bool only_header = jdoc_get(doc.root, "environment") && doc.root->n == 1;
     if ((doc.root->type == JDOC_NULL || only_header) && !is_manifest)

@@ -273,16 +273,16 @@ static void warn_of_new_environment(struct directory_command *r, const struct ma
         return;
     directory_objects_add(seen, (struct managed_object){ .kind = KIND(ENVIRONMENT), .name = name });
     directory_objects_sort(seen);
-    const char *given = arena_text(&r->scratch, name), *near = NULL;
-    for (size_t i = 0; !near && i < r->environments.n; i++) {
+    const char *given = arena_text(&r->scratch, name), *suggestion = NULL;
+    for (size_t i = 0; !suggestion && i < r->environments.n; i++) {
         const char *stored = arena_text(&r->scratch, r->environments.items[i].name);
-        near = nearest_word(given, &stored, 1);
+        suggestion = nearest_word(given, &stored, 1);
     }
-    if (near)
+    if (suggestion)
         directory_warn(
             r, arena_format(&r->scratch,
                             "environment %s is not declared and has no configs; did you mean %s?",
-                            given, near));
+                            given, suggestion));
 }
 
 void directory_validate_changes(struct directory_command *r)

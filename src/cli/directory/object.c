@@ -154,7 +154,7 @@ const char *directory_object_label(const struct object_kind *kind, struct span n
 
 const struct jdoc *directory_parse_json(struct span json, struct arena *arena)
 {
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *tree;
-    return json.len && jdoc_read_large(json, arena, &tree, &fault) == ERR_OK ? tree : NULL;
+    return json.len && jdoc_read_large(json, arena, &tree, &error) == ERR_OK ? tree : NULL;
 }

@@ -45,7 +45,7 @@ static bool fits(const struct directory_command *r, struct load l)
 struct tracked {
     const struct simulated_value *value;
     /* The value's validation errors (FAULT_ bits) once the changes scheduled so far are applied. */
-    uint64_t faults;
+    uint64_t violations;
     struct watch *watches;
 };
 
@@ -108,10 +108,10 @@ static struct simulation_result evaluate(struct orderer *o, struct tracked *t,
 static enum tolerance tolerance_for(const struct tracked *t, struct simulation_result e)
 {
     bool written = e.source && e.source->after && e.source->simulated && !e.source->ordered;
-    uint64_t faults = written ? e.faults : e.faults & ~t->faults;
-    if (!(faults & ~(uint64_t)FAULT_VARIANT))
-        return faults ? TOLERATE_VARIANTS : TOLERATE_NOTHING;
-    return faults == FAULT_ABSENT || e.uncertain ? TOLERATE_ABSENCE : TOLERATE_ALL;
+    uint64_t violations = written ? e.violations : e.violations & ~t->violations;
+    if (!(violations & ~(uint64_t)VIOLATION_VARIANT))
+        return violations ? TOLERATE_VARIANTS : TOLERATE_NOTHING;
+    return violations == VIOLATION_ABSENT || e.uncertain ? TOLERATE_ABSENCE : TOLERATE_ALL;
 }
 
 /* ---- groups ---- */
@@ -196,7 +196,7 @@ static void take_group(struct orderer *o)
                 o->reported = tolerance_for(w->tracked, e);
                 o->broken = w->tracked->value;
             }
-            w->tracked->faults = e.faults;
+            w->tracked->violations = e.violations;
         }
     for (size_t i = 0; i < o->n_group; i++) {
         o->group[i]->ordered = true;
@@ -259,7 +259,7 @@ static void find_order(struct directory_command *r, struct plan_step all, bool c
     for (size_t i = 0; i < o.state.values.n; i++) {
         struct tracked *t = ARENA_NEW(&o.state.arena, struct tracked);
         *t = (struct tracked){ .value = &o.state.values.items[i] };
-        t->faults = evaluate(&o, t, &next).faults;
+        t->violations = evaluate(&o, t, &next).violations;
     }
     while (o.waiting.n)
         if (!run_pass(&o, PASS_WRITES) && !run_pass(&o, PASS_DELETIONS) &&

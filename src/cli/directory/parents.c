@@ -93,8 +93,8 @@ static void simulate_all(struct plan_simulation *s, bool applied)
 
 static bool is_unresolved(struct plan_simulation *s, const struct simulated_value *v)
 {
-    return v->kind == KIND(CONFIG) &&
-           plan_simulation_validate_config_or_flag(s, v).faults & (FAULT_REFERENCE | FAULT_CYCLE);
+    return v->kind == KIND(CONFIG) && plan_simulation_validate_config_or_flag(s, v).violations &
+                                          (VIOLATION_REFERENCE | VIOLATION_CYCLE);
 }
 
 /* Reports a config whose references break when an environment's parent changes. Returns true if the

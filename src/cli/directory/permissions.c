@@ -40,16 +40,17 @@ static bool is_denied(struct directory_command *r, const struct planned_change *
 
 void directory_warn_if_undo_lacks_permission(struct directory_command *r)
 {
-    const struct planned_change *asked = NULL;
+    const struct planned_change *last_checked = NULL;
     if (r->steps.n < 2)
         return;
     size_t questions = 0, n = r->changes.n - r->steps.items[r->steps.n - 1].n;
     for (size_t i = 0; i < n && questions < QUESTIONS_MAX; i++) {
         const struct planned_change *c = r->changes.items[i];
         const char *verb = c->after ? "delete" : "put";
-        if (c->kind->scope != SCOPE_IN_ENVIRONMENT || (c->before && c->after) || is_like(asked, c))
+        if (c->kind->scope != SCOPE_IN_ENVIRONMENT || (c->before && c->after) ||
+            is_like(last_checked, c))
             continue;
-        asked = c;
+        last_checked = c;
         questions++;
         if (!is_denied(r, c, verb))
             continue;

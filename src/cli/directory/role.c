@@ -118,11 +118,11 @@ static void write_key(struct jsonw *w, const char *field, struct span key)
 
 static void write_permission(struct jsonw *w, const struct auth_permission *p, struct arena *arena)
 {
-    static const char *const rights[] = {
+    static const char *const permission_names[] = {
         [AUTH_READ] = "read", [AUTH_WRITE] = "write", [AUTH_READ_WRITE] = "readwrite"
     };
     jsonw_object(w);
-    jsonw_put_string(w, "right", rights[p->right]);
+    jsonw_put_string(w, "right", permission_names[p->right]);
     if (span_equal(p->key, SPAN("\0")) && span_equal(p->range_end, SPAN("\0"))) {
         write_key(w, "prefix", SPAN(""));
     } else if (p->range_end.len && span_equal(p->range_end, kv_prefix_end(p->key, arena))) {

@@ -9,13 +9,13 @@ struct directory_error directory_find_schema_violation(struct managed_object *sc
 {
     static const struct schema_options options = { .draft = DRAFT_2020_12, .formats = true };
     struct schema_report report = { .arena = arena };
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *value;
     if (!schema->compiled &&
         schema_compile(schema->value, &options, &cli_heap, &schema->compiled, &report) != ERR_OK)
         return (struct directory_error){ 0 };
     report = (struct schema_report){ .arena = arena };
-    if (config_value_parse(config->value, config->type, arena, &value, &fault) != ERR_OK ||
+    if (config_value_parse(config->value, config->type, arena, &value, &error) != ERR_OK ||
         schema_validate(schema->compiled, value, &report) == ERR_OK)
         return (struct directory_error){ 0 };
     struct schema_error first =

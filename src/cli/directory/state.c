@@ -183,8 +183,8 @@ static uint64_t evaluate_config(struct plan_simulation *s, const struct simulate
     if (resolve_has_references(c.value))
         e = resolve(&r, c.key, v->environment->name, c.value, c.type, &c.value);
     if (e != ERR_OK)
-        return e == ERR_CYCLE ? FAULT_CYCLE : FAULT_REFERENCE;
-    return FAULT_SCHEMA *
+        return e == ERR_CYCLE ? VIOLATION_CYCLE : VIOLATION_REFERENCE;
+    return VIOLATION_SCHEMA *
            (uint64_t)directory_get_violated_schemas_bitmask(s->run, v->key, &c, true, &s->scratch);
 }
 
@@ -213,17 +213,17 @@ static uint64_t evaluate_rule(struct plan_simulation *s, const struct environmen
                               const struct jdoc *rule, int depth)
 {
     bool is_operation = jdoc_is(rule, JDOC_OBJECT) && rule->n == 1;
-    uint64_t faults = 0;
+    uint64_t violations = 0;
     if (is_operation && span_is(rule->items[0].name, "$ref")) {
         if (rule->items[0].type != JDOC_STRING || depth == FLAG_DEPTH_MAX || s->steps-- <= 0)
             return 0;
         rule = find_rule(s, e, rule->items[0].text);
-        return rule ? evaluate_rule(s, e, rule, depth + 1) : FAULT_REFERENCE;
+        return rule ? evaluate_rule(s, e, rule, depth + 1) : VIOLATION_REFERENCE;
     }
     if (is_operation ? !span_is(rule->items[0].name, "preserve") : jdoc_is(rule, JDOC_ARRAY))
         for (uint32_t i = 0; i < rule->n; i++)
-            faults |= evaluate_rule(s, e, &rule->items[i], depth);
-    return faults;
+            violations |= evaluate_rule(s, e, &rule->items[i], depth);
+    return violations;
 }
 
 /* Validates a flag's prerequisites and returns FAULT_ bits. Indirect prerequisites are checked only
@@ -232,30 +232,31 @@ static uint64_t evaluate_prerequisites(struct plan_simulation *s, struct environ
                                        const struct jdoc *flag, int depth)
 {
     const struct jdoc *list = jdoc_get_typed(flag, "prerequisites", JDOC_ARRAY);
-    uint64_t faults = 0;
+    uint64_t violations = 0;
     for (uint32_t i = 0; list && i < list->n && s->steps-- > 0; i++) {
         const struct simulated_value target = { KIND(FLAG), e,
                                                 jdoc_get_text(&list->items[i], "flag") };
         const struct jdoc *other = parse(s, find_inherited(s, &target, true));
         if (!other)
-            faults |= FAULT_REFERENCE;
+            violations |= VIOLATION_REFERENCE;
         else if (!directory_flag_has_variant(other, jdoc_get_text(&list->items[i], "variant")))
-            faults |= FAULT_VARIANT;
-        if (depth >= FLAG_CHAIN_MAX || evaluate_prerequisites(s, e, other, depth + 1) & FAULT_CYCLE)
-            return faults | FAULT_CYCLE;
+            violations |= VIOLATION_VARIANT;
+        if (depth >= FLAG_CHAIN_MAX ||
+            evaluate_prerequisites(s, e, other, depth + 1) & VIOLATION_CYCLE)
+            return violations | VIOLATION_CYCLE;
     }
-    return faults;
+    return violations;
 }
 
 static uint64_t evaluate_flag(struct plan_simulation *s, const struct simulated_value *v,
                               struct span definition)
 {
     const struct jdoc *flag = parse(s, definition);
-    uint64_t faults = evaluate_rule(s, v->environment, jdoc_get(flag, "targeting"), 0);
-    if (!faults && span_contains(definition, SPAN("$ref")) &&
+    uint64_t violations = evaluate_rule(s, v->environment, jdoc_get(flag, "targeting"), 0);
+    if (!violations && span_contains(definition, SPAN("$ref")) &&
         flag_uses_undefined_variant(s->kv, v->environment->name, definition, &s->scratch))
-        faults = FAULT_RULE;
-    return faults | evaluate_prerequisites(s, v->environment, flag, 0);
+        violations = VIOLATION_RULE;
+    return violations | evaluate_prerequisites(s, v->environment, flag, 0);
 }
 
 /* ---- any value ---- */
@@ -268,7 +269,9 @@ static uint64_t evaluate_ancestry(struct plan_simulation *s, const struct enviro
         consult(s, parent->change);
     for (int i = 0; e && i < ENVIRONMENT_LEVELS_MAX; i++)
         e = parent_of(s, e);
-    return e ? FAULT_CYCLE : deletes_parent && parent->change->simulated ? FAULT_REFERENCE : 0;
+    return e                                             ? VIOLATION_CYCLE
+           : deletes_parent && parent->change->simulated ? VIOLATION_REFERENCE
+                                                         : 0;
 }
 
 static uint64_t evaluate(struct plan_simulation *s, const struct simulated_value *v)
@@ -284,7 +287,7 @@ static uint64_t evaluate(struct plan_simulation *s, const struct simulated_value
     struct span value =
         find_inherited(s, v, directory_objects_find(&s->outside, v->kind, name) != NULL);
     if (!value.len)
-        return exists_at_end(s, v) ? FAULT_ABSENT : 0;
+        return exists_at_end(s, v) ? VIOLATION_ABSENT : 0;
     return v->kind == KIND(CONFIG) ? evaluate_config(s, v, value) : evaluate_flag(s, v, value);
 }
 
@@ -295,8 +298,8 @@ struct simulation_result plan_simulation_validate_config_or_flag(struct plan_sim
     s->result = (struct simulation_result){ 0 };
     s->consulted.n = 0;
     s->steps = FLAG_PREREQUISITE_STEPS_MAX;
-    uint64_t faults = evaluate(s, v);
-    s->result.faults = faults;
+    uint64_t violations = evaluate(s, v);
+    s->result.violations = violations;
     return s->result;
 }
 

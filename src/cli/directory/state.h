@@ -5,13 +5,13 @@
 #include "cli/directory/directory_int.h"
 
 enum {
-    FAULT_VARIANT = 1, /* a prerequisite flag lacks the required variant */
+    VIOLATION_VARIANT = 1, /* a prerequisite flag lacks the required variant */
     /* The config or flag does not exist yet, but will once the whole plan is applied. */
-    FAULT_ABSENT = 2,
-    FAULT_REFERENCE = 4,
-    FAULT_CYCLE = 8,
-    FAULT_RULE = 16,   /* a shared rule selects a variant that the flag does not define */
-    FAULT_SCHEMA = 32, /* FAULT_SCHEMA << i means that the value violates schema number i */
+    VIOLATION_ABSENT = 2,
+    VIOLATION_REFERENCE = 4,
+    VIOLATION_CYCLE = 8,
+    VIOLATION_RULE = 16,   /* a shared rule selects a variant that the flag does not define */
+    VIOLATION_SCHEMA = 32, /* VIOLATION_SCHEMA << i means that the value violates schema number i */
 };
 
 struct environment_node {
@@ -34,7 +34,7 @@ struct simulated_value {
 };
 
 struct simulation_result {
-    uint64_t faults;
+    uint64_t violations;
     bool uncertain; /* the result depends on an object that was not read */
     /* The planned change to the validated config or flag itself, or NULL. A change in a parent
      * environment does not count. */

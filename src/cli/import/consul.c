@@ -65,7 +65,7 @@ static struct client *client_for(struct migration *m, enum migration_api api)
 
 bool migration_has_failed(const struct migration *m)
 {
-    return m->status != EXIT_DONE || m->source->fault.why[0];
+    return m->status != EXIT_DONE || m->source->error.why[0];
 }
 
 const struct jdoc *migration_fetch_from_source(struct migration *m, enum jdoc_type type,
@@ -82,7 +82,7 @@ const struct jdoc *migration_fetch_from_target(struct migration *m, enum migrati
                                                const char *format, ...)
 {
     struct client *c = client_for(m, api);
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *doc;
     struct span answer = SPAN_NONE;
     va_list args;
@@ -95,7 +95,7 @@ const struct jdoc *migration_fetch_from_target(struct migration *m, enum migrati
     if (status == EXIT_REFUSED && client_http_status(c) == 404)
         return &null_value;
     if (status == EXIT_DONE &&
-        jdoc_read_large(arena_copy(m->arena, answer), m->arena, &doc, &fault) == ERR_OK)
+        jdoc_read_large(arena_copy(m->arena, answer), m->arena, &doc, &error) == ERR_OK)
         return doc;
     m->status = cli_error(status == EXIT_DONE ? EXIT_UNREACHABLE : status,
                           "import consul: nothing was changed, because %s cannot be read: %s", path,
@@ -521,10 +521,10 @@ static int plan_and_write(struct migration *m, const bool chosen[PARTS])
     for (size_t i = 0; i < PARTS; i++)
         if (chosen[i])
             parts[i].plan(m);
-    const struct sink_error *fault = &m->source->fault;
-    if (m->status == EXIT_DONE && fault->why[0])
-        return cli_error(fault->refused ? EXIT_REFUSED : EXIT_UNREACHABLE, "import consul: %s",
-                         terminal_escape_single_line(fault->why));
+    const struct sink_error *error = &m->source->error;
+    if (m->status == EXIT_DONE && error->why[0])
+        return cli_error(error->refused ? EXIT_REFUSED : EXIT_UNREACHABLE, "import consul: %s",
+                         terminal_escape_single_line(error->why));
     if (m->status != EXIT_DONE)
         return m->status;
     int status = carry_out(m);

@@ -33,7 +33,7 @@ struct acls {
 struct token {
     struct consul_acl acl;
     struct buf label;  /* the names of the token's policies and identities */
-    const char *fault; /* why the token gets no permissions, or NULL */
+    const char *error; /* why the token gets no permissions, or NULL */
     struct span roles[TOKEN_ROLES_MAX];
     size_t n_roles;
 };
@@ -46,9 +46,9 @@ static const struct jdoc *read_linked(struct acls *x, const char *kind, const st
     const char *path = arena_format(m->arena, "/v1/acl/%s/%s?consistent", kind,
                                     migration_url_escape(m, jdoc_get_text(link, "ID")));
     const json_t *known = json_object_get(x->documents, path);
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *copy;
-    if (known && jdoc_read(jsonr_string_to_span(known), m->arena, &copy, &fault) == ERR_OK)
+    if (known && jdoc_read(jsonr_string_to_span(known), m->arena, &copy, &error) == ERR_OK)
         return copy;
     const struct jdoc *doc = migration_fetch_from_source(m, JDOC_OBJECT, "%s", path);
     json_object_set_new(x->documents, path, jsonr_new_string(jdoc_serialize(doc, m->arena)));
@@ -64,7 +64,7 @@ static bool applies(struct acls *x, struct token *t, const struct jdoc *item, co
     for (uint32_t i = 0; i < list->n; i++)
         here = here || span_equal(list->items[i].text, x->datacenter);
     if (scoped && x->has_regions)
-        t->fault = arena_format(x->m->arena,
+        t->error = arena_format(x->m->arena,
                                 "%.*s is limited to some datacenters, but a role holds in all "
                                 "regions",
                                 SPAN_ARG(name));
@@ -75,9 +75,9 @@ static bool applies(struct acls *x, struct token *t, const struct jdoc *item, co
 
 static void add_policy(struct token *t, const struct jdoc *holder, bool legacy, const char *origin)
 {
-    const char *fault =
+    const char *error =
         consul_acl_add_policy(&t->acl, jdoc_get_text(holder, "Rules"), legacy, origin);
-    t->fault = fault ? fault : t->fault;
+    t->error = error ? error : t->error;
 }
 
 /* Adds the rules of the policies and identities that a Consul token or role links to. Returns the
@@ -103,7 +103,7 @@ static size_t add_links(struct acls *x, struct token *t, const struct jdoc *hold
         if (applies(x, t, &nodes->items[i], "NodeName"))
             consul_acl_add_node_identity(&t->acl, jdoc_get_text(&nodes->items[i], "NodeName"));
     if (migration_get_json_array(holder, "TemplatedPolicies")->n)
-        t->fault = "it has a templated policy; link an ordinary policy or an identity instead";
+        t->error = "it has a templated policy; link an ordinary policy or an identity instead";
     return (size_t)policies->n + services->n + nodes->n;
 }
 
@@ -120,7 +120,7 @@ static void collect_rules(struct acls *x, struct token *t, const struct jdoc *to
                                 migration_format_field_for_display(x->m, token, "AccessorID")));
     }
     if (jdoc_get_bool(token, "Local") && x->has_regions)
-        t->fault = "it is local to one datacenter, but a service account holds in all regions";
+        t->error = "it is local to one datacenter, but a service account holds in all regions";
 }
 
 /* ---- roles ---- */
@@ -175,7 +175,7 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
     struct migration *m = x->m;
     uint8_t hash[CIPHER_HASH];
     char hex[2 * ROLE_HASH_BYTES + 1] = "";
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *wanted;
     cipher_hash(permissions, hash);
     hex_encode(span_of(hash, ROLE_HASH_BYTES), hex);
@@ -187,7 +187,7 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
         return span_text(name);
     const struct jdoc *old =
         jdoc_get(migration_fetch_from_target(m, MOVE_REST, "%s", path), "permissions");
-    if (jdoc_read(permissions, m->arena, &wanted, &fault) != ERR_OK ||
+    if (jdoc_read(permissions, m->arena, &wanted, &error) != ERR_OK ||
         !migration_json_equal(old, wanted))
         migration_add_write_to_plan(
             m,
@@ -223,7 +223,7 @@ static void plan_roles(struct acls *x, struct token *t)
     consul_acl_translate_to_permissions(&t->acl);
     size_t n = t->acl.permissions.n;
     if (n > (size_t)TOKEN_ROLES_MAX * ROLE_PERMISSIONS_MAX) {
-        t->fault = "its rules need too many ranges of keys";
+        t->error = "its rules need too many ranges of keys";
         return;
     }
     for (size_t i = 0; i < t->acl.omissions.n; i++)
@@ -315,7 +315,7 @@ static void plan_account(struct migration *m, const struct token *t, const struc
         arena_format(m->arena, "%.*s for token %s", SPAN_ARG(key->account), token_name);
     const struct jdoc *old = migration_fetch_from_target(m, MOVE_REST, "%s", path);
     bool exists = old->type == JDOC_OBJECT;
-    if (!exists && t->fault)
+    if (!exists && t->error)
         return;
     if (!exists) {
         struct account a = { .keys = { { .created_ms = (int64_t)time(NULL) * 1000,
@@ -372,21 +372,21 @@ static void plan_token(struct acls *x, struct token *t, const struct jdoc *token
     bool derived = consul_token_derive_from_secret(secret, cipher_hash, m->arena, &key);
     collect_rules(x, t, token);
     if (has_expired(token, &expires_ms))
-        t->fault = "it has expired";
+        t->error = "it has expired";
     if (!derived && !anonymous)
-        t->fault = arena_format(m->arena,
+        t->error = arena_format(m->arena,
                                 "its secret has fewer than %d characters, or could be one of "
                                 "confman's own; give its clients a new token",
                                 CONSUL_TOKEN_SECRET_MIN);
-    if (!t->fault)
+    if (!t->error)
         plan_roles(x, t);
     if (anonymous && t->n_roles)
-        t->fault = arena_format(m->arena,
+        t->error = arena_format(m->arena,
                                 "requests without a token get no permissions here; grant the role "
                                 "%.*s to a token for them, and to --dns-user",
                                 SPAN_ARG(t->roles[0]));
-    if (t->fault)
-        migration_skip_item(m, "token", name, t->fault);
+    if (t->error)
+        migration_skip_item(m, "token", name, t->error);
     if (derived && is_first_time(x, arena_text(m->arena, key.account)))
         plan_account(m, t, &key, name, expires_ms);
 }

@@ -46,15 +46,15 @@ static const char *flag_in_pointer(const char *pointer, struct arena *arena)
 static size_t remove_named_flags(const json_t *problem, json_t *flags, json_t *gone,
                                  struct arena *arena)
 {
-    const json_t *fault;
+    const json_t *error;
     size_t i, n = 0;
-    json_array_foreach(json_object_get(problem, "errors"), i, fault)
+    json_array_foreach(json_object_get(problem, "errors"), i, error)
     {
         const char *name =
-            flag_in_pointer(json_string_value(json_object_get(fault, "pointer")), arena);
-        if (!name && strcmp(jsonr_get_string(fault, "pointer"), "/targeting") == 0)
-            name = json_string_value(json_object_get(fault, "key"));
-        const char *why = json_string_value(json_object_get(fault, "detail"));
+            flag_in_pointer(json_string_value(json_object_get(error, "pointer")), arena);
+        if (!name && strcmp(jsonr_get_string(error, "pointer"), "/targeting") == 0)
+            name = json_string_value(json_object_get(error, "key"));
+        const char *why = json_string_value(json_object_get(error, "detail"));
         json_t *flag = name ? json_object_get(flags, name) : NULL;
         if (!flag)
             continue;

@@ -36,7 +36,7 @@ static const struct jdoc *field(const struct jdoc *v, const char *name)
  * `import --follow` would delete the imported configs. */
 static bool expect(struct http_source *s, const struct jdoc *v, enum jdoc_type type)
 {
-    return !s->h->fault.why[0] &&
+    return !s->h->error.why[0] &&
            (v->type == type ||
             import_fail_with_error(s->h, SPAN("the source"),
                                    "its response has an unexpected form; is the URL right?"));
@@ -77,7 +77,7 @@ static const struct jdoc *request(struct http_source *s, const char *path, const
     struct import_session *h = s->h;
     size_t len = strlen(h->address);
     struct jdoc *doc = NULL;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct buf body;
     struct fetch f = { .url =
                            arena_format(&h->arena, "%.*s%s",
@@ -93,21 +93,21 @@ static const struct jdoc *request(struct http_source *s, const char *path, const
     s->status = 0;
     if (s->header && strpbrk(s->header, "\r\n"))
         import_fail_with_error(h, SPAN("the token"), "it has a line break");
-    if (h->fault.why[0])
+    if (h->error.why[0])
         return &null_value;
     buf_open(&body, &cli_heap);
     if (fetch_patiently(&f) != ERR_OK)
-        sink_set_error(&h->fault, false, "%s", f.why);
+        sink_set_error(&h->error, false, "%s", f.why);
     else if ((s->status = f.status) != 200)
-        sink_set_error(&h->fault, f.status < 500 && f.status != 429, "%.*s: HTTP %d%s",
+        sink_set_error(&h->error, f.status < 500 && f.status != 429, "%.*s: HTTP %d%s",
                        (int)strcspn(path, "?"), path, f.status,
                        f.status == 401 || f.status == 403 ? "; check the credentials" : "");
     else if (body.len && jdoc_read_large(arena_copy(&h->arena, buf_all(&body)), &h->arena, &doc,
-                                         &fault) != ERR_OK)
+                                         &error) != ERR_OK)
         import_fail_with_error(h, SPAN("the source"), "its response is not JSON, or is too large");
     buf_close(&body);
     s->forbidden = s->status == 403;
-    return doc && !h->fault.why[0] ? doc : &null_value;
+    return doc && !h->error.why[0] ? doc : &null_value;
 }
 
 #define GET(s, ...) request(s, arena_format(&(s)->h->arena, __VA_ARGS__), NULL)
@@ -117,7 +117,7 @@ static bool was_missing(struct http_source *s)
 {
     bool missing = s->status == 404 || s->status == 410;
     if (missing)
-        s->h->fault.why[0] = 0;
+        s->h->error.why[0] = 0;
     return missing;
 }
 
@@ -134,7 +134,7 @@ static const struct jdoc *try_request(struct http_source *s, const char *path)
 {
     const struct jdoc *answer = request(s, path, NULL);
     if (s->status)
-        s->h->fault.why[0] = 0;
+        s->h->error.why[0] = 0;
     return answer;
 }
 
@@ -387,14 +387,14 @@ static void import_app(struct apollo_import *a, const char *app)
 static void skip_if_unauthorized(struct apollo_import *a, const char *app)
 {
     struct import_session *h = a->source.h;
-    struct sink_error fault = h->fault;
-    h->fault.why[0] = 0;
+    struct sink_error error = h->error;
+    h->error.why[0] = 0;
     const struct jdoc *apps = request(&a->source, "/openapi/v1/apps/authorized", NULL);
     bool authorized = apps->type != JDOC_ARRAY;
     for (uint32_t i = 0; !authorized && i < apps->n; i++)
         authorized = span_is(jdoc_get_text(&apps->items[i], "appId"), app);
     if (authorized) {
-        h->fault = fault;
+        h->error = error;
     } else if (option_flag(h->o, "replace") || option_flag(h->o, "follow") ||
                option_flag(h->o, "until-caught-up")) {
         import_fail_with_error(h, span_text(app),
@@ -418,7 +418,7 @@ static void each_app(struct apollo_import *a, const struct jdoc *apps,
         size_t bytes = s->h->bytes;
         if (span_starts(own, prefix) || span_starts(prefix, own))
             visit(a, app);
-        if (s->h->fault.why[0] && s->forbidden && s->h->bytes == bytes)
+        if (s->h->error.why[0] && s->forbidden && s->h->bytes == bytes)
             skip_if_unauthorized(a, app);
     }
 }
@@ -516,7 +516,7 @@ void import_read_nacos(struct import_session *h)
     }
     if (total > NACOS_CONFIGS_MAX)
         import_fail_with_error(h, SPAN("the source"), "it has more than 500,000 configs");
-    if (!h->fault.why[0] && (int64_t)json_object_size(names) != total)
-        sink_set_error(&h->fault, false, "the list changed while it was read; try again");
+    if (!h->error.why[0] && (int64_t)json_object_size(names) != total)
+        sink_set_error(&h->error, false, "the list changed while it was read; try again");
     json_decref(names);
 }

@@ -21,7 +21,7 @@ struct import_session {
     size_t bytes;
     /* Suppresses notes on stderr, because an earlier pass over the source has printed them. */
     bool quiet;
-    struct sink_error fault; /* once an error is recorded, no more values are added */
+    struct sink_error error; /* once an error is recorded, no more values are added */
 };
 
 /* Each import_add_* function adds one config. If environment is SPAN_NONE, the source has no

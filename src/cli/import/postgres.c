@@ -64,7 +64,7 @@ void import_read_postgres(struct import_session *h)
 {
     const struct options *o = h->o;
     const struct postgres_options options = { h->address, h->password, IMPORT_TIMEOUT_S, false };
-    struct postgres *p = postgres_open(&options, &cli_heap, &h->fault);
+    struct postgres *p = postgres_open(&options, &cli_heap, &h->error);
     struct postgres_query begin = { .sql =
                                         "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; "
                                         "SELECT WHERE to_regclass('feature_flags') IS NOT NULL" };

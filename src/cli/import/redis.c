@@ -25,11 +25,11 @@ static void on_cache_key(void *context, struct span key, struct span text)
     struct import_session *h = context;
     struct feed_change c;
     struct jdoc *doc;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     const struct jdoc *value = NULL, *type = NULL;
     if (!text.data || !sink_redis_parse_key(key, &h->arena, &c))
         return;
-    if (jdoc_read(text, &h->scratch, &doc, &fault) == ERR_OK && doc->type == JDOC_OBJECT) {
+    if (jdoc_read(text, &h->scratch, &doc, &error) == ERR_OK && doc->type == JDOC_OBJECT) {
         value = jdoc_member(doc, SPAN("value"));
         type = jdoc_member(doc, SPAN("type"));
     }
@@ -52,7 +52,7 @@ static bool import_hash(struct scan *s, struct span key)
     RESP_COMMAND(redis_get_send_buffer(s->redis), SPAN("HGETALL"), key);
     bool good = redis_read_reply_item(s->redis, &head);
     if (head.type == RESP_ERROR && span_starts(head.text, SPAN("WRONGTYPE"))) {
-        h->fault.why[0] = 0;
+        h->error.why[0] = 0;
         return import_fail_with_error(h, key,
                                       "only strings and hashes are imported; see --source-prefix");
     }
@@ -80,10 +80,10 @@ void import_read_redis(struct import_session *h)
         import_fail_with_error(h, SPAN("--format"), "the only format for Redis is cache");
     else
         s.redis = redis_open_url(&h->url, h->password, option_text(o, "source-cacert"),
-                                 IMPORT_TIMEOUT_S, &cli_heap, &h->fault);
+                                 IMPORT_TIMEOUT_S, &cli_heap, &h->error);
     if (!s.redis)
         return;
-    h->fault.why[0] = 0; /* clears the error from a host that was tried earlier */
+    h->error.why[0] = 0; /* clears the error from a host that was tried earlier */
     if (redis_is_cluster(s.redis))
         import_fail_with_error(h, SPAN("the source"),
                                "importing from Redis Cluster is not supported");
@@ -92,7 +92,7 @@ void import_read_redis(struct import_session *h)
     else
         (void)redis_scan(s.redis, span_text(option_text_or(o, "source-prefix", "")), on_plain_key,
                          &s);
-    for (size_t i = 0; i < s.others.n && !h->fault.why[0]; i++)
+    for (size_t i = 0; i < s.others.n && !h->error.why[0]; i++)
         (void)import_hash(&s, s.others.items[i]);
     VEC_CLOSE(&s.others, &cli_heap);
     redis_close(s.redis);

@@ -19,8 +19,8 @@ const char *import_printable_name(struct arena *arena, struct span name)
 
 bool import_fail_with_error(struct import_session *h, struct span name, const char *why)
 {
-    if (!h->fault.why[0])
-        sink_set_error(&h->fault, true, "%.200s: %s", import_printable_name(&h->arena, name), why);
+    if (!h->error.why[0])
+        sink_set_error(&h->error, true, "%.200s: %s", import_printable_name(&h->arena, name), why);
     return false;
 }
 
@@ -41,7 +41,7 @@ static bool is_wanted(const struct import_session *h, struct span *environment, 
     const char *chosen = option_text(h->o, "environment");
     if (!environment->data)
         *environment = span_text(chosen ? chosen : "default");
-    return !h->fault.why[0] && span_starts(name, prefix_of(h)) &&
+    return !h->error.why[0] && span_starts(name, prefix_of(h)) &&
            (!chosen || span_is(*environment, chosen));
 }
 
@@ -124,10 +124,10 @@ void import_add_json_config(struct import_session *h, struct span environment, s
                             struct span json)
 {
     struct jdoc *value;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     if (!is_wanted(h, &environment, name))
         return;
-    if (jdoc_read(json, &h->scratch, &value, &fault) == ERR_OK)
+    if (jdoc_read(json, &h->scratch, &value, &error) == ERR_OK)
         import_add_parsed_json_config(h, environment, name, value);
     else
         import_fail_with_error(h, name, "its type is json, but its value is not valid JSON");

@@ -93,7 +93,7 @@ static void on_name(void *context, const char *name)
                              .folder = folder,
                              .extension = extension_of(dot) };
     struct stat about;
-    if (name[0] == '.' || r->h->fault.why[0])
+    if (name[0] == '.' || r->h->error.why[0])
         return;
     if (r->depth > DEPTH_MAX || r->files.n == FILES_MAX) {
         import_fail_with_error(r->h, span_text(f.path),
@@ -476,50 +476,51 @@ static bool is_latin1(struct repository *r, const struct source_file *f, struct 
 static const char *parse_file(struct repository *r, const struct source_file *f, json_t *documents)
 {
     struct arena *arena = &r->h->scratch;
-    const char *fault = NULL, *why;
+    const char *error = NULL, *why;
     json_t *warnings = json_array();
-    struct buf file, room;
+    struct buf file, converted;
     struct span text = SPAN_NONE;
     size_t line;
     buf_open(&file, &cli_heap);
-    buf_open(&room, &cli_heap);
+    buf_open(&converted, &cli_heap);
     if (door_file(arena_format(arena, "%s/%s", r->h->address, f->path), &file) != EXIT_DONE) {
-        fault = "it cannot be read";
+        error = "it cannot be read";
     } else if (is_latin1(r, f, buf_all(&file))) {
         for (size_t i = 0; i < file.len; i++) {
-            uint8_t *to = buf_room(&room, UTF8_BYTES_MAX);
-            room.len += utf8_encode(file.data[i], to);
+            uint8_t *to = buf_room(&converted, UTF8_BYTES_MAX);
+            converted.len += utf8_encode(file.data[i], to);
         }
-        text = buf_all(&room);
-    } else if (text_normalize_to_utf8_and_lf(buf_all(&file), &room, &text, &why, &line) != ERR_OK) {
-        fault = arena_format(arena, "line %zu, column %zu: %s", line,
+        text = buf_all(&converted);
+    } else if (text_normalize_to_utf8_and_lf(buf_all(&file), &converted, &text, &why, &line) !=
+               ERR_OK) {
+        error = arena_format(arena, "line %zu, column %zu: %s", line,
                              text_column_after_last_character(text), why);
     }
-    if (!fault)
-        fault = f->extension == PROPERTIES
+    if (!error)
+        error = f->extension == PROPERTIES
                     ? spring_parse_properties(text, SPRING_FILE_BYTES_MAX, documents, arena)
                     : spring_parse_yaml(text, SPRING_FILE_BYTES_MAX, documents, warnings, arena);
-    for (size_t i = 0; !fault && i < json_array_size(warnings); i++)
+    for (size_t i = 0; !error && i < json_array_size(warnings); i++)
         import_print_note_about_config(r->h, span_text(f->path),
                                        json_string_value(json_array_get(warnings, i)));
     json_decref(warnings);
     buf_close(&file);
-    buf_close(&room);
-    return fault;
+    buf_close(&converted);
+    return error;
 }
 
 static void import_file(struct repository *r, const struct source_file *f)
 {
     struct import_session *h = r->h;
     json_t *documents = json_array();
-    const char *fault = parse_file(r, f, documents);
-    for (size_t i = 0; i < json_array_size(documents) && !fault; i++) {
-        fault = add_to_profiles(r, f, json_array_get(documents, i));
-        if (fault && i)
-            fault = arena_format(&h->scratch, "document %zu: %s", i + 1, fault);
+    const char *error = parse_file(r, f, documents);
+    for (size_t i = 0; i < json_array_size(documents) && !error; i++) {
+        error = add_to_profiles(r, f, json_array_get(documents, i));
+        if (error && i)
+            error = arena_format(&h->scratch, "document %zu: %s", i + 1, error);
     }
-    if (fault)
-        import_fail_with_error(h, span_text(f->path), fault);
+    if (error)
+        import_fail_with_error(h, span_text(f->path), error);
     else if (option_flag(h->o, "dry-run"))
         import_print_note_about_config(h, span_text(f->path),
                                        arena_format(&h->scratch, "application %s, profile %s",
@@ -650,7 +651,7 @@ void import_read_spring_cloud_config(struct import_session *h)
     if (r.files.n)
         qsort(r.files.items, r.files.n, sizeof(*r.files.items), by_rank);
     note_merged_folders(&r);
-    for (size_t i = 0; i < r.files.n && !h->fault.why[0]; i++)
+    for (size_t i = 0; i < r.files.n && !h->error.why[0]; i++)
         import_file(&r, &r.files.items[i]);
     json_object_foreach(r.values, profile, applications)
     {
@@ -661,7 +662,7 @@ void import_read_spring_cloud_config(struct import_session *h)
             add_numbers(&r, profile, application, own);
         }
     }
-    if (!h->fault.why[0] && json_object_size(r.values) > (json_object_get(r.values, BASE) ? 1 : 0))
+    if (!h->error.why[0] && json_object_size(r.values) > (json_object_get(r.values, BASE) ? 1 : 0))
         import_print_note_about_config(
             h, SPAN(BASE),
             "Spring's clients read it with every profile, so a profile's guards "

@@ -11,7 +11,7 @@ struct properties_file {
     json_t *documents;
     struct alloc *alloc;
     size_t cost, bytes_max;
-    const char *fault;
+    const char *error;
 };
 
 static struct span trim_start(struct span s)
@@ -37,7 +37,7 @@ static void set_text(struct properties_file *f, struct span name, struct span va
     struct buf json;
     f->cost += SPRING_VALUE_COST + name.len + value.len;
     if (f->cost > f->bytes_max) {
-        f->fault = SPRING_FILE_TOO_LARGE;
+        f->error = SPRING_FILE_TOO_LARGE;
         return;
     }
     buf_open(&json, f->alloc);
@@ -53,7 +53,7 @@ static void set_items(struct properties_file *f, struct span root, struct span i
     struct buf name;
     buf_open(&name, f->alloc);
     buf_span(&name, root);
-    for (size_t i = 0; !f->fault; i++) {
+    for (size_t i = 0; !f->error; i++) {
         const uint8_t *comma = items.len ? memchr(items.data, ',', items.len) : NULL;
         size_t len = comma ? (size_t)(comma - items.data) : items.len;
         name.len = root.len;
@@ -69,7 +69,7 @@ static void set_items(struct properties_file *f, struct span root, struct span i
 static void add_property(struct properties_file *f, struct span name, struct span value)
 {
     if (name.len && memchr(name.data, 0, name.len)) {
-        f->fault = "a name has a zero byte; if the file is UTF-16, add a byte order mark";
+        f->error = "a name has a zero byte; if the file is UTF-16, add a byte order mark";
         return;
     }
     while (name.len && name.data[0] <= ' ')
@@ -118,7 +118,7 @@ const char *spring_parse_properties(struct span text, size_t bytes_max, json_t *
     buf_open(&name, f.alloc);
     buf_open(&value, f.alloc);
     json_array_append_new(documents, json_object());
-    while (rest.len && !f.fault) {
+    while (rest.len && !f.error) {
         start = rest;
         struct span line = take_line(&rest), content = trim_start(line);
         uint8_t first = content.len ? content.data[0] : 0;
@@ -127,7 +127,7 @@ const char *spring_parse_properties(struct span text, size_t bytes_max, json_t *
         } else if (content.len) {
             rest = start;
             if (properties_parse_next(&rest, &name, &value) == PROPERTIES_BAD_ESCAPE) {
-                f.fault = "a \\u is malformed; a backslash is written \\\\";
+                f.error = "a \\u is malformed; a backslash is written \\\\";
                 start = rest;
             } else {
                 add_property(&f, buf_all(&name), buf_all(&value));
@@ -138,9 +138,9 @@ const char *spring_parse_properties(struct span text, size_t bytes_max, json_t *
     }
     buf_close(&name);
     buf_close(&value);
-    if (!f.fault)
+    if (!f.error)
         return NULL;
     struct span before = span_of(text.data, text.len - start.len);
     return arena_format(arena, "line %zu, column %zu: %s", last_line(before),
-                        text_column_after_last_character(before), f.fault);
+                        text_column_after_last_character(before), f.error);
 }

@@ -230,7 +230,7 @@ static const char *take_document(void *context, struct span json)
     struct reader *r = context;
     json_t *document = json_object();
     struct jdoc *root;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct arena scratch;
     struct buf name;
     json_array_append_new(r->documents, document);
@@ -238,7 +238,7 @@ static const char *take_document(void *context, struct span json)
     arena_open(&scratch, r->arena->alloc);
     buf_open(&name, r->arena->alloc);
     bool fits = r->cost <= r->bytes_max &&
-                jdoc_read_large(json, &scratch, &root, &fault) == ERR_OK &&
+                jdoc_read_large(json, &scratch, &root, &error) == ERR_OK &&
                 flatten(r, root, &name, document);
     /* A Kubernetes Secret gets a warning here instead of the usual error, because Spring serves
      * such a file like any other. */

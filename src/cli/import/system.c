@@ -273,7 +273,7 @@ static int read_source(struct import_state *m)
     h->units = json_object();
     h->secrets = json_object();
     h->bytes = 0;
-    h->fault.why[0] = 0;
+    h->error.why[0] = 0;
     arena_reset(&h->arena);
     m->kind->read(h);
     json_decref(h->secrets);
@@ -281,9 +281,9 @@ static int read_source(struct import_state *m)
     if (!json_object_size(h->units))
         import_fail_with_error(h, SPAN("the source"),
                                "it has nothing to import; nothing was changed");
-    if (h->fault.why[0])
-        return cli_error(h->fault.refused ? EXIT_REFUSED : EXIT_UNREACHABLE, "import %s: %s",
-                         m->kind->name, terminal_escape_single_line(h->fault.why));
+    if (h->error.why[0])
+        return cli_error(h->error.refused ? EXIT_REFUSED : EXIT_UNREACHABLE, "import %s: %s",
+                         m->kind->name, terminal_escape_single_line(h->error.why));
     for (void *at = json_object_iter(m->owned); at; at = json_object_iter_next(m->owned, at))
         if (!json_object_get(h->units, json_object_iter_key(at)))
             json_object_set_new(h->units, json_object_iter_key(at), json_object());

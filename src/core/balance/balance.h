@@ -42,7 +42,7 @@ struct balance_target {
      * whether to eject the target. */
     _Atomic uint32_t failures;
     _Atomic uint32_t mean_us;  /* mean latency; 0 if unknown */
-    _Atomic uint32_t heard_ms; /* time of the last response; wraps around */
+    _Atomic uint32_t last_response_ms; /* time of the last response; wraps around */
     /* The remaining fields are written only by the thread that builds the load-balancing tables. */
     uint64_t name;      /* hash of the target's identity, the same in every process */
     uint32_t weight;    /* 1 to BALANCE_WEIGHT_MAX */

@@ -74,13 +74,13 @@ static uint32_t mean_of(const struct balance_target *t)
 
 static uint32_t last_response_ms(const struct balance_target *t)
 {
-    return atomic_load_explicit(&t->heard_ms, memory_order_relaxed);
+    return atomic_load_explicit(&t->last_response_ms, memory_order_relaxed);
 }
 
 static void store_mean(struct balance_target *t, uint32_t mean_us, uint32_t now_ms)
 {
     atomic_store_explicit(&t->mean_us, mean_us, memory_order_relaxed);
-    atomic_store_explicit(&t->heard_ms, now_ms, memory_order_relaxed);
+    atomic_store_explicit(&t->last_response_ms, now_ms, memory_order_relaxed);
 }
 
 void balance_record_latency(struct balance_target *t, int64_t latency_us, uint32_t now_ms,

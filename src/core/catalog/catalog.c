@@ -121,8 +121,8 @@ void catalog_free_agent_if_unused(struct catalog *c, struct catalog_agent *a)
 static struct catalog_invalidated_query *touch(struct catalog *c, struct span ns,
                                                struct span service)
 {
-    struct catalog_invalidated_query t = { .ns = arena_copy(&c->told, ns),
-                                           .service = arena_copy(&c->told, service) };
+    struct catalog_invalidated_query t = { .ns = arena_copy(&c->touched_names, ns),
+                                           .service = arena_copy(&c->touched_names, service) };
     VEC_PUSH(&c->touched, c->alloc, t);
     return &c->touched.items[c->touched.n - 1];
 }
@@ -249,9 +249,9 @@ static bool has_only_service_name(const struct catalog_service *s, const struct 
 /* Updates the instance's cached fields, timers and indexes from its record `r`. Returns true if its
  * tags are unchanged. */
 static bool index_record(struct catalog *c, struct catalog_instance *i,
-                         const struct catalog_record *r, bool heard)
+                         const struct catalog_record *r, bool has_heartbeat)
 {
-    catalog_set_check_timers(c, i, r, heard);
+    catalog_set_check_timers(c, i, r, has_heartbeat);
     const struct catalog_tags *before = i->tags;
     catalog_index_checks(c, i, r);
     i->tags = catalog_intern_tags(c, r->tags, r->n_tags);
@@ -329,13 +329,13 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
         i = catalog_instance_new(c, a, s, p->id);
     else
         catalog_unindex_checks(c, i);
-    bool heard = c->ready && !c->replays && i->record != l->record;
+    bool has_heartbeat = c->ready && !c->replays && i->record != l->record;
     bool had_record = i->record != NULL;
     c->n_instances += !had_record;
     i->record = l->record;
     i->health = l->health;
     i->maintenance = l->maintenance;
-    bool same_tags = index_record(c, i, r, heard);
+    bool same_tags = index_record(c, i, r, has_heartbeat);
     if (!s) {
         a->itself = i;
         catalog_agent_set_address(a, r);
@@ -517,7 +517,7 @@ void catalog_clear_blocking_query_wake_list(struct catalog *c)
 {
     c->touched.n = 0;
     c->turn++;
-    arena_reset(&c->told);
+    arena_reset(&c->touched_names);
 }
 
 static void list_changed(struct catalog *c, struct span name, const struct kv_version *now)
@@ -535,7 +535,7 @@ static void list_changed(struct catalog *c, struct span name, const struct kv_ve
         return;
     }
     ns->list = now->mod_revision;
-    ns->told = catalog_decode_service_list_hash(kv_value(now));
+    ns->stored_hash = catalog_decode_service_list_hash(kv_value(now));
     if (c->ready)
         touch_ns(c, ns)->lists = true;
 }
@@ -582,7 +582,7 @@ struct catalog *catalog_open(struct alloc *alloc)
     catalog_overlay_open(c);
     map_open(&c->named, alloc);
     map_open(&c->addressed, alloc);
-    arena_open(&c->told, alloc);
+    arena_open(&c->touched_names, alloc);
     arena_open(&c->spare, alloc);
     buf_open(&c->at, alloc);
     c->ready = true;
@@ -655,7 +655,7 @@ void catalog_close(struct catalog *c)
     VEC_CLOSE(&c->dues[false].v, c->alloc);
     VEC_CLOSE(&c->dues[true].v, c->alloc);
     VEC_CLOSE(&c->stale, c->alloc);
-    arena_close(&c->told);
+    arena_close(&c->touched_names);
     arena_close(&c->spare);
     buf_close(&c->at);
     mem_free(c->alloc, c, sizeof(*c));

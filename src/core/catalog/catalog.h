@@ -408,7 +408,7 @@ static inline enum catalog_status catalog_get_check_status(const struct catalog_
 struct catalog_check_timer {
     struct catalog_check_timer *next;
     struct catalog_instance *instance;
-    int64_t heard_ms, due_ms;
+    int64_t last_seen_ms, due_ms;
     uint32_t ttl_ms;
     uint32_t place; /* 1-based position in the timer heap; 0 if not scheduled */
     uint32_t hash;  /* hash of the check's ID */

@@ -90,7 +90,7 @@ struct catalog_ns {
     int64_t missing;
     int64_t floor;   /* lowest revision that queries report; see CATALOG_FLOOR_SUFFIX */
     int64_t list;    /* revision of the key that holds the service list hash */
-    uint64_t told;   /* the hash of the service list as last written to the store */
+    uint64_t stored_hash; /* the hash of the service list as last written to the store */
     uint64_t listed; /* the hash of the service list as computed from the index */
     int64_t buried;  /* revision of the newest tombstone */
     size_t touched_at; /* index of its entry in the catalog's `touched`; may be out of date */
@@ -175,7 +175,7 @@ struct catalog {
     size_t n_instances;
     VEC(struct catalog_invalidated_query) touched;
     /* Holds the namespace and service names of the blocking queries to wake (`touched`). */
-    struct arena told;
+    struct arena touched_names;
     struct arena spare; /* scratch memory for parsing one record */
     /* Sequence number of the current batch of store changes. It is incremented whenever the list of
      * blocking queries to wake (`touched`) is cleared. */

@@ -244,10 +244,10 @@ void catalog_remove_from_service_list_hash(struct catalog *c, struct catalog_ser
 
 uint64_t catalog_decode_service_list_hash(struct span value)
 {
-    uint64_t told = 0;
+    uint64_t hash = 0;
     for (size_t i = 0; i < value.len && value.data[i] >= '0' && value.data[i] <= '9'; i++)
-        told = told * 10 + (value.data[i] - '0');
-    return told;
+        hash = hash * 10 + (value.data[i] - '0');
+    return hash;
 }
 
 void catalog_add_service_list_hash_to_txn(const struct catalog_ns *ns, uint64_t hash,
@@ -276,6 +276,6 @@ void catalog_add_changed_service_list_hashes_to_txn(struct catalog *c, struct tx
     tree_path_open(&c->namespaces, &path);
     for (const struct catalog_ns *ns;
          out->n_ops < TXN_MAX && (ns = (const struct catalog_ns *)tree_path_next(&path));)
-        if (ns->listed != ns->told)
+        if (ns->listed != ns->stored_hash)
             catalog_add_service_list_hash_to_txn(ns, ns->listed, out);
 }

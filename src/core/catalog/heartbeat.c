@@ -184,10 +184,10 @@ static uint32_t hash_output(struct span output)
     return len ? (uint32_t)hash_bytes(span_of(stored, len), 0) : 0;
 }
 
-static void charge(int64_t *whole_ms, int64_t now_ms, int64_t period_ms, int64_t burst)
+static void charge(int64_t *refilled_ms, int64_t now_ms, int64_t period_ms, int64_t burst)
 {
-    int64_t next = (*whole_ms > now_ms ? *whole_ms : now_ms) + period_ms;
-    *whole_ms = next < now_ms + burst * period_ms ? next : now_ms + burst * period_ms;
+    int64_t next = (*refilled_ms > now_ms ? *refilled_ms : now_ms) + period_ms;
+    *refilled_ms = next < now_ms + burst * period_ms ? next : now_ms + burst * period_ms;
 }
 
 static void note_output(struct catalog *c, struct catalog_check_timer *t,
@@ -276,9 +276,9 @@ void catalog_set_check_timers(struct catalog *c, struct catalog_instance *i,
             set_probe_timer(c, t, check);
             continue;
         }
-        t->heard_ms = just_written ? c->now_ms : t->heard_ms;
+        t->last_seen_ms = just_written ? c->now_ms : t->last_seen_ms;
         if (just_written || !t->place)
-            schedule(c, t, t->heard_ms + t->ttl_ms);
+            schedule(c, t, t->last_seen_ms + t->ttl_ms);
     }
     catalog_free_check_timers(c, i);
     i->ttl = first;
@@ -317,9 +317,9 @@ void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, s
 {
     struct catalog_check_timer *t = catalog_find_check_timer(i, check_index);
     int64_t at_ms = ms_ago < c->now_ms ? c->now_ms - ms_ago : 0;
-    if (!t || t->active || at_ms < t->heard_ms)
+    if (!t || t->active || at_ms < t->last_seen_ms)
         return;
-    t->heard_ms = at_ms;
+    t->last_seen_ms = at_ms;
     t->via = via;
     if (!t->place)
         schedule(c, t, at_ms + t->ttl_ms);
@@ -341,10 +341,10 @@ struct catalog_check_timer *catalog_next_expired_ttl(struct catalog *c)
 {
     for (int i = 0; i < TIMERS_PER_CALL && catalog_next_ttl_expiry(c) <= c->now_ms; i++) {
         struct catalog_check_timer *t = c->dues[false].v.items[0];
-        int64_t heard = t->heard_ms ? t->heard_ms : c->floor_ms;
-        if (heard + t->ttl_ms <= c->now_ms)
+        int64_t last_ms = t->last_seen_ms ? t->last_seen_ms : c->floor_ms;
+        if (last_ms + t->ttl_ms <= c->now_ms)
             return t;
-        schedule(c, t, heard + t->ttl_ms);
+        schedule(c, t, last_ms + t->ttl_ms);
     }
     return NULL;
 }

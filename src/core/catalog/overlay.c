@@ -361,7 +361,7 @@ void catalog_build_txn_to_sync_blocking_query_indexes(struct catalog *c, struct 
          * the revision of the key that stores a hash of the list, so rewrite that key with its
          * current value. If the hash is outdated, the leader corrects it later. */
         if (span_equal(service, ALL_SERVICES) && floor_is_ahead(f, in->list))
-            catalog_add_service_list_hash_to_txn(in, in->told, out);
+            catalog_add_service_list_hash_to_txn(in, in->stored_hash, out);
         if (floor_is_ahead(f, lowest_revision(in, service)))
             lagging = in;
     }

@@ -347,18 +347,18 @@ static void apply_statuses(const struct catalog_write_context *x, struct catalog
 {
     struct catalog_check *checks = ARENA_ARRAY(x->arena, struct catalog_check, d->r.n_checks + 1);
     for (size_t i = 0; i < d->r.n_checks; i++) {
-        const struct catalog_check *told = &d->r.checks[i],
-                                   *before = catalog_record_find_check(old, told->id);
-        checks[i] = *told;
+        const struct catalog_check *given = &d->r.checks[i],
+                                   *before = catalog_record_find_check(old, given->id);
+        checks[i] = *given;
         if (before)
             copy_results(&checks[i], before);
-        if (before && before->status != told->status)
-            catalog_change_check_status(&checks[i], &d->h, told->status, told->output, x->now_ms,
+        if (before && before->status != given->status)
+            catalog_change_check_status(&checks[i], &d->h, given->status, given->output, x->now_ms,
                                         x->arena);
         /* A check with neither a probe nor a TTL has no other source of output, so take the output
          * from the registration. */
-        else if (!told->target.len && !told->ttl_ms)
-            checks[i].output = told->output;
+        else if (!given->target.len && !given->ttl_ms)
+            checks[i].output = given->output;
     }
     d->r.checks = checks;
 }

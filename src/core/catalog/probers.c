@@ -55,9 +55,9 @@ static void read_prober(const struct jdoc *v, struct catalog_probers *out)
 
 static void read_probers(struct span value, struct arena *arena, struct catalog_probers *out)
 {
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *v;
-    if (jdoc_read(value, arena, &v, &fault) != ERR_OK || v->type != JDOC_OBJECT)
+    if (jdoc_read(value, arena, &v, &error) != ERR_OK || v->type != JDOC_OBJECT)
         return;
     const struct jdoc *members = jdoc_member(v, SPAN("members"));
     for (uint32_t i = 0; members && members->type == JDOC_ARRAY && i < members->n; i++)

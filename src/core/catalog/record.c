@@ -176,9 +176,9 @@ static bool read_checks(const struct jdoc *v, struct arena *arena, struct catalo
 
 static const struct jdoc *object_of(struct span value, struct arena *arena)
 {
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *v;
-    if (value.len > CATALOG_RECORD_MAX * 4 || jdoc_read(value, arena, &v, &fault) != ERR_OK)
+    if (value.len > CATALOG_RECORD_MAX * 4 || jdoc_read(value, arena, &v, &error) != ERR_OK)
         return NULL;
     return v->type == JDOC_OBJECT ? v : NULL;
 }

@@ -64,9 +64,9 @@ struct span batch_state_name(enum batch_state state)
 static bool read_head(const struct kv_version *v, struct arena *arena, struct batch *out)
 {
     struct jdoc *head;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     int64_t id;
-    if (!id_of(kv_key(v), &id) || jdoc_read(kv_value(v), arena, &head, &fault) != ERR_OK ||
+    if (!id_of(kv_key(v), &id) || jdoc_read(kv_value(v), arena, &head, &error) != ERR_OK ||
         head->type != JDOC_OBJECT)
         return false;
     *out = (struct batch){ .id = id,

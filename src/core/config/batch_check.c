@@ -75,10 +75,10 @@ bool batch_config_may_have_changed_concurrently(const struct impact *m,
 {
     const struct impact_environment *e = v->environment;
     struct input_check c = { .batch = m->txn->pending, .arena = arena };
-    struct config_callbacks anybody = { .provides = m->world->provides,
-                                        .links = m->world->links,
-                                        .context = m->world->context };
-    struct resolve_context r = { .world = &anybody,
+    struct config_callbacks unrestricted = { .provides = m->world->provides,
+                                             .links = m->world->links,
+                                             .context = m->world->context };
+    struct resolve_context r = { .world = &unrestricted,
                                  .kv = m->kv,
                                  .txn = m->txn,
                                  .arena = arena,

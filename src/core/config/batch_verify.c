@@ -72,10 +72,10 @@ static enum err read_config(struct reading *r)
     }
     if (!stored)
         return ERR_NOT_FOUND;
-    struct config_callbacks anybody = { .provides = v->impact.world->provides,
-                                        .links = v->impact.world->links,
-                                        .context = v->impact.world->context };
-    struct resolve_context c = { .world = &anybody,
+    struct config_callbacks unrestricted = { .provides = v->impact.world->provides,
+                                             .links = v->impact.world->links,
+                                             .context = v->impact.world->context };
+    struct resolve_context c = { .world = &unrestricted,
                                  .kv = v->kv,
                                  .arena = v->arena,
                                  .revision = r->revision,

@@ -30,7 +30,7 @@ struct change *change_set_add_item(struct change_set *c, struct arena *arena)
 static struct change_error *add_error(struct change_set *c, enum err e, struct span pointer,
                                       const char *detail)
 {
-    struct change_error *f = c->n_faults < CHANGE_FAULTS_MAX ? &c->faults[c->n_faults++] : NULL;
+    struct change_error *f = c->n_faults < CHANGE_ERRORS_MAX ? &c->faults[c->n_faults++] : NULL;
     if (!f)
         return NULL;
     *f = (struct change_error){ e, pointer, detail, -1 };
@@ -74,14 +74,14 @@ struct kv_op change_log_build_put_op(struct span key, struct span message, struc
  * for the buffer has no message, because every config and flag key fits. */
 struct span change_log_get_message_for_key_version(const struct kv *kv, const struct kv_version *v)
 {
-    uint8_t room[KEYS_BUFFER_BYTES];
+    uint8_t buffer[KEYS_BUFFER_BYTES];
     struct span key = kv_key(v), own = SPAN("confman/"), root = keys_prefix(KEYS_LOG);
     const struct kv_version *log;
-    if (!span_starts(key, own) || root.len + key.len - own.len > sizeof(room))
+    if (!span_starts(key, own) || root.len + key.len - own.len > sizeof(buffer))
         return SPAN_NONE;
-    memcpy(room, root.data, root.len);
-    memcpy(room + root.len, key.data + own.len, key.len - own.len);
-    struct span name = span_of(room, root.len + key.len - own.len);
+    memcpy(buffer, root.data, root.len);
+    memcpy(buffer + root.len, key.data + own.len, key.len - own.len);
+    struct span name = span_of(buffer, root.len + key.len - own.len);
     bool known = kv_get_from_retained_history(kv, name, v->mod_revision, &log) == ERR_OK;
     return known && log && log->mod_revision == v->mod_revision ? kv_value(log) : SPAN_NONE;
 }

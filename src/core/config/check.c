@@ -22,15 +22,15 @@ struct config {
 
 static bool read_tree(struct validator *c, struct config *config)
 {
-    struct jdoc_fault fault = { .why = "it is too large" };
+    struct jdoc_fault error = { .why = "it is too large" };
     if (config->tree)
         return true;
-    if (config_value_parse(config->value, config->type, c->scratch, &config->tree, &fault) ==
+    if (config_value_parse(config->value, config->type, c->scratch, &config->tree, &error) ==
         ERR_OK)
         return true;
     struct config_error f = { .environment = config->environment,
                               .key = config->key,
-                              .message = span_text(fault.why) };
+                              .message = span_text(error.why) };
     add_error(c, ERR_SCHEMA_VIOLATED, &f);
     return false;
 }
@@ -62,14 +62,14 @@ static bool check_schema_match(struct validator *c, struct config *config, struc
         f.message = report->items[i].message;
         add_error(c, e, &f);
     }
-    c->faults->more = c->faults->more || report->more;
+    c->errors->more = c->errors->more || report->more;
     if (e == ERR_SCHEMA_STEPS) {
         c->err = e;
         f.pointer = f.schema_pointer = SPAN_NONE;
         f.message = span_text(err_native_text(e));
         add_error(c, e, &f);
     }
-    return e != ERR_SCHEMA_STEPS && !c->faults->more;
+    return e != ERR_SCHEMA_STEPS && !c->errors->more;
 }
 
 /* Checks that the config is not part of a reference cycle. Every environment that inherits the
@@ -78,7 +78,7 @@ static bool check_cycles(struct validator *c, const struct config *config)
 {
     struct span by;
     if (!c->cycles)
-        c->cycles = reference_cycle_finder_open(links_of(c->world), c->kv, c->resolving.txn,
+        c->cycles = reference_cycle_finder_open(links_of(c->callbacks), c->kv, c->resolving.txn,
                                                 &c->kept, c->resolving.seen);
     enum err e = reference_find_cycle(c->cycles, config->environment, config->key, &by);
     if (e == ERR_OK)
@@ -122,7 +122,7 @@ static void on_dangling_reference(void *context, enum reference_kind kind, struc
     struct validator *c = context;
     struct config_error f = { .environment = c->dangling.environment,
                               .key = arena_copy(c->arena, c->dangling.name) };
-    dangling_build_error(c->world, kind, key, environment, name, c->arena, &f);
+    dangling_build_error(c->callbacks, kind, key, environment, name, c->arena, &f);
     add_error(c, ERR_REFERRED, &f);
 }
 
@@ -159,9 +159,9 @@ static void add_limit_error(struct validator *c)
 static const struct schema *get_schema(struct validator *c, const struct kv_version *stored)
 {
     struct schemas_stats before, after;
-    schemas_stats(c->world->schemas, &before);
-    const struct schema *schema = schema_cache_get(c->world->schemas, stored);
-    schemas_stats(c->world->schemas, &after);
+    schemas_stats(c->callbacks->schemas, &before);
+    const struct schema *schema = schema_cache_get(c->callbacks->schemas, stored);
+    schemas_stats(c->callbacks->schemas, &after);
     /* Charge for the compiled size too: patterns and meta-schema references make even a short
      * schema expensive. */
     size_t by_text = IMPACT_COMPILE_COST * kv_value(stored).len;
@@ -175,7 +175,7 @@ static bool check_config(struct validator *c, struct config *config)
 {
     struct key_prefix_iterator walk = { .key = config->key };
     enum err e = config_validate_service_mesh_config(
-        &c->resolving, c->consent->forced, config->full, config->value, c->faults, c->arena);
+        &c->resolving, c->consent->forced, config->full, config->value, c->errors, c->arena);
     c->err = c->err == ERR_OK ? e : c->err;
     if (!check_references(c, config))
         return true; /* keep validating, so that errors in other configs are reported too */
@@ -196,7 +196,7 @@ static bool check_config(struct validator *c, struct config *config)
 
 /* Creates an error that names the affected value. If the caller cannot read that value, the error
  * names the written key that affects it instead. */
-static struct config_error fault_about(struct validator *c, const struct impact_value *v)
+static struct config_error error_about(struct validator *c, const struct impact_value *v)
 {
     struct config_error f = { .environment = v->environment->name, .key = v->name };
     enum reference_kind kind;
@@ -213,9 +213,9 @@ static void add_guard_error(struct validator *c, const struct guard_iterator *w,
                             const char *why)
 {
     const struct impact_value *v = w->value;
-    if (c->faults->more && c->err != ERR_OK)
+    if (c->errors->more && c->err != ERR_OK)
         return;
-    struct config_error f = fault_about(c, v);
+    struct config_error f = error_about(c, v);
     f.by = guard_is_visible_to_caller(&c->impact, w) ? "guard" : NULL;
     f.name = arena_copy(c->arena, w->name);
     if (w->merged)
@@ -261,8 +261,9 @@ static void require_rollout(struct validator *c, const struct guard_iterator *w)
 {
     const struct impact_value *v = w->value;
     if (c->consent->rollout || c->consent->as_draft ||
-        (c->consent->now && draft_caller_may_approve_changes_to_key(
-                                c->world, impact_get_store_key_of_affected_value(v, c->scratch))))
+        (c->consent->now &&
+         draft_caller_may_approve_changes_to_key(
+             c->callbacks, impact_get_store_key_of_affected_value(v, c->scratch))))
         return;
     /* The guard requires a rollout, but a rollout can only change a flag that exists. So allow two
      * harmless ways to create a flag directly: switched off, or as an exact copy of the inherited
@@ -366,7 +367,7 @@ static void enforce_schema(struct validator *c, const struct impact_value *v, st
      * batch, because an earlier step of the same batch may have made the value invalid. */
     if (!c->impact.txn->pending && was_invalid(c, v, schema))
         return;
-    struct config_error f = fault_about(c, v);
+    struct config_error f = error_about(c, v);
     f.by = span_equal(f.key, v->name) ? "schema" : NULL;
     f.name = arena_copy(c->arena, name);
     f.message =
@@ -391,7 +392,7 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
 {
     struct span source = v->source[IMPACT_AFTER];
     struct key_prefix_iterator walk = { .key = v->name };
-    if (v->kind != LINK_CONFIG || !source.len || c->faults->more ||
+    if (v->kind != LINK_CONFIG || !source.len || c->errors->more ||
         (!v->change && span_equal(source, v->source[IMPACT_BEFORE])))
         return;
     if (span_equal(source, v->cause) &&
@@ -414,7 +415,7 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
 
 static void check_new_leases(struct validator *c, size_t from, size_t to)
 {
-    struct impact all = { .world = c->world,
+    struct impact all = { .world = c->callbacks,
                           .kv = c->kv,
                           .txn = c->impact.txn,
                           .arena = &c->kept,
@@ -437,7 +438,7 @@ static void check_new_leases(struct validator *c, size_t from, size_t to)
 /* Returns the running rollouts, except those that the transaction ends by writing their keys. */
 static const struct rollout_set *other_rollouts(struct validator *c)
 {
-    const struct rollout_set *all = rollout_active_set_excluding_ended(c->world->rollouts);
+    const struct rollout_set *all = rollout_active_set_excluding_ended(c->callbacks->rollouts);
     struct rollout_set *others = ARENA_NEW(&c->kept, struct rollout_set);
     for (size_t i = 0; i < all->n; i++) {
         const struct rollout_plan *p = &all->items[i]->plan;
@@ -531,7 +532,7 @@ static void on_staged_config(void *context, const struct staged_config *x)
  * - it changes a value that the rollout's staged values depend on. */
 static void check_new_rollouts(struct validator *c, size_t from, size_t to)
 {
-    struct impact all = { .world = c->world,
+    struct impact all = { .world = c->callbacks,
                           .kv = c->kv,
                           .txn = c->impact.txn,
                           .arena = &c->kept,
@@ -568,7 +569,7 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
 
 static bool must_check_rollouts(const struct validator *c)
 {
-    return !c->impact.over && c->err == ERR_OK && c->world->rollouts && !c->ignores_rollouts &&
+    return !c->impact.over && c->err == ERR_OK && c->callbacks->rollouts && !c->ignores_rollouts &&
            !c->consent->as_draft;
 }
 
@@ -586,7 +587,7 @@ static void check_impact(struct validator *c, size_t from, size_t to)
 {
     struct impact *m = &c->impact;
     if (c->guards || c->schemas) {
-        m->seen = c->world->guards_11 ? c->resolving.seen : NULL;
+        m->seen = c->callbacks->guards_11 ? c->resolving.seen : NULL;
         impact_find_values_affected_by_txn(m, from, to);
     }
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
@@ -600,7 +601,7 @@ static void check_impact(struct validator *c, size_t from, size_t to)
     check_new_ancestors(c);
     if (c->consent->approvals && m->structural && m->seen)
         impact_collect_guarded_config_dependencies(m);
-    if (c->guards && !m->over && links_guard_may_refuse_raw(c->world->links))
+    if (c->guards && !m->over && links_guard_may_refuse_raw(c->callbacks->links))
         check_new_leases(c, from, to);
     if (must_check_rollouts(c))
         check_new_rollouts(c, from, to);
@@ -620,10 +621,10 @@ static void check_deleted(struct validator *c)
 
 static void report_reach(struct validator *c)
 {
-    if (c->impact.values && !c->faults->reaches.len &&
+    if (c->impact.values && !c->errors->reaches.len &&
         (c->err == ERR_GUARD_APPROVALS || c->err == ERR_GUARD_ROLLOUT ||
          c->err == ERR_GUARD_DELETES || c->err == ERR_GUARD_SIZE))
-        c->faults->reaches = impact_affected_environments_and_guards_json(&c->impact, c->arena);
+        c->errors->reaches = impact_affected_environments_and_guards_json(&c->impact, c->arena);
 }
 
 /* ---- transactions ---- */
@@ -633,13 +634,13 @@ static void report_reach(struct validator *c)
  * rollout of its keys. */
 static bool must_detect_rollout_start(const struct validator *c, size_t n_compares)
 {
-    return c->world->guards_11 && c->conflicts_with_rollouts && n_compares < KV_OPS_MAX;
+    return c->callbacks->guards_11 && c->conflicts_with_rollouts && n_compares < KV_OPS_MAX;
 }
 
 static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_txn *guards)
 {
     size_t n = txn->n_compares, fixed = CONFIG_RULE_COMPARES, more = 0;
-    bool fenced = c->world->guards_11 && (c->guards || c->schemas);
+    bool fenced = c->callbacks->guards_11 && (c->guards || c->schemas);
     bool links = flag_acl_must_force_concurrent_writes_to_retry(c->prerequisites);
     struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
     ranges[0] = config_build_prefix_unchanged_precondition(c->kv, KEYS_SCHEMA);
@@ -658,17 +659,18 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     if (n + fixed + (fenced ? FENCE_COMPARES_MIN : 0) > KV_OPS_MAX ||
         (fenced && c->impact.structural && txn->n_success >= KV_OPS_MAX))
         return ERR_TOO_MANY_OPS;
-    size_t room = KV_OPS_MAX - n - fixed;
+    size_t available = KV_OPS_MAX - n - fixed;
     size_t wanted = c->seen.n + (fenced ? FENCE_COMPARES_MIN : 0);
-    room = wanted < room && !c->impact.scanned ? wanted : room;
-    struct kv_compare *all = ARENA_ARRAY(c->arena, struct kv_compare, n + fixed + room + 1);
+    available = wanted < available && !c->impact.scanned ? wanted : available;
+    struct kv_compare *all = ARENA_ARRAY(c->arena, struct kv_compare, n + fixed + available + 1);
     if (n)
         memcpy(all, txn->compares, n * sizeof(*all));
     memcpy(all + n, ranges, fixed * sizeof(*all));
     if (fenced) {
-        more = impact_build_race_detecting_txn_compares(&c->impact, txn, all + n + fixed, room,
+        more = impact_build_race_detecting_txn_compares(&c->impact, txn, all + n + fixed, available,
                                                         c->arena);
-    } else if (!read_set_build_compares(&c->seen, c->world, c->kv, all + n + fixed, room, &more)) {
+    } else if (!read_set_build_compares(&c->seen, c->callbacks, c->kv, all + n + fixed, available,
+                                        &more)) {
         struct span text = SPAN("these configs have too many references to validate in one write: "
                                 "write fewer configs at once");
         add_error(c, ERR_REFERENCE_LIMIT, &(struct config_error){ .message = text });
@@ -707,10 +709,10 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
 {
     const struct config_write_options *meant = c->consent;
     struct config_error f = { .by = NULL };
-    if (!c->world->rollouts || meant->rollout || meant->as_draft || meant->batch_step)
+    if (!c->callbacks->rollouts || meant->rollout || meant->as_draft || meant->batch_step)
         return;
     const struct rollout *r = rollout_find_active_by_changed_key(
-        rollout_active_set_excluding_ended(c->world->rollouts), key);
+        rollout_active_set_excluding_ended(c->callbacks->rollouts), key);
     if ((!r && (c->conflicts_with_rollouts || !can_be_rolled_out(key))) ||
         (op->type == KV_OP_PUT && span_starts(key, keys_prefix(KEYS_FLAG)) &&
          flagset_is_flag_switched_off(op->put.value, c->scratch)))
@@ -718,7 +720,8 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
     c->conflicts_with_rollouts = true;
     if (!r)
         return;
-    if (meant->now && rollout_caller_may_write_key_immediately(r, key, c->world, c->kv, c->scratch))
+    if (meant->now &&
+        rollout_caller_may_write_key_immediately(r, key, c->callbacks, c->kv, c->scratch))
         return;
     rollout_parse_key_environment_and_name(key, &f.environment, &f.key);
     f.message = arena_format_span(
@@ -739,10 +742,10 @@ static void check_environment(struct validator *c, struct span key, bool deletes
      *   needs no stored record. It may have had none at the rollback's target revision. */
     if (c->consent->batch_step || (deletes && (c->consent->forced || c->consent->restores_all)))
         return;
-    enum err e = deletes ? environment_check_deletion_leaves_no_orphans(c->world, c->kv, txn, key,
-                                                                        c->scratch, &why)
-                         : environment_check_count_and_inheritance(c->world->links, c->kv, txn, key,
-                                                                   c->scratch, &why);
+    enum err e = deletes ? environment_check_deletion_leaves_no_orphans(c->callbacks, c->kv, txn,
+                                                                        key, c->scratch, &why)
+                         : environment_check_count_and_inheritance(c->callbacks->links, c->kv, txn,
+                                                                   key, c->scratch, &why);
     if (e == ERR_OK)
         return;
     struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
@@ -761,7 +764,7 @@ static bool check_prerequisites(struct validator *c, const struct kv_put *put)
         return true;
     if (!c->prerequisites)
         c->prerequisites =
-            flag_prerequisite_acl_checker_open(c->world, c->kv, c->resolving.txn, &c->kept);
+            flag_prerequisite_acl_checker_open(c->callbacks, c->kv, c->resolving.txn, &c->kept);
     if (!flag_put_uses_unauthorized_prerequisite(c->prerequisites, put, c->arena, &f))
         return true;
     add_error(c, ERR_PERMISSION_DENIED, &f);
@@ -777,7 +780,7 @@ static void check_variants(struct validator *c, const struct kv_put *put)
         return;
     if (!c->variants)
         c->variants =
-            feature_flag_variant_validator_open(c->world, c->kv, c->resolving.txn, &c->kept);
+            feature_flag_variant_validator_open(c->callbacks, c->kv, c->resolving.txn, &c->kept);
     if (feature_flag_put_would_use_undefined_variant(c->variants, put, c->scratch, c->arena, &f))
         add_error(c, ERR_FLAG_INVALID, &f);
 }
@@ -792,7 +795,7 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
     if (op->type != KV_OP_PUT && !deletes)
         return true;
     struct config_error f;
-    if (c->guards && guard_forbids_schema_change(c->world, c->kv, key, c->arena, &f))
+    if (c->guards && guard_forbids_schema_change(c->callbacks, c->kv, key, c->arena, &f))
         add_error(c, ERR_PERMISSION_DENIED, &f);
     check_active_rollout(c, op, key);
     /* An error about variants quotes the shared rules, so it must not follow a denial. */
@@ -820,11 +823,11 @@ static void validator_open(struct validator *c, const struct kv *kv, const struc
     c->scratch = scratch;
     c->seen = (struct read_set){ .arena = c->arena };
     c->dangling = (struct dangling_refs_search){
-        .world = c->world, .kv = kv, .txn = txn, .tell = on_dangling_reference, .context = c
+        .world = c->callbacks, .kv = kv, .txn = txn, .tell = on_dangling_reference, .context = c
     };
     c->resolving =
-        (struct resolve_context){ .world = c->world, .kv = kv, .txn = txn, .seen = &c->seen };
-    c->impact = (struct impact){ .world = c->world, .kv = kv, .txn = txn, .arena = &c->kept };
+        (struct resolve_context){ .world = c->callbacks, .kv = kv, .txn = txn, .seen = &c->seen };
+    c->impact = (struct impact){ .world = c->callbacks, .kv = kv, .txn = txn, .arena = &c->kept };
     c->cycles = NULL;
     c->prerequisites = NULL;
     c->steps = 0;
@@ -849,7 +852,7 @@ enum err config_validate_txn(const struct config_callbacks *cb,
                              struct config_errors *errors)
 {
     struct arena scratch;
-    struct validator c = { .world = cb, .consent = options, .arena = arena, .faults = errors };
+    struct validator c = { .callbacks = cb, .consent = options, .arena = arena, .errors = errors };
     bool configs = false, go_on = true;
     validator_open(&c, kv, txn, &scratch);
     for (size_t i = 0; i < txn->n_success && go_on; i++) {
@@ -871,7 +874,7 @@ enum err config_check_guards(const struct config_callbacks *cb,
 {
     struct arena scratch;
     struct kv_txn txn = { .success = &op, .n_success = 1 };
-    struct validator c = { .world = cb, .consent = options, .arena = arena, .faults = errors };
+    struct validator c = { .callbacks = cb, .consent = options, .arena = arena, .errors = errors };
     bool puts = op.type == KV_OP_PUT;
     CHECK(puts || op.type == KV_OP_DELETE);
     if (puts)
@@ -901,7 +904,7 @@ struct config_validator *config_validator_open(const struct config_callbacks *cb
 {
     struct config_validator *r = ARENA_NEW(arena, struct config_validator);
     r->checking =
-        (struct validator){ .world = cb, .consent = options, .arena = arena, .faults = errors };
+        (struct validator){ .callbacks = cb, .consent = options, .arena = arena, .errors = errors };
     r->all = txn;
     r->reads = reads;
     return r;

@@ -5,12 +5,12 @@
 struct validator {
     struct variant_checker *variants; /* NULL until a flag or shared rule is written */
     struct prerequisite_checker *prerequisites;
-    const struct config_callbacks *world;
+    const struct config_callbacks *callbacks;
     const struct config_write_options *consent;
     const struct kv *kv;
     struct arena *arena; /* the request's arena; holds the reported errors */
     struct arena *scratch;
-    struct config_errors *faults;
+    struct config_errors *errors;
     uint64_t steps; /* schema validation steps used so far */
     enum err err;   /* the first error */
     bool ignores_rollouts, changes_environments;
@@ -25,10 +25,10 @@ struct validator {
     struct impact impact; /* computed only if schemas or guards exist; allocated in `kept` */
 };
 
-static inline void add_error(struct validator *c, enum err e, const struct config_error *fault)
+static inline void add_error(struct validator *c, enum err e, const struct config_error *error)
 {
     c->err = c->err == ERR_OK ? e : c->err;
-    config_error_add(c->faults, fault, c->arena);
+    config_error_add(c->errors, error, c->arena);
 }
 
 void config_validate_schema_definition(struct validator *c, const struct kv_put *put);

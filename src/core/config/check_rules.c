@@ -16,13 +16,13 @@ void config_validate_schema_definition(struct validator *c, const struct kv_put 
     struct schema_report *report = ARENA_NEW(c->scratch, struct schema_report);
     report->arena = c->arena;
     check_count(c, KEYS_SCHEMA, put->key);
-    enum err e = schemas_validate_definition(c->world->schemas, put->value, report);
+    enum err e = schemas_validate_definition(c->callbacks->schemas, put->value, report);
     for (size_t i = 0; i < report->n; i++) {
         struct config_error f = { .pointer = report->items[i].pointer,
                                   .message = report->items[i].message };
         add_error(c, e, &f);
     }
-    c->faults->more = c->faults->more || report->more;
+    c->errors->more = c->errors->more || report->more;
     c->err = c->err == ERR_OK ? e : c->err;
 }
 
@@ -35,10 +35,10 @@ static void on_guard_error(void *context, struct span pointer, const char *why)
 static void check_leases(struct validator *c, const struct guard *g, struct span guard_key)
 {
     struct span name = span_from(guard_key, keys_prefix(KEYS_GUARD).len);
-    struct span key = guard_find_dependency_on_leased_key(c->world, c->kv, g, name, c->scratch);
+    struct span key = guard_find_dependency_on_leased_key(c->callbacks, c->kv, g, name, c->scratch);
     if (!key.len)
         return;
-    if (!config_caller_may_read(c->world, key))
+    if (!config_caller_may_read(c->callbacks, key))
         key = SPAN("a key");
     struct config_error f = { .pointer = SPAN("/refuse_raw"),
                               .message = arena_format_span(
@@ -56,9 +56,9 @@ void config_validate_guard_definition(struct validator *c, const struct kv_put *
     check_count(c, KEYS_GUARD, put->key);
     if (!guard_read(put->value, c->arena, &any, on_guard_error, c))
         CHECK(c->err != ERR_OK);
-    else if ((!c->world->rollouts && any.names_rollout) ||
-             (!c->world->reporters && any.names_reporters) ||
-             (!c->world->guards_11 && any.needs_version_11))
+    else if ((!c->callbacks->rollouts && any.names_rollout) ||
+             (!c->callbacks->reporters && any.names_reporters) ||
+             (!c->callbacks->guards_11 && any.needs_version_11))
         add_error(c, ERR_LEVEL,
                   &(struct config_error){ .message = span_text(err_native_text(ERR_LEVEL)) });
     else if (any.flags && name.len && memchr(name.data, '/', name.len))

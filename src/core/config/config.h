@@ -171,9 +171,9 @@ struct config_callbacks {
 /* Returns the start of this region's range of IDs for drafts, rollouts or batches. Each range has
  * `per_era` IDs. After a forced change of the home region, the old and the new home may both write,
  * and separate ranges keep their IDs from colliding. */
-static inline int64_t config_id_base(const struct config_callbacks *world, int64_t per_era)
+static inline int64_t config_id_base(const struct config_callbacks *callbacks, int64_t per_era)
 {
-    return world->era ? world->era(world->context) * per_era : 0;
+    return callbacks->era ? callbacks->era(callbacks->context) * per_era : 0;
 }
 
 /* These check the caller's permissions. Without a `permits` callback, everything is allowed. */
@@ -359,7 +359,7 @@ enum {
      * into several transactions (a batch). */
     CHANGE_BYTES_MAX = 24 << 20,
     CHANGE_LOG_MAX = 1000,  /* bytes in the message that explains a change */
-    CHANGE_FAULTS_MAX = 20, /* errors reported per response */
+    CHANGE_ERRORS_MAX = 20, /* errors reported per response */
     /* Maximum number of keys scanned under a prefix, at each of the two revisions being
      * compared. */
     CHANGE_KEYS_SCAN_MAX = 10000,
@@ -419,7 +419,7 @@ struct change_set {
     bool gathers;
     /* True if the changes may not fit in one transaction, and must be planned as a batch. */
     bool large;
-    struct change_error faults[CHANGE_FAULTS_MAX];
+    struct change_error faults[CHANGE_ERRORS_MAX];
     size_t n_faults;
     /* Computes the list of changes (`items`) from the request. Errors: ERR_COMPACTED,
      * ERR_REVISION_FUTURE, ERR_HISTORY_WIDE. */
@@ -473,7 +473,7 @@ struct change_outcome {
 };
 
 void change_set_init(struct change_set *c, struct arena *arena);
-/* Records an error. Errors beyond CHANGE_FAULTS_MAX are dropped. */
+/* Records an error. Errors beyond CHANGE_ERRORS_MAX are dropped. */
 void change_set_add_error(struct change_set *c, enum err e, struct span pointer,
                           const char *detail);
 /* Returns the JSON Pointer "<list_at>/<index>/<field>". The last part is omitted if field is

@@ -295,9 +295,9 @@ static uint64_t digest_of_new(const struct closure *before, const struct closure
 static struct change_set effective_changes(const struct change_set *c, const struct kv *kv,
                                            struct arena *arena)
 {
-    struct config_callbacks *world = ARENA_NEW(arena, struct config_callbacks);
-    struct change_set changed = { .world = world };
-    world->links = c->world->links;
+    struct config_callbacks *callbacks = ARENA_NEW(arena, struct config_callbacks);
+    struct change_set changed = { .world = callbacks };
+    callbacks->links = c->world->links;
     for (size_t i = 0; i < c->n; i++) {
         const struct change *x = &c->items[i];
         const struct kv_version *v = kv_get(kv, x->key, 0);

@@ -121,15 +121,15 @@ const char *draft_explain_missing_publish_permission(const struct change_set *c,
 
 enum err draft_check_permission_to_propose(const struct change_set *c, struct span as)
 {
-    static const enum keys_prefix_id rights[] = { KEYS_PROPOSE, KEYS_APPROVE, KEYS_PUBLISH };
+    static const enum keys_prefix_id permissions[] = { KEYS_PROPOSE, KEYS_APPROVE, KEYS_PUBLISH };
     struct span drafts = keys_prefix(KEYS_DRAFT);
     drafts.len--; /* drops the trailing slash */
     bool may = true, any = may_put(c, as, drafts);
     for (size_t i = 0; i < c->n && may && !any; i++) {
         struct span key = c->items[i].key;
         may = may_put(c, as, key) || may_delete(c, as, key);
-        for (size_t k = 0; k < sizeof(rights) / sizeof(rights[0]) && !may; k++)
-            may = has_permission(c, as, key, rights[k]);
+        for (size_t k = 0; k < sizeof(permissions) / sizeof(permissions[0]) && !may; k++)
+            may = has_permission(c, as, key, permissions[k]);
     }
     return may ? ERR_OK : ERR_PERMISSION_DENIED;
 }

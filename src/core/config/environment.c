@@ -213,15 +213,15 @@ static struct span *names_after(const struct kv *kv, const struct kv_txn *txn, s
     CHECK(e == ERR_OK);
     /* Leave space for ENVIRONMENTS_MAX + 1 new names. Any further ones can be dropped, because the
      * list is then already long enough to show that the limit is exceeded. */
-    size_t room = r.n + ENVIRONMENTS_MAX + 1;
-    struct span *names = ARENA_ARRAY(arena, struct span, room);
+    size_t capacity = r.n + ENVIRONMENTS_MAX + 1;
+    struct span *names = ARENA_ARRAY(arena, struct span, capacity);
     struct typed_value any;
     bool written;
     *n = 0;
     for (size_t i = 0; i < r.n; i++)
         if (config_lookup_after_txn(kv, txn, NULL, kv_key(r.items[i]), 0, &written, &any))
             names[(*n)++] = span_from(kv_key(r.items[i]), all.key.len);
-    for (size_t i = 0; i < txn->n_success && *n < room; i++) {
+    for (size_t i = 0; i < txn->n_success && *n < capacity; i++) {
         const struct kv_op *op = &txn->success[i];
         if (op->type == KV_OP_PUT && span_starts(op->put.key, all.key) &&
             !kv_get(kv, op->put.key, 0))

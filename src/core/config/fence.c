@@ -58,18 +58,18 @@ static struct kv_compare span_of_reads_unchanged(const struct impact *m, struct 
                                                       ARENA_JOIN(arena, last, SPAN("\0")));
 }
 
-/* Builds at most `room` compares that fail if a key which validation has read is written
+/* Builds at most `capacity` compares that fail if a key which validation has read is written
  * concurrently. Normally each key gets a compare, and each scanned environment gets range compares.
  * If those do not fit, a single range compare is used. It spans either the keys that were read, or
  * all configs and flags. */
-static size_t compare_reads(const struct impact *m, struct kv_compare *out, size_t room,
+static size_t compare_reads(const struct impact *m, struct kv_compare *out, size_t capacity,
                             struct arena *arena)
 {
     const struct read_set *seen = m->seen;
     size_t n = 0, needed = 0;
     for (const struct impact_environment *e = m->environments; e && m->scanned; e = e->next)
         needed += e->read ? 2 : 0;
-    if (seen->over || needed + seen->n > room) {
+    if (seen->over || needed + seen->n > capacity) {
         *out = seen->over || m->scanned
                    ? config_build_no_puts_in_range_precondition(m->kv, keys_prefix(KEYS_CONFIG),
                                                                 keys_prefix_end(KEYS_FLAG))
@@ -119,12 +119,12 @@ void config_txn_force_concurrent_writes_to_retry(struct kv_txn *txn, struct aren
     append_put(txn, FENCE_IMPORT_TYPE, arena);
 }
 
-static size_t add_compares(const struct impact *m, struct kv_compare *out, size_t room,
+static size_t add_compares(const struct impact *m, struct kv_compare *out, size_t capacity,
                            struct arena *arena)
 {
-    CHECK(room >= FENCE_COMPARES_MIN && m->seen);
+    CHECK(capacity >= FENCE_COMPARES_MIN && m->seen);
     out[0] = config_build_fence_precondition(m->kv);
-    return m->structural ? 1 + compare_reads(m, out + 1, room - 1, arena) : 1;
+    return m->structural ? 1 + compare_reads(m, out + 1, capacity - 1, arena) : 1;
 }
 
 size_t impact_build_race_detecting_txn_compares(const struct impact *m, struct kv_txn *txn,

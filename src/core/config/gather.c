@@ -334,7 +334,7 @@ enum err batch_planner_plan_next_keys(struct batch_planner *planner, const struc
             : c->undoes ? undo_step(planner)
                         : rollback_step(planner);
     arena_reset(&planner->scratch);
-    if (planner->err == ERR_OK && c->n_faults == CHANGE_FAULTS_MAX)
+    if (planner->err == ERR_OK && c->n_faults == CHANGE_ERRORS_MAX)
         *more = false;
     bool many = c->n - c->unchanged > BATCH_CHANGES_MAX || planner->bytes > BATCH_BYTES_MAX;
     return planner->err == ERR_OK && many ? ERR_CHANGES : planner->err;

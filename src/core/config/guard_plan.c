@@ -122,7 +122,7 @@ static void merge_gates(struct merged_plan *all, const struct jdoc *gates)
 static const struct jdoc *default_settings(struct arena *arena)
 {
     struct rollout_plan *plan = ARENA_NEW(arena, struct rollout_plan);
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *out;
     struct buf b;
     struct jsonw w;
@@ -133,7 +133,7 @@ static const struct jdoc *default_settings(struct arena *arena)
     rollout_settings_write_json(&w, plan);
     jsonw_put_bool(&w, "beside", false);
     jsonw_object_end(&w);
-    enum err e = jdoc_read(arena_take(arena, &b), arena, &out, &fault);
+    enum err e = jdoc_read(arena_take(arena, &b), arena, &out, &error);
     CHECK(e == ERR_OK);
     return out;
 }

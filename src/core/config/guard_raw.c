@@ -152,10 +152,10 @@ static struct kv_txn flatten(struct raw_write *w)
     return (struct kv_txn){ .success = ops, .n_success = n };
 }
 
-static bool may_override(const struct config_callbacks *world, struct span key, struct span end)
+static bool may_override(const struct config_callbacks *callbacks, struct span key, struct span end)
 {
     struct request r = { .type = REQUEST_DELETE, .del = { .key = key, .range_end = end } };
-    return world->permits && world->permits(world->context, &r) == ERR_OK;
+    return callbacks->permits && callbacks->permits(callbacks->context, &r) == ERR_OK;
 }
 
 static enum guard_raw_verdict check_value(struct impact *m, const struct impact_value *v)

@@ -152,11 +152,11 @@ bool impact_resolve_config_without_acl_check(struct impact *m, enum impact_side 
                                              struct span source, struct span environment,
                                              struct typed_value *value, struct arena *arena)
 {
-    struct config_callbacks anybody = { .provides = m->world->provides,
-                                        .links = m->world->links,
-                                        .context = m->world->context };
+    struct config_callbacks unrestricted = { .provides = m->world->provides,
+                                             .links = m->world->links,
+                                             .context = m->world->context };
     struct resolve_context r = {
-        .world = &anybody, .kv = m->kv, .arena = arena, .txn = txn_of(m, side), .seen = m->seen
+        .world = &unrestricted, .kv = m->kv, .arena = arena, .txn = txn_of(m, side), .seen = m->seen
     };
     /* Charge the work budget for parsing this config's own JSON. resolve() counts only the JSON of
      * the configs that it refers to. */
@@ -180,8 +180,8 @@ struct jdoc *impact_analysis_parse_config_value(struct impact *m, struct typed_v
 {
     enum { BYTE_COST = 8, VALUE_COST = 128 };
     struct jdoc *tree;
-    struct jdoc_fault fault;
-    bool parsed = config_value_parse(value.value, value.type, arena, &tree, &fault) == ERR_OK;
+    struct jdoc_fault error;
+    bool parsed = config_value_parse(value.value, value.type, arena, &tree, &error) == ERR_OK;
     size_t by_bytes = BYTE_COST * value.value.len;
     size_t by_values = VALUE_COST * (parsed ? count_values(tree) : value.value.len / 2);
     impact_analysis_consume_cpu_budget(m, by_bytes > by_values ? by_bytes : by_values);
@@ -610,7 +610,7 @@ void impact_find_values_affected_by_txn(struct impact *m, size_t first_op, size_
 struct impact *impact_compute_for_change_set(const struct change_set *c, const struct kv *kv,
                                              struct arena *arena)
 {
-    static const struct config_callbacks anybody;
+    static const struct config_callbacks unrestricted;
     static const struct change_set without_log;
     struct impact *m = ARENA_NEW(arena, struct impact);
     struct kv_txn *txn = ARENA_NEW(arena, struct kv_txn);
@@ -619,7 +619,7 @@ struct impact *impact_compute_for_change_set(const struct change_set *c, const s
         txn->n_success += change_append_kv_ops(&without_log, &c->items[i], arena, &ops[i]);
     txn->success = ops;
     *m = (struct impact){
-        .world = c->world ? c->world : &anybody, .kv = kv, .txn = txn, .arena = arena
+        .world = c->world ? c->world : &unrestricted, .kv = kv, .txn = txn, .arena = arena
     };
     impact_find_values_affected_by_txn(m, 0, txn->n_success);
     return m;

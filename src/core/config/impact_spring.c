@@ -84,10 +84,10 @@ bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side 
                                              struct typed_value *value, struct arena *arena)
 {
     struct span chain[] = { reader->name, BASE };
-    struct config_callbacks anybody = { .provides = m->world->provides,
-                                        .links = m->world->links,
-                                        .context = m->world->context };
-    struct resolve_context r = { .world = &anybody,
+    struct config_callbacks unrestricted = { .provides = m->world->provides,
+                                             .links = m->world->links,
+                                             .context = m->world->context };
+    struct resolve_context r = { .world = &unrestricted,
                                  .kv = m->kv,
                                  .arena = arena,
                                  .txn = side == IMPACT_AFTER ? m->txn : NULL,
@@ -350,8 +350,8 @@ static bool ancestor_moves(const struct impact_environment *e, enum impact_side 
 {
     bool found = false;
     for (size_t k = 1; k < e->levels[other]; k++) {
-        for (size_t near = 1; near < i && found; near++)
-            if (e->chain[other][k] == e->chain[side][near])
+        for (size_t nearer = 1; nearer < i && found; nearer++)
+            if (e->chain[other][k] == e->chain[side][nearer])
                 return true;
         found = found || e->chain[other][k] == e->chain[side][i];
     }

@@ -33,8 +33,8 @@ static bool is_wrapped(const struct import *m, const struct jdoc *v)
 static const struct jdoc *tree_of(struct span text, struct arena *arena)
 {
     struct jdoc *v;
-    struct jdoc_fault fault;
-    return jdoc_read(text, arena, &v, &fault) == ERR_OK ? v : NULL;
+    struct jdoc_fault error;
+    return jdoc_read(text, arena, &v, &error) == ERR_OK ? v : NULL;
 }
 
 static bool is_text(uint8_t type)
@@ -140,7 +140,7 @@ static void import_value(struct importer *i, const struct jdoc *v)
 static void import_object(struct importer *i, const struct jdoc *object)
 {
     size_t at = i->name.len;
-    for (uint32_t k = 0; k < object->n && i->c->n_faults < CHANGE_FAULTS_MAX; k++) {
+    for (uint32_t k = 0; k < object->n && i->c->n_faults < CHANGE_ERRORS_MAX; k++) {
         const struct jdoc *v = jdoc_sorted_member(object, k);
         buf_span(&i->name, v->name);
         if (i->m->nested && v->type == JDOC_OBJECT && v->n && !is_wrapped(i->m, v)) {

@@ -3,8 +3,8 @@
 #include "core/config/config_int.h"
 
 struct mesh_validator {
-    const struct config_callbacks *world;
-    struct config_errors *faults;
+    const struct config_callbacks *callbacks;
+    struct config_errors *errors;
     struct arena *arena;
     struct span key;
     enum err err;
@@ -14,11 +14,11 @@ static void add_error(void *context, struct span pointer, struct span message, b
 {
     struct mesh_validator *j = context;
     struct config_error f = { .environment = SPAN(MESH_ENVIRONMENT), .key = j->key };
-    if (j->faults->n < CONFIG_FAULTS_MAX) {
+    if (j->errors->n < CONFIG_FAULTS_MAX) {
         f.pointer = arena_copy(j->arena, pointer);
         f.message = arena_copy(j->arena, message);
     }
-    config_error_add(j->faults, &f, j->arena);
+    config_error_add(j->errors, &f, j->arena);
     if (j->err != ERR_SCHEMA_VIOLATED)
         j->err = nowhere ? ERR_ROUTE_NOWHERE : ERR_SCHEMA_VIOLATED;
 }
@@ -26,7 +26,7 @@ static void add_error(void *context, struct span pointer, struct span message, b
 static bool registered(void *context, struct mesh_name name, struct span tag)
 {
     const struct mesh_validator *j = context;
-    return j->world->registered(j->world->context, &name, tag);
+    return j->callbacks->registered(j->callbacks->context, &name, tag);
 }
 
 /* True if the service's traffic config, as it will be after the transaction, selects TCP. */
@@ -52,7 +52,7 @@ enum err config_validate_service_mesh_config(const struct resolve_context *scope
         return ERR_OK;
     struct mesh_validator j = { scope->world, errors, arena, span_from(key, strlen(MESH_CONFIGS)),
                                 ERR_OK };
-    struct mesh_config_parser r = { .arena = &scratch, .fault = add_error, .context = &j };
+    struct mesh_config_parser r = { .arena = &scratch, .on_error = add_error, .context = &j };
     r.before_9 = scope->world->mesh_before_9;
     if (!forced && scope->world->registered)
         r.registered = registered;

@@ -30,7 +30,7 @@ struct level {
 };
 
 struct prerequisite_checker {
-    const struct config_callbacks *world;
+    const struct config_callbacks *callbacks;
     const struct kv *kv;
     const struct kv_txn *txn;
     struct arena *arena, scratch;
@@ -64,7 +64,7 @@ static bool deny(struct prerequisite_checker *c, const char *kind, struct span n
 
 static bool may_read(const struct prerequisite_checker *c, struct span key, struct span end)
 {
-    return config_authorize_read(c->world, key, end) == ERR_OK;
+    return config_authorize_read(c->callbacks, key, end) == ERR_OK;
 }
 
 /* Returns the named field of a JSON object, or an empty value of the given type if there is no such
@@ -95,7 +95,7 @@ static struct level *level_of(struct prerequisite_checker *c, struct span name)
     struct span flags = flagset_key(c->arena, name, SPAN_NONE);
     *l = (struct level){ .name = arena_copy(c->arena, name), .next = c->levels };
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
-        l->n_chain[side] = environment_ancestry_with_index(links_of(c->world), c->kv,
+        l->n_chain[side] = environment_ancestry_with_index(links_of(c->callbacks), c->kv,
                                                            side == IMPACT_AFTER ? c->txn : NULL,
                                                            l->name, 0, c->arena, l->chain[side]);
     l->flags_readable = may_read(c, flags, kv_prefix_end(flags, c->arena));
@@ -115,7 +115,7 @@ static struct level *load_levels(struct prerequisite_checker *c, struct span nam
     all.limit = IMPACT_ENVIRONMENTS_MAX;
     if (!c->all_loaded &&
         !environment_has_no_children_after_txn(
-            c->world->links, c->txn, environment_record_key(&c->scratch, name), &c->scratch)) {
+            c->callbacks->links, c->txn, environment_record_key(&c->scratch, name), &c->scratch)) {
         CHECK(kv_range(c->kv, &all, &c->scratch, &found) == ERR_OK);
         c->all_loaded = true;
     }
@@ -314,10 +314,11 @@ static bool flag_is_denied(struct prerequisite_checker *c, struct span text, str
 /* Returns the flag definition that a running rollout will write to `key`, or an empty span. */
 static struct span staged_definition(struct prerequisite_checker *c, struct span key)
 {
-    const struct rollout *r = c->world->rollouts
-                                  ? rollout_find_active_by_changed_key(
-                                        rollout_active_set_excluding_ended(c->world->rollouts), key)
-                                  : NULL;
+    const struct rollout *r =
+        c->callbacks->rollouts
+            ? rollout_find_active_by_changed_key(
+                  rollout_active_set_excluding_ended(c->callbacks->rollouts), key)
+            : NULL;
     struct kv_txn txn;
     struct typed_value found;
     bool written;
@@ -419,7 +420,9 @@ flag_prerequisite_acl_checker_open(const struct config_callbacks *callbacks, con
                                    const struct kv_txn *txn, struct arena *arena)
 {
     struct prerequisite_checker *c = ARENA_NEW(arena, struct prerequisite_checker);
-    *c = (struct prerequisite_checker){ .world = callbacks, .kv = kv, .txn = txn, .arena = arena };
+    *c = (struct prerequisite_checker){
+        .callbacks = callbacks, .kv = kv, .txn = txn, .arena = arena
+    };
     return c;
 }
 
@@ -448,7 +451,7 @@ bool flag_put_uses_unauthorized_prerequisite(struct prerequisite_checker *c,
                                              const struct kv_put *put, struct arena *arena,
                                              struct config_error *out)
 {
-    if (!c->world->permits)
+    if (!c->callbacks->permits)
         return false;
     *out = (struct config_error){ .message = SPAN("too many prerequisites and shared rules to "
                                                   "check: change fewer flags at once") };
@@ -465,7 +468,7 @@ bool flag_put_uses_unauthorized_prerequisite(struct prerequisite_checker *c,
 
 bool flag_acl_must_force_concurrent_writes_to_retry(const struct prerequisite_checker *c)
 {
-    return c && c->links_unreadable && c->world->guards_11;
+    return c && c->links_unreadable && c->callbacks->guards_11;
 }
 
 size_t flag_build_txn_compares_for_prerequisite_acl(const struct prerequisite_checker *c,
@@ -474,7 +477,8 @@ size_t flag_build_txn_compares_for_prerequisite_acl(const struct prerequisite_ch
 {
     struct span flags = keys_prefix(KEYS_FLAG);
     size_t n = 1;
-    if (!c || !c->levels || !c->world->guards_11 || may_read(c, flags, keys_prefix_end(KEYS_FLAG)))
+    if (!c || !c->levels || !c->callbacks->guards_11 ||
+        may_read(c, flags, keys_prefix_end(KEYS_FLAG)))
         return 0;
     if (!c->links_unreadable) {
         out[0] =
@@ -532,7 +536,7 @@ void flag_txn_require_env_inheritance_unchanged(const struct config_callbacks *c
                                                 const struct kv *kv, const struct request *r,
                                                 struct request_fence *fence, struct arena *arena)
 {
-    struct prerequisite_checker c = { .world = callbacks, .kv = kv, .arena = arena };
+    struct prerequisite_checker c = { .callbacks = callbacks, .kv = kv, .arena = arena };
     struct kv_compare *compare = ARENA_NEW(arena, struct kv_compare);
     /* Add a compare that fails if an environment's parent changes before the write commits. If the
      * guard check has already added compares, they detect such a change too. */
@@ -546,7 +550,7 @@ enum err flag_authorize_prerequisites_in_raw_kv_write(const struct config_callba
                                                       struct alloc *alloc)
 {
     struct arena arena;
-    struct prerequisite_checker c = { .world = callbacks, .kv = kv, .arena = &arena };
+    struct prerequisite_checker c = { .callbacks = callbacks, .kv = kv, .arena = &arena };
     arena_open(&arena, alloc);
     bool denied = raw_write_is_denied(&c, r);
     arena_close(&arena);

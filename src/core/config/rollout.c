@@ -46,12 +46,12 @@ static const char *key_error_message(struct span key, const char *why, struct ar
 /* ---- permissions ---- */
 
 /* Returns the rollout's changes as a change set, without their values. */
-static struct change_set *items_of(const struct rollout *r, const struct config_callbacks *world,
-                                   struct arena *arena)
+static struct change_set *items_of(const struct rollout *r,
+                                   const struct config_callbacks *callbacks, struct arena *arena)
 {
     struct change_set *c = ARENA_NEW(arena, struct change_set);
     change_set_init(c, arena);
-    c->world = world;
+    c->world = callbacks;
     for (size_t i = 0; i < r->plan.n_changes; i++)
         *change_set_add_item(c, arena) =
             (struct change){ .key = r->plan.changes[i].key, .deletes = r->plan.changes[i].deletes };
@@ -70,9 +70,10 @@ static enum err authorize_write(const struct change_set *c, bool draft, struct a
 }
 
 enum err rollout_check_read_permission(const struct rollout *r,
-                                       const struct config_callbacks *world, struct arena *arena)
+                                       const struct config_callbacks *callbacks,
+                                       struct arena *arena)
 {
-    return draft_authorize_read_of_all_keys(items_of(r, world, arena), SPAN_NONE, arena);
+    return draft_authorize_read_of_all_keys(items_of(r, callbacks, arena), SPAN_NONE, arena);
 }
 
 /* Any user who could make or approve at least one of the changes can stop the rollout. */
@@ -104,11 +105,11 @@ static bool load_values(const struct rollout *r, struct change_set *c, const str
 
 /* True if the caller may skip stages of a rollout that a guard requires. That needs the approve
  * permission; write permission is not enough. */
-static bool may_skip_stages(const struct config_callbacks *world,
+static bool may_skip_stages(const struct config_callbacks *callbacks,
                             const struct guard_requirements *demands)
 {
     for (size_t i = 0; i < demands->keys.n; i++)
-        if (!draft_caller_may_approve_changes_to_key(world, demands->keys.items[i].key))
+        if (!draft_caller_may_approve_changes_to_key(callbacks, demands->keys.items[i].key))
             return false;
     return true;
 }
@@ -134,13 +135,13 @@ bool rollout_caller_may_write_key_immediately(const struct rollout *r, struct sp
 }
 
 const struct rollout *rollout_drop_unauthorized_approvals(const struct rollout *r,
-                                                          const struct config_callbacks *world,
+                                                          const struct config_callbacks *callbacks,
                                                           const struct kv *kv, struct arena *arena)
 {
     if (!r->state.n_approvals || r->state.phase >= ROLLOUT_DONE)
         return r;
-    struct guard_requirements demands =
-        find_rollout_demands(r, items_of(r, world, arena), kv, GUARD_APPROVALS_OR_ROLLOUT, arena);
+    struct guard_requirements demands = find_rollout_demands(r, items_of(r, callbacks, arena), kv,
+                                                             GUARD_APPROVALS_OR_ROLLOUT, arena);
     struct rollout *copy = ARENA_NEW(arena, struct rollout);
     *copy = *r;
     copy->state.n_approvals = 0;
@@ -159,10 +160,10 @@ static enum err explain_denial(enum err e, const char *cause, const char **detai
 }
 
 enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb verb,
-                                   const struct config_callbacks *world, const struct kv *kv,
+                                   const struct config_callbacks *callbacks, const struct kv *kv,
                                    struct arena *arena, const char **detail)
 {
-    struct change_set *c = items_of(r, world, arena);
+    struct change_set *c = items_of(r, callbacks, arena);
     /* Choose the guards that decide who may run this command. For ROLLOUT_NEXT, which skips to the
      * next wave, only guards that require a rollout count. For other commands, guards that require
      * approvals count too. */
@@ -196,7 +197,7 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
                   "or put on those that it sets and delete on those that it deletes",
             detail);
     bool guarded = r->plan.guarded || demands.guarded;
-    if (verb == ROLLOUT_NEXT && guarded && !may_skip_stages(world, &demands))
+    if (verb == ROLLOUT_NEXT && guarded && !may_skip_stages(callbacks, &demands))
         return explain_denial(ERR_PERMISSION_DENIED,
                               "permission denied: a guard requires this rollout, so skipping ahead "
                               "needs the verb approve on the guarded values; write is not enough",
@@ -377,16 +378,16 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
     return !p->guarded || fixed || meets_minimum(s, kv, arena, out);
 }
 
-static void check_free_slot(const struct config_callbacks *world, struct change_outcome *out)
+static void check_free_slot(const struct config_callbacks *callbacks, struct change_outcome *out)
 {
-    const struct rollout_set *active = rollout_active_set_excluding_ended(world->rollouts);
-    struct span user = user_name_for_fair_share_limit(world);
+    const struct rollout_set *active = rollout_active_set_excluding_ended(callbacks->rollouts);
+    struct span user = user_name_for_fair_share_limit(callbacks);
     size_t own = 0;
     for (size_t i = 0; i < active->n && user.len; i++)
         own += span_equal(active->items[i]->author, user);
     /* Count every rollout whose end is not recorded yet, because each still occupies a slot in the
      * rollout index. */
-    if (rollout_get_active_rollouts(world->rollouts)->n == ROLLOUTS_MAX)
+    if (rollout_get_active_rollouts(callbacks->rollouts)->n == ROLLOUTS_MAX)
         change_outcome_set_error(out, ERR_ROLLOUTS, NULL);
     else if (user_has_reached_fair_share(own, active->n, ROLLOUTS_MAX))
         change_outcome_set_error(
@@ -824,11 +825,11 @@ void rollout_build_txn_to_mark_rollout_done(const struct rollout *r,
 
 const char *rollout_build_state_transition_txn(const struct rollout *r,
                                                const struct rollout_state *next,
-                                               const struct config_callbacks *world,
+                                               const struct config_callbacks *callbacks,
                                                const struct kv *kv, struct arena *arena,
                                                struct kv_txn *out)
 {
-    struct change_set *c = items_of(r, world, arena);
+    struct change_set *c = items_of(r, callbacks, arena);
     bool done = next->phase == ROLLOUT_DONE, opens = next->n_waves > r->state.n_waves;
     bool forward =
         done || opens || memcmp(next->bounds, r->state.bounds, sizeof(next->bounds)) != 0;
@@ -908,9 +909,9 @@ static bool refers_to_plan(const struct rollout_plan *p, const struct kv_version
                            struct arena *arena, size_t *work)
 {
     enum { WORK_BYTES_MAX = 64 << 20 };
-    struct config_callbacks anybody = { .links = reader->filter->links };
+    struct config_callbacks unrestricted = { .links = reader->filter->links };
     struct read_set seen = { .arena = arena };
-    struct resolve_context r = { .world = &anybody, .kv = kv, .arena = arena, .seen = &seen };
+    struct resolve_context r = { .world = &unrestricted, .kv = kv, .arena = arena, .seen = &seen };
     struct span value;
     bool does = resolve(&r, kv_key(v), reader->levels[0], kv_value(v), v->type, &value) ==
                 ERR_REFERENCE_LIMIT;

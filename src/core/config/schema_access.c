@@ -29,15 +29,15 @@ bool schema_validation_would_leak_value(struct impact *m, const struct impact_va
                                         struct arena *scratch)
 {
     struct search s = { m, false };
-    struct config_callbacks anybody = { .provides = m->world->provides,
-                                        .links = m->world->links,
-                                        .context = m->world->context };
+    struct config_callbacks unrestricted = { .provides = m->world->provides,
+                                             .links = m->world->links,
+                                             .context = m->world->context };
     if (!v->source[IMPACT_BEFORE].len && !resolve_has_references(v->stored[IMPACT_AFTER].value))
         /* The environment did not have this config before. A newly inherited value is accepted even
          * if it violates the schema, so validation reveals nothing about it. */
         return false;
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
-        struct resolve_context r = { .world = &anybody,
+        struct resolve_context r = { .world = &unrestricted,
                                      .kv = m->kv,
                                      .arena = scratch,
                                      .txn = side == IMPACT_AFTER ? m->txn : NULL,

@@ -42,11 +42,11 @@ static enum err read_config(struct search *s, const struct impact_value *v, enum
                             uint64_t in, struct typed_value *out)
 {
     struct impact *m = s->write;
-    struct config_callbacks anybody = { .provides = m->world->provides,
-                                        .links = m->world->links,
-                                        .context = m->world->context };
+    struct config_callbacks unrestricted = { .provides = m->world->provides,
+                                             .links = m->world->links,
+                                             .context = m->world->context };
     struct rollout_view view = { .set = s->rollouts, .kv = m->kv, .in = in };
-    struct resolve_context r = { .world = &anybody,
+    struct resolve_context r = { .world = &unrestricted,
                                  .kv = m->kv,
                                  .arena = &s->scratch,
                                  .txn = side == IMPACT_AFTER ? m->txn : NULL,

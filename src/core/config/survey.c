@@ -16,7 +16,7 @@ struct lineage {
 };
 
 struct surveyor {
-    const struct config_callbacks *world;
+    const struct config_callbacks *callbacks;
     const struct kv *kv;
     const struct schema *schema;
     struct span name;
@@ -31,7 +31,7 @@ struct surveyor {
 
 static bool may_read(struct surveyor *s, const struct kv_range *range)
 {
-    bool may = config_authorize_read(s->world, range->key, range->range_end) == ERR_OK;
+    bool may = config_authorize_read(s->callbacks, range->key, range->range_end) == ERR_OK;
     s->out->complete = s->out->complete && may;
     return may;
 }
@@ -39,10 +39,10 @@ static bool may_read(struct surveyor *s, const struct kv_range *range)
 /* Returns true if the value violates the schema, and then stores the details of the error in *f. */
 static bool find_violation(struct surveyor *s, struct typed_value value, struct config_error *f)
 {
-    struct jdoc_fault fault = { .why = "it is too large" };
+    struct jdoc_fault error = { .why = "it is too large" };
     struct jdoc *tree;
-    if (config_value_parse(value.value, value.type, &s->scratch, &tree, &fault) != ERR_OK) {
-        f->message = span_text(fault.why);
+    if (config_value_parse(value.value, value.type, &s->scratch, &tree, &error) != ERR_OK) {
+        f->message = span_text(error.why);
         return true;
     }
     struct schema_report *report = ARENA_NEW(&s->scratch, struct schema_report);
@@ -74,7 +74,7 @@ static void survey_value(struct surveyor *s, const struct kv_version *v, struct 
                          struct span key)
 {
     struct resolve_context r = {
-        .world = s->world, .kv = s->kv, .arena = &s->scratch, .view = s->view
+        .world = s->callbacks, .kv = s->kv, .arena = &s->scratch, .view = s->view
     };
     struct config_error f = { .environment = environment, .key = key };
     struct typed_value value = { kv_value(v), v->type };
@@ -171,7 +171,7 @@ static void load_declared(struct surveyor *s)
     s->n_declared = found.n;
     for (size_t i = 0; i < found.n; i++)
         s->declared[i].levels = environment_ancestry_with_index(
-            links_of(s->world), s->kv, NULL, span_from(kv_key(found.items[i]), all.key.len), 0,
+            links_of(s->callbacks), s->kv, NULL, span_from(kv_key(found.items[i]), all.key.len), 0,
             s->arena, s->declared[i].chain);
 }
 
@@ -181,7 +181,7 @@ void schema_validate_existing_configs(const struct config_callbacks *callbacks, 
 {
     struct schema *schema = schemas_compile_uncached(callbacks->schemas, text);
     struct surveyor s = {
-        .world = callbacks, .kv = kv, .schema = schema, .name = name, .arena = arena, .out = out
+        .callbacks = callbacks, .kv = kv, .schema = schema, .name = name, .arena = arena, .out = out
     };
     struct span environment, from = SPAN_NONE;
     *out = (struct schema_validation_result){ .complete = true };

@@ -24,7 +24,7 @@ struct rule_scope {
 };
 
 struct variant_checker {
-    const struct config_callbacks *world;
+    const struct config_callbacks *callbacks;
     const struct kv *kv;
     struct rule_scope before, after;
     uint64_t searches;
@@ -68,8 +68,8 @@ static void scope_load(struct variant_checker *c, struct rule_scope *s, struct s
         return;
     arena_reset(&s->arena);
     s->environment = arena_copy(&s->arena, environment);
-    s->n_levels = environment_ancestry_with_index(links_of(c->world), c->kv, s->txn, s->environment,
-                                                  0, &s->arena, chain);
+    s->n_levels = environment_ancestry_with_index(links_of(c->callbacks), c->kv, s->txn,
+                                                  s->environment, 0, &s->arena, chain);
     for (size_t i = 0; i < s->n_levels; i++) {
         struct fval *rules = &s->levels[i].rules;
         *rules = (struct fval){ .type = FVAL_NULL };
@@ -109,7 +109,7 @@ static bool search_shared(struct search *s, struct span name, bool truthy, int d
         c->work += m->raw.len / 16;
         if (!search_rule(s, &m->value, truthy, depth))
             return false;
-        s->hidden |= !config_caller_may_read(c->world, s->scope->levels[i].key);
+        s->hidden |= !config_caller_may_read(c->callbacks, s->scope->levels[i].key);
         return true;
     }
     return false;
@@ -198,7 +198,7 @@ static bool find_definition(const struct variant_checker *c, const struct kv_txn
                             struct span *out)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t n = environment_ancestry_with_index(links_of(c->world), c->kv, txn, environment, 0,
+    size_t n = environment_ancestry_with_index(links_of(c->callbacks), c->kv, txn, environment, 0,
                                                arena, chain);
     for (size_t i = 0; i < n; i++)
         if (lookup(c->kv, txn, flag_build_store_key(KEYS_FLAG, chain[i], name, arena), out))
@@ -241,7 +241,7 @@ static bool inherits(const struct variant_checker *c, struct span heir, struct s
                      struct arena *arena)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t n = environment_ancestry_with_index(links_of(c->world), c->kv, c->after.txn, heir, 0,
+    size_t n = environment_ancestry_with_index(links_of(c->callbacks), c->kv, c->after.txn, heir, 0,
                                                arena, chain);
     for (size_t i = 0; i < n; i++)
         if (span_equal(chain[i], ancestor))
@@ -267,7 +267,7 @@ static bool breaks_flag(struct variant_checker *c, struct span written, const st
     if (!find_definition(c, c->after.txn, environment, name, scratch, &definition) ||
         !becomes_broken(c, environment, name, definition, scratch, &missing))
         return false;
-    if (!config_caller_may_read(c->world, kv_key(v))) {
+    if (!config_caller_may_read(c->callbacks, kv_key(v))) {
         environment = written;
         name = SPAN("(not readable)");
     }
@@ -305,7 +305,7 @@ feature_flag_variant_validator_open(const struct config_callbacks *callbacks, co
                                     const struct kv_txn *txn, struct arena *arena)
 {
     struct variant_checker *c = ARENA_NEW(arena, struct variant_checker);
-    *c = (struct variant_checker){ .world = callbacks, .kv = kv, .after.txn = txn };
+    *c = (struct variant_checker){ .callbacks = callbacks, .kv = kv, .after.txn = txn };
     arena_open(&c->before.arena, arena->alloc);
     arena_open(&c->after.arena, arena->alloc);
     return c;

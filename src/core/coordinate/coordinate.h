@@ -135,13 +135,13 @@ struct consul_kv_plan {
     struct kv_compare *compares;
     struct kv_op *ops; /* n_ops is 0 if nothing needs to change */
     size_t n_compares, n_ops;
-    struct coordinate_result *told; /* the entries that were read and written, in order */
-    size_t n_told;
+    struct coordinate_result *results; /* the entries that were read and written, in order */
+    size_t n_results;
     size_t result_bytes; /* estimated size of the results, as charged to the memory budget */
-    const struct coordinate_error *faults;
+    const struct coordinate_error *errors;
     /* The number of failed operations. If it is not 0, the transaction has failed. `ops` then holds
      * only the writes that release locks whose session is gone. */
-    size_t n_faults;
+    size_t n_errors;
 };
 
 /* Returns an upper estimate of one entry's size in a response. */

@@ -80,7 +80,7 @@ static const char *run(const struct consul_kv_op *ops, size_t n)
     if (!kv_compares_hold(w.kv, &txn))
         return "its compares do not hold";
     write_ops(w.plan.ops, w.plan.n_ops);
-    return w.plan.n_faults ? w.plan.faults[0].what : "";
+    return w.plan.n_errors ? w.plan.errors[0].what : "";
 }
 
 static const char *run_one(enum consul_kv_verb verb, const char *value, const char *session,
@@ -112,7 +112,7 @@ TEST(coordinate_keys_have_flags_and_indexes)
     EXPECT_ERROR(run(&semaphore, 1), "");
     EXPECT(entry("k").flags == semaphore.flags && span_is(entry("k").value, "v"));
     EXPECT_ERROR(run(&semaphore, 1), ""); /* repeating the write changes nothing */
-    EXPECT(w.plan.n_ops == 0 && w.plan.told[0].entry.modified == entry("k").modified);
+    EXPECT(w.plan.n_ops == 0 && w.plan.results[0].entry.modified == entry("k").modified);
     EXPECT_ERROR(run_one(COORDINATE_SET, "v", "", 0), "");
     EXPECT(entry("k").flags == 0 && kv_count(w.kv, SPAN("a"), SPAN("z")) == 1);
     EXPECT_ERROR(run_one(COORDINATE_CAS, "x", "", 0), "failed to set key \"k\", index is stale");
@@ -130,7 +130,7 @@ TEST(coordinate_locks_are_of_one_session)
 {
     setup();
     EXPECT_ERROR(run_one(COORDINATE_LOCK, "me", A, 0), "invalid session \"" A "\"");
-    EXPECT(w.plan.faults[0].unknown_session);
+    EXPECT(w.plan.errors[0].unknown_session);
     begin_session(A, false, 5000);
     begin_session(B, false, 0);
     EXPECT_ERROR(run_one(COORDINATE_LOCK, "me", A, 0), "");
@@ -329,7 +329,7 @@ TEST(coordinate_transactions_see_their_own_writes)
         { .verb = COORDINATE_GET_OR_EMPTY, .key = SPAN("d/c") },
     };
     EXPECT_ERROR(run(ops, 7), "");
-    EXPECT(w.plan.n_told == 6 && span_is(w.plan.told[4].entry.key, "d/a"));
+    EXPECT(w.plan.n_results == 6 && span_is(w.plan.results[4].entry.key, "d/a"));
     EXPECT(span_is(entry("d/a").value, "2") && entry("d/b").modified == -1);
     const struct consul_kv_op fails[] = {
         { .verb = COORDINATE_DELETE_TREE, .key = SPAN("d/") },
@@ -337,7 +337,7 @@ TEST(coordinate_transactions_see_their_own_writes)
         { .verb = COORDINATE_CHECK_INDEX, .key = SPAN("e"), .index = 5 },
     };
     EXPECT_ERROR(run(fails, 3), "key \"d/a\" doesn't exist");
-    EXPECT(w.plan.n_faults == 2 && w.plan.faults[1].op == 2 && w.plan.n_ops == 0);
+    EXPECT(w.plan.n_errors == 2 && w.plan.errors[1].op == 2 && w.plan.n_ops == 0);
     EXPECT_ERROR(run(fails, 1), "");
     EXPECT(entry("d/a").modified == -1);
     EXPECT(teardown());
@@ -381,11 +381,11 @@ TEST(coordinate_get_tree_omits_a_key_deleted_before_the_commit)
     EXPECT_ERROR(run(&other, 1), "");
     EXPECT(consul_kv_plan_txn(w.kv, w.now_ms, take, 2, NULL, &w.arena, &plan) == ERR_OK);
     EXPECT_ERROR(run_one(COORDINATE_DELETE, "", "", 0), "");
-    EXPECT(plan.n_told == 2 && holds(&plan));
+    EXPECT(plan.n_results == 2 && holds(&plan));
     write_ops(plan.ops, plan.n_ops);
     consul_kv_drop_deleted_keys_from_result(&plan, w.kv,
                                             &(struct kv_txn_result){ true, &deleted, 1 }, &w.arena);
-    EXPECT(plan.n_told == 1 && span_is(plan.told[0].entry.key, "other"));
+    EXPECT(plan.n_results == 1 && span_is(plan.results[0].entry.key, "other"));
     EXPECT(teardown());
 }
 

@@ -61,9 +61,9 @@ struct plan {
     struct span trees[COORDINATE_OPS_MAX];
     struct span listed[COORDINATE_OPS_MAX]; /* prefixes of the finished get-tree operations */
     size_t n_listed, repeated_bytes;
-    struct coordinate_error *faults;
+    struct coordinate_error *errors;
     size_t ops_max; /* capacity of the array out->ops */
-    size_t room;    /* capacity of the result array out->told */
+    size_t capacity; /* capacity of the result array out->results */
     size_t op;      /* index of the current operation */
 };
 
@@ -73,7 +73,7 @@ __attribute__((format(printf, 2, 3))) static bool fail(struct plan *p, const cha
     va_start(args, format);
     const char *what = (const char *)arena_vformat(p->arena, format, args).data;
     va_end(args);
-    p->faults[p->out->n_faults++] = (struct coordinate_error){ .op = p->op, .what = what };
+    p->errors[p->out->n_errors++] = (struct coordinate_error){ .op = p->op, .what = what };
     return false;
 }
 
@@ -112,15 +112,15 @@ static enum err add_result(struct plan *p, const struct coordinate_result *t)
     if (e != ERR_OK)
         return e;
     struct consul_kv_plan *out = p->out;
-    if (out->n_told == p->room) {
-        size_t room = p->room ? 2 * p->room : 8;
-        struct coordinate_result *more = ARENA_ARRAY(p->arena, struct coordinate_result, room);
-        if (out->n_told)
-            memcpy(more, out->told, out->n_told * sizeof(*more));
-        out->told = more;
-        p->room = room;
+    if (out->n_results == p->capacity) {
+        size_t capacity = p->capacity ? 2 * p->capacity : 8;
+        struct coordinate_result *more = ARENA_ARRAY(p->arena, struct coordinate_result, capacity);
+        if (out->n_results)
+            memcpy(more, out->results, out->n_results * sizeof(*more));
+        out->results = more;
+        p->capacity = capacity;
     }
-    out->told[out->n_told++] = *t;
+    out->results[out->n_results++] = *t;
     return ERR_OK;
 }
 
@@ -206,7 +206,7 @@ static bool find_session(struct plan *p, struct span id, struct consul_session *
     if (consul_session_get(p->kv, id, p->arena, out))
         return true;
     fail(p, "invalid session \"%.*s\"", SPAN_ARG(id));
-    p->faults[p->out->n_faults - 1].unknown_session = true;
+    p->errors[p->out->n_errors - 1].unknown_session = true;
     return false;
 }
 
@@ -342,7 +342,7 @@ enum result_kind { RESULT_NONE, RESULT_ENTRY, RESULT_VALUE };
 static const struct {
     const char *name;
     bool (*run)(struct plan *p, struct slot *s, const struct consul_kv_op *op);
-    enum result_kind told;
+    enum result_kind result;
 } verbs[COORDINATE_VERBS] = {
     [COORDINATE_SET] = { "set", set, RESULT_ENTRY },
     [COORDINATE_CAS] = { "cas", set_if, RESULT_ENTRY },
@@ -491,11 +491,11 @@ static enum err run(struct plan *p, const struct consul_kv_op *op)
     }
     struct slot *s = slot_of(p, op->key);
     s->read |= op->verb != COORDINATE_SET && op->verb != COORDINATE_DELETE;
-    if (!verbs[op->verb].run(p, s, op) || verbs[op->verb].told == RESULT_NONE)
+    if (!verbs[op->verb].run(p, s, op) || verbs[op->verb].result == RESULT_NONE)
         return ERR_OK;
     return add_result(
         p, &(struct coordinate_result){ .entry = s->entry,
-                                        .with_value = verbs[op->verb].told == RESULT_VALUE,
+                                        .with_value = verbs[op->verb].result == RESULT_VALUE,
                                         .absent = !s->there });
 }
 
@@ -637,8 +637,8 @@ static bool write_all(struct plan *p)
 
 void consul_kv_copy_results(struct consul_kv_plan *plan, struct arena *arena)
 {
-    for (size_t i = 0; i < plan->n_told; i++) {
-        struct coordinate_result *t = &plan->told[i];
+    for (size_t i = 0; i < plan->n_results; i++) {
+        struct coordinate_result *t = &plan->results[i];
         t->entry.key = arena_copy(arena, t->entry.key);
         t->entry.session = arena_copy(arena, t->entry.session);
         t->entry.value = t->with_value ? arena_copy(arena, t->entry.value) : SPAN_NONE;
@@ -653,7 +653,7 @@ static void plan_open(struct plan *p, const struct kv *kv, int64_t now_ms, size_
     *out = (struct consul_kv_plan){ .n_ops = 0 };
     out->compares = ARENA_ARRAY(arena, struct kv_compare, COMPARES_PER_OP * n_ops + 1);
     out->ops = ARENA_ARRAY(arena, struct kv_op, p->ops_max + 1);
-    out->faults = p->faults = ARENA_ARRAY(arena, struct coordinate_error, COORDINATE_OPS_MAX);
+    out->errors = p->errors = ARENA_ARRAY(arena, struct coordinate_error, COORDINATE_OPS_MAX);
 }
 
 /* Call after an operation of a Consul KV transaction has failed. Drops all planned writes, except
@@ -665,7 +665,7 @@ static void keep_only_releases(struct plan *p)
     size_t n = p->n_slots;
     for (size_t i = 0; i < n; i++)
         keys[i] = p->slots[i]->entry.key;
-    p->n_slots = p->n_trees = p->out->n_compares = p->out->n_told = 0;
+    p->n_slots = p->n_trees = p->out->n_compares = p->out->n_results = 0;
     for (size_t i = 0; i < n; i++) {
         struct slot *s = slot_of(p, keys[i]);
         s->read = true;
@@ -686,7 +686,7 @@ enum err consul_kv_plan_txn(const struct kv *kv, int64_t now_ms, const struct co
         if (e != ERR_OK)
             return e;
     }
-    if (out->n_faults)
+    if (out->n_errors)
         keep_only_releases(&p);
     if (!write_all(&p))
         return ERR_TOO_MANY_OPS;
@@ -735,12 +735,12 @@ void consul_kv_drop_deleted_keys_from_result(struct consul_kv_plan *plan, const 
 {
     int64_t before = kv_revision(kv) - changes_something(result);
     size_t kept = 0;
-    for (size_t i = 0; i < plan->n_told; i++) {
-        const struct coordinate_result *t = &plan->told[i];
+    for (size_t i = 0; i < plan->n_results; i++) {
+        const struct coordinate_result *t = &plan->results[i];
         if (!t->unguarded || kv_get(kv, consul_kv_build_store_key(t->entry.key, arena), before))
-            plan->told[kept++] = *t;
+            plan->results[kept++] = *t;
     }
-    plan->n_told = kept;
+    plan->n_results = kept;
 }
 
 enum err consul_kv_plan_lock_release(const struct kv *kv, int64_t now_ms, struct span key,

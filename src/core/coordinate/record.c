@@ -64,8 +64,8 @@ static int64_t time_of(const struct jdoc *object, const char *name)
 static const struct jdoc *read_object(const struct kv_version *v, struct arena *arena)
 {
     struct jdoc *doc;
-    struct jdoc_fault fault;
-    bool good = v && jdoc_read(kv_value(v), arena, &doc, &fault) == ERR_OK;
+    struct jdoc_fault error;
+    bool good = v && jdoc_read(kv_value(v), arena, &doc, &error) == ERR_OK;
     return good && doc->type == JDOC_OBJECT ? doc : NULL;
 }
 

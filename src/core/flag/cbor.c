@@ -11,12 +11,12 @@ enum { FALSE = 0xf4, TRUE = 0xf5, NULL_VALUE = 0xf6, HALF = 0xf9, SINGLE = 0xfa,
 /* An output buffer that counts all bytes but stores only those that fit. */
 struct sink {
     uint8_t *to;
-    size_t n, room;
+    size_t n, capacity;
 };
 
 static void put(struct sink *s, const void *data, size_t n)
 {
-    if (n && s->n + n <= s->room)
+    if (n && s->n + n <= s->capacity)
         memcpy(s->to + s->n, data, n);
     s->n += n;
 }

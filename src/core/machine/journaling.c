@@ -13,11 +13,12 @@ struct journaling_prior_state journaling_capture_alarms_and_cluster_version(cons
 static struct span format_permission(const struct auth_permission *p, bool with_right,
                                      struct arena *arena)
 {
-    static const char *const rights[AUTH_RIGHTS] = { "read ", "write ", "read and write " };
+    static const char *const permission_names[AUTH_RIGHTS] = { "read ", "write ",
+                                                               "read and write " };
     struct buf b;
     buf_open(&b, arena->alloc);
     if (with_right && p->right >= 0 && p->right < AUTH_RIGHTS)
-        buf_text(&b, rights[p->right]);
+        buf_text(&b, permission_names[p->right]);
     buf_span(&b, p->key);
     bool prefix = p->range_end.len && span_equal(p->range_end, kv_prefix_end(p->key, arena));
     if (prefix || span_equal(p->range_end, SPAN("\0")))

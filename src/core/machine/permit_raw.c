@@ -30,7 +30,8 @@ static struct span move_below(struct span root, struct span key, struct keys_buf
     if (!key.len)
         return SPAN_NONE;
     struct span rest = span_from(key, keys_prefix(KEYS_LOG).len);
-    size_t room = KEYS_BUFFER_BYTES - root.len, len = rest.len < room ? rest.len : room;
+    size_t available = KEYS_BUFFER_BYTES - root.len,
+           len = rest.len < available ? rest.len : available;
     memcpy(out->bytes, root.data, root.len);
     memcpy(out->bytes + root.len, rest.data, len);
     return span_of(out->bytes, root.len + len);

@@ -57,7 +57,7 @@ struct mesh_config_parser {
     struct arena *arena;
     /* Optional; called for every validation error. `nowhere` is true if the only problem is that a
      * route points to a service or subset without registered instances. */
-    void (*fault)(void *context, struct span pointer, struct span message, bool nowhere);
+    void (*on_error)(void *context, struct span pointer, struct span message, bool nowhere);
     /* Optional; returns true if the service has a registered instance, with the tag if one is
      * given. */
     bool (*registered)(void *context, struct mesh_name name, struct span tag);

@@ -12,19 +12,19 @@ void mesh_report_error(struct mesh_config_parser *r, const struct jdoc *location
     if (!r->first.len)
         r->first = arena_format_span(r->arena, "%.*s%s%.*s", SPAN_ARG(b), b.len ? ": " : "",
                                      SPAN_ARG(message));
-    if (r->fault)
-        r->fault(r->context, buf_all(&b), message, nowhere);
+    if (r->on_error)
+        r->on_error(r->context, buf_all(&b), message, nowhere);
     buf_close(&b);
 }
 
 const struct jdoc *mesh_parse_json(struct mesh_config_parser *r, struct span text)
 {
     struct jdoc *v = NULL;
-    struct jdoc_fault fault = { .why = "it is too large" };
+    struct jdoc_fault error = { .why = "it is too large" };
     if (text.len > MESH_CONFIG_MAX)
         MESH_ERROR(r, NULL, "a mesh config has at most %d bytes", MESH_CONFIG_MAX);
-    else if (jdoc_read(text, r->arena, &v, &fault) != ERR_OK)
-        MESH_ERROR(r, NULL, "must be JSON: %s at byte %zu", fault.why, fault.place);
+    else if (jdoc_read(text, r->arena, &v, &error) != ERR_OK)
+        MESH_ERROR(r, NULL, "must be JSON: %s at byte %zu", error.why, error.place);
     else if (memmem(text.data, text.len, "${", 2))
         MESH_ERROR(r, NULL, "a mesh config cannot contain references (${...})");
     else

@@ -57,11 +57,11 @@ static struct prepared_pairs read_pairs(const struct jdoc *object, const char *n
 bool prepared_query_decode(const struct kv_version *record, struct arena *arena,
                            struct prepared_query *out)
 {
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *doc;
     int64_t ttl_ms;
     if (record->value_size > 2 * PREPARED_BYTES_MAX ||
-        jdoc_read(kv_value(record), arena, &doc, &fault) != ERR_OK)
+        jdoc_read(kv_value(record), arena, &doc, &error) != ERR_OK)
         return false;
     const struct jdoc *service = jdoc_get(doc, "Service"), *template = jdoc_get(doc, "Template");
     const struct jdoc *failover = jdoc_get(service, "Failover");

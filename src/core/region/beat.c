@@ -70,7 +70,7 @@ void sync_add_peers_from_table(struct region_sync *sync)
         struct sync_peer *p = mem_zero(sync->alloc, sizeof(*p));
         region_name_set(&p->name, name);
         arena_open_small(&p->arena, sync->alloc);
-        p->heard_ms = sync->now_ms;
+        p->last_seen_ms = sync->now_ms;
         for (size_t group = 0; group <= REGION_GROUPS_MAX; group++)
             buf_open(&p->groups[group].waiting, sync->alloc);
         VEC_PUSH(&sync->peers, sync->alloc, p);
@@ -96,7 +96,7 @@ void sync_peers_close(struct region_sync *sync)
 static bool shares_group(const struct region_sync *y, const struct sync_peer *p, uint32_t group)
 {
     const struct region_state *s = *y->state;
-    return s && p && group <= REGION_GROUPS_MAX && p->groups[group].told &&
+    return s && p && group <= REGION_GROUPS_MAX && p->groups[group].received &&
            region_self_is_in_replication_group(s, group) &&
            region_is_in_replication_group(state_table(s), name_of(&p->name), group);
 }
@@ -104,7 +104,7 @@ static bool shares_group(const struct region_sync *y, const struct sync_peer *p,
 bool sync_peer_has_same_region_table(const struct region_sync *sync, const struct sync_peer *p,
                                      uint32_t group)
 {
-    return shares_group(sync, p, group) && sync->now_ms - p->heard_ms <= SYNC_SILENT_MS &&
+    return shares_group(sync, p, group) && sync->now_ms - p->last_seen_ms <= SYNC_SILENT_MS &&
            p->groups[group].heads.epoch == state_table(*sync->state)->epoch;
 }
 
@@ -242,10 +242,10 @@ static void receive_group_heads(struct region_sync *y, struct sync_peer *p, stru
     g->source = decoder_read_bounded_u8(in, 1);
     g->comparing = decoder_read_bounded_u8(in, 1);
     struct span bytes = decoder_read_length_prefixed(in, INT32_MAX);
-    in->bad =
-        in->bad || !group || g->told || !replication_positions_decode(bytes, &p->arena, &g->heads);
-    g->told = !in->bad;
-    if (g->told && g->first_epoch != g->heads.epoch) {
+    in->bad = in->bad || !group || g->received ||
+              !replication_positions_decode(bytes, &p->arena, &g->heads);
+    g->received = !in->bad;
+    if (g->received && g->first_epoch != g->heads.epoch) {
         g->first_epoch = g->heads.epoch;
         version_vector_copy(&g->first, y->alloc, &g->heads.applied);
     }
@@ -279,7 +279,7 @@ enum err region_sync_on_heartbeat(struct region_sync *sync, struct span from, st
         return ERR_OK;
     for (uint32_t group = 0; group <= REGION_GROUPS_MAX; group++) {
         p->groups[group].covered_ms = covered_ms(sync, p, group);
-        p->groups[group].told = p->groups[group].forked = p->groups[group].forked_own = false;
+        p->groups[group].received = p->groups[group].forked = p->groups[group].forked_own = false;
     }
     p->timed = false;
     arena_reset(&p->arena);
@@ -292,7 +292,7 @@ enum err region_sync_on_heartbeat(struct region_sync *sync, struct span from, st
     p->drained = decoder_read_bounded_u8(&in, 1);
     while (in.rest.len && !in.bad)
         receive_group_heads(sync, p, &in);
-    p->heard_ms = now_ms;
+    p->last_seen_ms = now_ms;
     return in.bad ? ERR_CORRUPT : ERR_OK;
 }
 
@@ -302,9 +302,9 @@ enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span 
     struct sync_peer *p = sync_peer_find(sync, from);
     if (!p)
         return ERR_OK;
-    int64_t heard_ms = p->heard_ms;
+    int64_t last_seen_ms = p->last_seen_ms;
     enum err err = region_sync_on_heartbeat(sync, from, beat, now_ms);
-    p->heard_ms = heard_ms;
+    p->last_seen_ms = last_seen_ms;
     return err;
 }
 
@@ -374,7 +374,7 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
                                                     p->proof != s->table->proof };
     for (size_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         out.forked = out.forked || p->groups[group].forked;
-        out.differs = out.differs || (p->groups[group].differs && p->groups[group].told);
+        out.differs = out.differs || (p->groups[group].differs && p->groups[group].received);
     }
     for (size_t i = 0; i < state_table(s)->n_ended; i++) {
         const struct region_retired_writer *e = &state_table(s)->ended[i];
@@ -464,7 +464,7 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
         struct peer_group *g = &y->peers.items[i]->groups[group];
         if (!region_is_in_replication_group(t, name_of(&y->peers.items[i]->name), group))
             continue;
-        if (g->told && g->waiting.len)
+        if (g->received && g->waiting.len)
             count_pending_heads(y, g, group);
         all = all && g->counted_epoch == t->epoch;
         lower_to(v, y->alloc, &g->counted);

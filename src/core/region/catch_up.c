@@ -17,7 +17,7 @@ void region_sync_schedule_repair(struct region_sync *sync, struct span region)
         struct sync_peer *p = sync->peers.items[i];
         for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
             if (!region.len || span_equal(region, name_of(&p->name))) {
-                p->groups[group].repair = p->groups[group].told;
+                p->groups[group].repair = p->groups[group].received;
                 p->groups[group].rechecks = 0;
             }
     }
@@ -26,16 +26,16 @@ void region_sync_schedule_repair(struct region_sync *sync, struct span region)
 /* Schedules the anti-entropy repairs that other regions have asked us to run. The retry counter
  * `rechecks` is deliberately not reset. Otherwise two regions that cannot agree would ask each
  * other for repairs forever. */
-static void schedule_asked_repairs(struct region_sync *y, struct region_state *s)
+static void schedule_requested_repairs(struct region_sync *y, struct region_state *s)
 {
     const struct region_table *t = state_table(s);
     for (size_t i = 0; i < t->n_regions; i++) {
         struct sync_peer *p =
-            s->repairs_asked >> i & 1 ? sync_peer_find(y, t->regions[i].name) : NULL;
+            s->repairs_requested >> i & 1 ? sync_peer_find(y, t->regions[i].name) : NULL;
         for (uint32_t group = 1; p && group <= REGION_GROUPS_MAX; group++)
-            p->groups[group].repair = p->groups[group].told;
+            p->groups[group].repair = p->groups[group].received;
     }
-    s->repairs_asked = 0;
+    s->repairs_requested = 0;
 }
 
 void region_sync_allow_catch_up_from_lagging_peer(struct region_sync *sync, struct span region)
@@ -74,7 +74,7 @@ static bool is_outdated_source(const struct region_sync *y, const struct peer_gr
     for (size_t i = 0; i < y->peers.n; i++) {
         const struct sync_peer *p = y->peers.items[i];
         const struct version_vector *stable = &p->groups[group].heads.stable;
-        if (!p->groups[group].told || y->now_ms - p->heard_ms > SYNC_SILENT_MS)
+        if (!p->groups[group].received || y->now_ms - p->last_seen_ms > SYNC_SILENT_MS)
             continue;
         for (size_t j = 0; j < stable->n; j++) {
             struct region_record_id dot = stable->items[j];
@@ -145,7 +145,7 @@ static void handle_no_source(struct region_sync *y, uint32_t group)
             continue;
         alone = false;
         all = all && sync_peer_has_same_region_table(y, p, group) && p->groups[group].comparing;
-        if (all && y->now_ms >= p->ask_from_ms &&
+        if (all && y->now_ms >= p->next_request_ms &&
             (p->groups[group].heads.applied.n || !s->groups[group].applied.n))
             chosen = p;
     }
@@ -169,7 +169,7 @@ static void compare_if_needed(struct region_sync *y, uint32_t group)
         struct sync_peer *p = y->peers.items[i];
         if (!is_usable_source(y, p, group))
             continue;
-        int points = y->now_ms < p->ask_from_ms ? 0 : source_score(y, &p->groups[group], group);
+        int points = y->now_ms < p->next_request_ms ? 0 : source_score(y, &p->groups[group], group);
         source = true;
         if (points > most || (best && points == most && p->rtt_ms < best->rtt_ms)) {
             best = p;
@@ -193,7 +193,7 @@ static void repair_if_due(struct region_sync *y, uint32_t group)
     for (size_t i = 0; i < y->peers.n && !y->comparison; i++) {
         struct sync_peer *p = y->peers.items[i];
         if (p->groups[group].repair && is_usable_source(y, p, group) &&
-            !p->groups[group].comparing && y->now_ms >= p->ask_from_ms &&
+            !p->groups[group].comparing && y->now_ms >= p->next_request_ms &&
             y->now_ms >= p->groups[group].recheck_ms && !region_is_catching_up(*y->state, group))
             anti_entropy_start(y, p, group, true);
     }
@@ -208,7 +208,7 @@ void anti_entropy_start_if_needed(struct region_sync *sync)
             region_sync_schedule_repair(sync, SPAN_NONE);
         sync->repair_ms = sync->now_ms + sync->set.repair_ms;
     }
-    schedule_asked_repairs(sync, *sync->state);
+    schedule_requested_repairs(sync, *sync->state);
     sync->status.no_source = false;
     for (size_t i = 0; i < t->n_groups && !sync->pending &&
                        (!sync->comparison || anti_entropy_group_under_repair(sync));

@@ -35,7 +35,7 @@ struct comparison {
     uint32_t group;
     bool repair, voids;
     bool source_is_wrong; /* the region that we repair from lacks an entry that it should have */
-    bool asks_for_repair;
+    bool requests_repair;
     bool refused; /* a proposal was refused, so the comparison must start again */
     int64_t began_ms;
     uint64_t jumps, entries;
@@ -150,7 +150,7 @@ void anti_entropy_close(struct region_sync *sync)
     anti_entropy_restore_original_source_peer(sync, &c->verification);
     if (sync->exchange.peer) {
         struct buf *q = sync_begin_request_to_peer(sync, MESSAGE_CLOSE);
-        if (c->asks_for_repair)
+        if (c->requests_repair)
             buf_u8(q, 1);
         sync_send_request_to_peer(sync);
     }
@@ -317,7 +317,7 @@ static enum progress step_send_hashes(struct region_sync *y, struct comparison *
     /* Wait for records that are still in transit, so that a repair does not mistake their absence
      * for corruption. */
     if (c->repair && !region_has_applied_version_vector(*y->state, c->group, &c->theirs))
-        return y->now_ms - y->exchange.asked_ms > SYNC_SILENT_MS ? FAILED : WAITING;
+        return y->now_ms - y->exchange.requested_ms > SYNC_SILENT_MS ? FAILED : WAITING;
     if (c->sent == c->hashes.n)
         return send_request(y, MESSAGE_ENTRIES, RECEIVING);
     struct buf *q = sync_begin_request_to_peer(y, MESSAGE_HASHES);
@@ -576,8 +576,8 @@ static bool still_valid(const struct region_sync *y, const struct comparison *c)
 {
     const struct exchange *x = &y->exchange;
     bool logged = !c->repair && c->phase != OPENED && c->phase != JOINING;
-    bool optional = x->asked == MESSAGE_CHAIN && x->peer != c->verification.source;
-    return (x->waits || x->answered == x->asked || optional) &&
+    bool optional = x->request_kind == MESSAGE_CHAIN && x->peer != c->verification.source;
+    return (x->waits || x->answered == x->request_kind || optional) &&
            (!c->pin || region_snapshot_is_valid(c->pin)) &&
            (!logged || (*y->state)->groups[c->group].comparison == x->id) &&
            y->now_ms - c->began_ms < REGION_PIN_MS;
@@ -588,7 +588,7 @@ static void finish_repair(struct region_sync *y, struct comparison *c)
     struct peer_group *g = &y->exchange.peer->groups[c->group];
     y->status.repairs++;
     g->differs = c->source_is_wrong;
-    g->repair = c->asks_for_repair = g->differs && g->rechecks < SYNC_RECHECKS;
+    g->repair = c->requests_repair = g->differs && g->rechecks < SYNC_RECHECKS;
     if (g->repair)
         g->recheck_ms = y->now_ms + (SYNC_RETRY_MS << g->rechecks++);
     if (!g->differs)
@@ -597,7 +597,8 @@ static void finish_repair(struct region_sync *y, struct comparison *c)
      * entries. */
     for (size_t i = 0; c->entries && i < y->peers.n; i++)
         if (y->peers.items[i] != y->exchange.peer)
-            y->peers.items[i]->groups[c->group].repair = y->peers.items[i]->groups[c->group].told;
+            y->peers.items[i]->groups[c->group].repair =
+                y->peers.items[i]->groups[c->group].received;
 }
 
 static void finish(struct region_sync *y, struct comparison *c)
@@ -640,7 +641,7 @@ bool anti_entropy_client_continue_comparing_with_peer(struct region_sync *sync)
     if (progress == DONE)
         finish(sync, c);
     if (progress == FAILED && x->peer)
-        x->peer->ask_from_ms = sync->now_ms + SYNC_RETRY_MS;
+        x->peer->next_request_ms = sync->now_ms + SYNC_RETRY_MS;
     if (progress >= FAILED)
         anti_entropy_close(sync);
     return progress == CONTINUING || progress == DONE;

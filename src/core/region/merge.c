@@ -372,7 +372,7 @@ enum err anti_entropy_apply_repair_command(struct region_state *s, const struct 
     struct region_entry theirs;
     int requester = c->flag ? region_find_index_by_name(state_table(s), c->bytes) : -1;
     if (requester >= 0)
-        s->repairs_asked |= UINT32_C(1) << requester;
+        s->repairs_requested |= UINT32_C(1) << requester;
     if (c->flag || c->number != state_table(s)->epoch || region_is_catching_up(s, c->group))
         return ERR_REGION_PENDING;
     if (!read_entry(s, c, &theirs) || entry_is_conflict(&theirs))

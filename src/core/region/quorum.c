@@ -217,9 +217,9 @@ static bool counts(struct global_quorum_state *q, struct ballot *b, struct span 
 }
 
 /* The number of regions in the replication group (`all`), of those that were recently in contact
- * (`heard`), and of those whose vote counts (`votes`). Each number includes this region. */
+ * (`in_contact`), and of those whose vote counts (`votes`). Each number includes this region. */
 struct tally {
-    size_t all, heard, votes;
+    size_t all, in_contact, votes;
 };
 
 static struct tally tally(struct global_quorum_state *q, int64_t now_ms)
@@ -238,7 +238,7 @@ static struct tally tally(struct global_quorum_state *q, int64_t now_ms)
             continue;
         bool votes = counts(q, &q->ballots[i], t->regions[i].name);
         n.all++;
-        n.heard += now_ms - p->heard_ms <= SILENT_MS;
+        n.in_contact += now_ms - p->last_seen_ms <= SILENT_MS;
         n.votes += votes;
     }
     return n;
@@ -420,7 +420,7 @@ enum global_quorum_step region_global_quorum_advance_request(struct global_quoru
     q->phase = CATCHES_UP;
     struct tally n = tally(q, now_ms);
     if (n.votes <= n.all / 2)
-        return n.heard > n.all / 2 ? REGION_QUORUM_WAIT : fail_request(q);
+        return n.in_contact > n.all / 2 ? REGION_QUORUM_WAIT : fail_request(q);
     if (!q->has_run)
         return begin_run(q, false);
     begin_confirm_round(q, now_ms);

@@ -26,7 +26,7 @@ static int preferred_source(const struct region_relay_candidates *c)
         if (span_equal(name, c->self))
             break;
         int hub = find_usable_offer(c, name);
-        if (hub >= 0 && c->offers[hub].heard)
+        if (hub >= 0 && c->offers[hub].in_contact)
             return hub;
     }
     return find_usable_offer(c, c->writer);
@@ -40,7 +40,7 @@ static int furthest_source(const struct region_relay_candidates *c, int source)
     int best = -1;
     for (int i = 0; i < c->n; i++) {
         const struct region_offer *o = &c->offers[i];
-        if (o->has > most && i != source && o->usable && o->heard) {
+        if (o->has > most && i != source && o->usable && o->in_contact) {
             best = i;
             most = o->has;
         }

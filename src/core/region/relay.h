@@ -16,7 +16,7 @@ struct region_offer {
     struct span name;
     uint64_t has; /* number of the writer's last record that this region has reported having */
     bool usable;  /* the region is connected, and its records may be accepted */
-    bool heard;
+    bool in_contact;
 };
 
 struct region_relay_candidates {

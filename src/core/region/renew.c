@@ -28,7 +28,7 @@ bool region_sync_peer_is_ahead(const struct region_sync *sync, struct span regio
     const struct region_state *s = *sync->state;
     const struct sync_peer *p = sync_peer_find(sync, region);
     for (uint32_t group = 1; s && p && group <= REGION_GROUPS_MAX; group++)
-        if (p->groups[group].told && region_self_is_in_replication_group(s, group) &&
+        if (p->groups[group].received && region_self_is_in_replication_group(s, group) &&
             version_vector_get(&p->groups[group].heads.applied, s->table->origin) >
                 version_vector_get(&s->groups[group].applied, s->table->origin))
             return true;
@@ -45,7 +45,7 @@ bool region_detect_diverged_history(struct region_sync *sync)
         for (size_t j = 0; j < t->n_groups; j++) {
             struct sync_peer *p = sync->peers.items[i];
             uint32_t group = t->groups[j].id;
-            if (p->groups[group].told && region_self_is_in_replication_group(s, group) &&
+            if (p->groups[group].received && region_self_is_in_replication_group(s, group) &&
                 detect_own_fork(sync, &p->groups[group], group))
                 return true;
         }
@@ -188,7 +188,7 @@ static const struct report *furthest_report(const struct region_sync *y, uint32_
  * qualifies if it has the branch of our history that will be kept, judging by the last record that
  * it reported. The search starts at index `from` of regions.reports. Returns false if no region is
  * left. */
-static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t from)
+static bool query_next_region(struct region_sync *y, struct bisection *b, size_t from)
 {
     const struct regions *t = (*y->state)->table;
     struct history_position last = b->endings[b->group].last;
@@ -226,7 +226,7 @@ static void begin_group(struct region_sync *y, struct bisection *b)
     b->diverged = false;
     sync_reset_exchange_with_peer(y, NULL);
     if (other)
-        ask_next_region(y, b, 0);
+        query_next_region(y, b, 0);
 }
 
 static void end_group(struct region_sync *y, struct bisection *b)
@@ -301,7 +301,7 @@ static void bisect(struct region_sync *y, struct bisection *b)
         if (x->answered == MESSAGE_CHAIN)
             narrow_bisection(y, b);
         if (b->low == b->high) {
-            if (b->common == b->high || !ask_next_region(y, b, b->report + 1))
+            if (b->common == b->high || !query_next_region(y, b, b->report + 1))
                 end_group(y, b);
             continue;
         }

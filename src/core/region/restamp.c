@@ -21,7 +21,7 @@ static bool is_reported(const struct region_sync *y, uint32_t group, struct regi
 {
     for (size_t i = 0; i < y->peers.n; i++) {
         const struct peer_group *g = &y->peers.items[i]->groups[group];
-        if (g->told && version_vector_get(&g->heads.applied, dot.origin) >= dot.number)
+        if (g->received && version_vector_get(&g->heads.applied, dot.origin) >= dot.number)
             return true;
     }
     return false;
@@ -34,7 +34,7 @@ uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync)
     for (size_t i = 0; i < sync->peers.n; i++)
         for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
             const struct sync_peer *p = sync->peers.items[i];
-            if (p->groups[group].told && p->groups[group].heads.last_hlc > floor &&
+            if (p->groups[group].received && p->groups[group].heads.last_hlc > floor &&
                 region_is_in_replication_group(state_table(s), name_of(&p->name), group))
                 floor = p->groups[group].heads.last_hlc;
         }

@@ -24,7 +24,7 @@ struct anti_entropy_server {
     struct version_vector ours; /* our version vector at the time of the snapshot */
     bool repair;
     bool outdated; /* the snapshot can no longer be served; see send_hidden_entry */
-    int64_t opened_ms, asked_ms;
+    int64_t opened_ms, requested_ms;
     unsigned bits;
     /* For each hash bucket of entries, the XOR of the peer region's digest and ours. It is 0 if the
      * two digests are equal. */
@@ -121,7 +121,7 @@ static bool handle_open(struct anti_entropy_server *x, struct decoder *in)
         return false;
     CHECK(!x->pin);
     x->pin = region_snapshot_open(s, group);
-    x->opened_ms = x->asked_ms;
+    x->opened_ms = x->requested_ms;
     arena_open(&x->arena, s->alloc);
     map_open(&x->hashes, s->alloc);
     if (!replication_positions_decode(in->rest, &x->arena, &theirs) ||
@@ -174,7 +174,7 @@ static bool handle_lacks(struct anti_entropy_server *x)
 
 /* Proposes a log command that requests a repair, after the peer has found wrong entries in this
  * region. Only the leader can run the repair. */
-static void ask_leader_for_repair(struct anti_entropy_server *x)
+static void request_repair_from_leader(struct anti_entropy_server *x)
 {
     region_sync_propose_raft_command(x->sync,
                                      (struct region_command){ .kind = REGION_DO_REPAIR,
@@ -200,7 +200,7 @@ static bool handle_request(struct anti_entropy_server *x, struct decoder *in)
         return x->digests && handle_lacks(x);
     case MESSAGE_CLOSE:
         if (x->pin && x->repair && in->rest.len)
-            ask_leader_for_repair(x);
+            request_repair_from_leader(x);
         return false;
     default:
         return false;
@@ -225,7 +225,7 @@ void anti_entropy_server_on_request(struct anti_entropy_server *server, struct s
     server->id = id;
     server->serial = serial;
     server->kind = kind;
-    server->asked_ms = now_ms;
+    server->requested_ms = now_ms;
     buf_reset(&server->body);
     if (in.bad || !handle_request(server, &in))
         refuse(server);
@@ -372,7 +372,7 @@ bool anti_entropy_server_continue_building_reply(struct anti_entropy_server *ser
 {
     if (server->pin &&
         (!region_snapshot_is_valid(server->pin) || now_ms - server->opened_ms > REGION_PIN_MS ||
-         now_ms - server->asked_ms > IDLE_MS))
+         now_ms - server->requested_ms > IDLE_MS))
         refuse(server);
     if (server->pin)
         server->pin->visits_hidden = server->kind == MESSAGE_ENTRIES && !server->repair;

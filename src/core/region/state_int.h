@@ -151,7 +151,7 @@ struct region_state {
     struct region_stats counts;
     /* The regions that have asked for an anti-entropy repair. Bit i stands for the region at index
      * i of the region table. */
-    uint32_t repairs_asked;
+    uint32_t repairs_requested;
     /* The store's revision before any of the unfinished anti-entropy runs began; 0 if unknown.
      * Until those runs finish, the store must not be compacted beyond this revision. */
     int64_t settled_revision;

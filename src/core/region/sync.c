@@ -97,7 +97,7 @@ void sync_reset_exchange_with_peer(struct region_sync *sync, struct sync_peer *p
     x->id = prng_next(&sync->random) | 1;
     x->serial = 0;
     x->waits = false;
-    x->asked = x->answered = 0;
+    x->request_kind = x->answered = 0;
     x->in = (struct decoder){ 0 };
     buf_shrink(&x->question, 0);
     buf_shrink(&x->answer, 0);
@@ -106,9 +106,9 @@ void sync_reset_exchange_with_peer(struct region_sync *sync, struct sync_peer *p
 struct buf *sync_begin_request_to_peer(struct region_sync *sync, enum message_kind kind)
 {
     struct exchange *x = &sync->exchange;
-    x->asked = (uint8_t)kind;
+    x->request_kind = (uint8_t)kind;
     buf_reset(&x->question);
-    sync_write_message_header(&x->question, x->asked, x->id, ++x->serial);
+    sync_write_message_header(&x->question, x->request_kind, x->id, ++x->serial);
     return &x->question;
 }
 
@@ -117,8 +117,8 @@ void sync_send_request_to_peer(struct region_sync *sync)
     struct exchange *x = &sync->exchange;
     x->waits = true;
     x->answered = 0;
-    x->asked_ms = sync->now_ms;
-    sync->io.ask(sync->io.context, name_of(&x->peer->name), buf_all(&x->question));
+    x->requested_ms = sync->now_ms;
+    sync->io.send_request(sync->io.context, name_of(&x->peer->name), buf_all(&x->question));
 }
 
 void region_sync_on_anti_entropy_reply(struct region_sync *sync, struct span from,
@@ -194,7 +194,7 @@ static void expel_silent(struct region_sync *y, const struct region_state *s)
         return;
     for (size_t i = 0; i < t->n_regions; i++) {
         const struct sync_peer *p = sync_peer_find(y, t->regions[i].name);
-        if (!p || y->now_ms - p->heard_ms < y->set.expel_after_ms)
+        if (!p || y->now_ms - p->last_seen_ms < y->set.expel_after_ms)
             continue;
         names[n++] = t->regions[i].name;
         silent |= UINT32_C(1) << i;
@@ -271,9 +271,9 @@ bool region_sync_run_leader_tasks(struct region_sync *sync, int64_t now_ms, int6
     if (!sync->leads || sync->pending || !s || !regions_current_table(s->table))
         return false;
     sync_add_peers_from_table(sync);
-    int64_t patience_ms = x->asked <= MESSAGE_OPEN ? SYNC_OPEN_MS : SYNC_ANSWER_MS;
+    int64_t patience_ms = x->request_kind <= MESSAGE_OPEN ? SYNC_OPEN_MS : SYNC_ANSWER_MS;
     if (x->waits &&
-        (now_ms - x->asked_ms > patience_ms || now_ms - x->peer->heard_ms > SYNC_SILENT_MS))
+        (now_ms - x->requested_ms > patience_ms || now_ms - x->peer->last_seen_ms > SYNC_SILENT_MS))
         region_sync_on_disconnect(sync, name_of(&x->peer->name));
     if (regions_local_region_removal_reason(s->table)) {
         step_while_removed(sync, s);

@@ -23,7 +23,7 @@ struct region_io {
     bool (*propose)(void *context, const struct region_command *c);
     /* Sends an anti-entropy request to another region. The member of that region to which we are
      * connected passes the request to anti_entropy_server_on_request. */
-    void (*ask)(void *context, struct span region, struct span request);
+    void (*send_request)(void *context, struct span region, struct span request);
     /*
      * Looks up the cumulative hash of a writer's records up to `number` in the on-disk replication
      * log (outbox). Returns false if it is not stored.

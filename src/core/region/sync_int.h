@@ -43,7 +43,7 @@ enum message_kind {
 
 /* What a peer region's last heartbeat reported about one replication group. */
 struct peer_group {
-    bool told, source, comparing;
+    bool received, source, comparing;
     struct replication_positions heads;
     bool forked;     /* the peer's history of some writer's records differs from ours */
     bool forked_own; /* the peer's history of this region's own records differs from ours */
@@ -80,7 +80,7 @@ struct sync_peer {
     struct arena arena; /* holds the peer's last heartbeat */
     bool auth, drained, trusted, clock_ahead;
     uint64_t origin, proof;
-    int64_t heard_ms, rtt_ms, ask_from_ms;
+    int64_t last_seen_ms, rtt_ms, next_request_ms;
     /* True if the age of the peer's last heartbeat is known. The heartbeat then shows the peer's
      * state as of `state_ms` or later. */
     bool timed;
@@ -93,9 +93,9 @@ struct exchange {
     struct sync_peer *peer;
     uint64_t id, serial;
     bool waits;
-    uint8_t asked;    /* enum message_kind of the request */
+    uint8_t request_kind; /* enum message_kind of the request */
     uint8_t answered; /* enum message_kind of the reply; 0 if there is no reply yet */
-    int64_t asked_ms;
+    int64_t requested_ms;
     struct buf question, answer;
     struct decoder in; /* the unread rest of the reply */
 };

@@ -314,12 +314,12 @@ static enum err read_and_evaluate(const struct regions *r, struct span bytes, st
 }
 
 enum err regions_gossip_validate(const struct regions *r, struct span word, struct arena *arena,
-                                 bool *news)
+                                 bool *is_new)
 {
     struct gossip w = { 0 };
     enum step step;
     enum err err = read_and_evaluate(r, word, arena, &w, &step);
-    *news = step != STEP_NOTHING;
+    *is_new = step != STEP_NOTHING;
     return err;
 }
 

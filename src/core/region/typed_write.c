@@ -211,13 +211,13 @@ static enum err plan_parts(struct region_state *s, struct crdt *t, struct span t
                                       .id = region_next_hlc(s),
                                       .origin = s->table->origin,
                                       .region = regions_local_name(s->table) } };
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *body;
     if (t->type == REGION_TYPE_FIRST) {
         crdt_find_or_add_part_for_update(t, o.fresh)->value = text;
         return t->n > 1 ? ERR_REGION_TAKEN : ERR_OK;
     }
-    if (jdoc_read(text, t->arena, &body, &fault) != ERR_OK ||
+    if (jdoc_read(text, t->arena, &body, &error) != ERR_OK ||
         (plans[t->type] != plan_max_or_min && body->type != JDOC_OBJECT))
         return ERR_REGION_TYPE;
     o.body = body;

@@ -23,12 +23,12 @@ static bool is_stable(const struct region_sync *y, const struct fork_check *v,
                                          dot.origin);
     for (size_t i = 0; !stable && i < y->peers.n; i++) {
         const struct peer_group *g = &y->peers.items[i]->groups[v->group];
-        stable = g->told && dot.number <= version_vector_get(&g->heads.stable, dot.origin);
+        stable = g->received && dot.number <= version_vector_get(&g->heads.stable, dot.origin);
     }
     return stable;
 }
 
-static void ask_for_hash(struct region_sync *y, struct fork_check *v, struct sync_peer *p,
+static void request_hash(struct region_sync *y, struct fork_check *v, struct sync_peer *p,
                          struct region_record_id dot)
 {
     v->attempts++;
@@ -70,7 +70,7 @@ static bool verify_stream(struct region_sync *y, struct fork_check *v, const str
     if (last.number >= h->applied.number || !chain || answer == chain || is_stable(y, v, last))
         return true;
     if (!v->attempts) {
-        ask_for_hash(y, v, v->source, last);
+        request_hash(y, v, v->source, last);
         return false;
     }
     struct span name = region_name_for_writer_id(state_table(s), h->origin);
@@ -79,7 +79,7 @@ static bool verify_stream(struct region_sync *y, struct fork_check *v, const str
         region_is_in_replication_group(state_table(s), name, v->group)) {
         bool reachable = sync_peer_has_same_region_table(y, writer, v->group);
         if (reachable)
-            ask_for_hash(y, v, writer, last);
+            request_hash(y, v, writer, last);
         if (reachable || y->now_ms < v->deadline_ms)
             return false;
     }
@@ -91,7 +91,7 @@ bool anti_entropy_continue_log_divergence_check(struct region_sync *sync, struct
 {
     struct exchange *x = &sync->exchange;
     uint64_t answer = x->answered == MESSAGE_CHAIN ? decoder_read_u64(&x->in) : 0;
-    x->asked = x->answered = 0;
+    x->request_kind = x->answered = 0;
     anti_entropy_restore_original_source_peer(sync, check);
     for (; check->next < check->theirs.n; check->next++) {
         if (!verify_stream(sync, check, &check->theirs.items[check->next], answer))

@@ -17,7 +17,8 @@ static size_t put_error(const struct rollout_client *c, struct buf *out)
         buf_put_length_prefixed(out, c->error, ERROR_MAX);
         return 0;
     }
-    size_t room = ERROR_MAX - len - 2, rest = c->error.len < room ? c->error.len : room;
+    size_t available = ERROR_MAX - len - 2,
+           rest = c->error.len < available ? c->error.len : available;
     memcpy(text, c->user.data, len);
     text[len] = ':';
     text[len + 1] = ' ';

@@ -51,8 +51,8 @@ bool rollout_gate_poll_is_due(const struct rollout *r, const struct rollout_lead
                               size_t gate, int64_t now_ms, int64_t interval_ms)
 {
     return is_remote_gate(r->plan.gates[gate].kind) &&
-           (leader->asked_ms[gate] < fresh_from_ms(r, leader, now_ms) ||
-            now_ms - leader->asked_ms[gate] >= interval_ms);
+           (leader->requested_ms[gate] < fresh_from_ms(r, leader, now_ms) ||
+            now_ms - leader->requested_ms[gate] >= interval_ms);
 }
 
 void rollout_gate_record_result(const struct rollout *r, struct rollout_leader_state *leader,
@@ -66,7 +66,7 @@ void rollout_gate_record_result(const struct rollout *r, struct rollout_leader_s
     if (bad && (once || !r->state.n_waves))
         answer.verdict = ROLLOUT_HOLDS;
     leader->outside[gate] = bad;
-    leader->asked_ms[gate] = queried_ms;
+    leader->requested_ms[gate] = queried_ms;
     *kept = answer;
 }
 
@@ -136,7 +136,7 @@ static enum rollout_verdict verdict_at(const struct step_context *x, size_t i, b
     if (kind == ROLLOUT_PERSON ? !baked : x->s->skip)
         return ROLLOUT_GOOD;
     if (v != ROLLOUT_HOLDS && is_remote_gate(kind) &&
-        x->m->asked_ms[i - ROLLOUT_BUILTIN_GATES] < fresh_from_ms(x->r, x->m, x->f->now_ms))
+        x->m->requested_ms[i - ROLLOUT_BUILTIN_GATES] < fresh_from_ms(x->r, x->m, x->f->now_ms))
         return ROLLOUT_PENDING;
     return v;
 }
@@ -398,7 +398,7 @@ static void sync_with_wave(const struct rollout *r, struct rollout_leader_state 
     m->bound = rollout_current_wave_bound(&r->state);
     m->seen_ms = now_ms;
     m->baking_ms = m->pending_ms = 0;
-    memset(m->asked_ms, 0, sizeof(m->asked_ms));
+    memset(m->requested_ms, 0, sizeof(m->requested_ms));
 }
 
 static void begin_baking(struct rollout_leader_state *m, int64_t now_ms)

@@ -221,7 +221,7 @@ static void host_pattern(struct span host, struct buf *out)
 
 static bool hosts_pattern(const struct rollout_census *c, bool in, struct buf *out)
 {
-    struct span told[ROLLOUT_HOSTS_MAX];
+    struct span listed[ROLLOUT_HOSTS_MAX];
     size_t n = 0;
     buf_u8(out, '(');
     for (size_t i = 0; i < c->n && n < ROLLOUT_HOSTS_MAX; i++) {
@@ -229,11 +229,11 @@ static bool hosts_pattern(const struct rollout_census *c, bool in, struct buf *o
         bool skips = !rollout_client_takes_part_in_waves(x) || !x->host.len ||
                      in != !!(x->flags & ROLLOUT_DELIVERED);
         for (size_t k = 0; k < n && !skips; k++)
-            skips = span_equal(told[k], x->host);
+            skips = span_equal(listed[k], x->host);
         if (skips)
             continue;
         buf_text(out, n ? "|" : "");
-        host_pattern(told[n++] = x->host, out);
+        host_pattern(listed[n++] = x->host, out);
     }
     buf_text(out, n ? ")" : "no-host)");
     return n > 0;

@@ -17,8 +17,8 @@ double rollout_parse_double(struct span number)
 const struct jdoc *rollout_parse_json_object(struct span text, struct arena *arena)
 {
     struct jdoc *o;
-    struct jdoc_fault fault;
-    return jdoc_read(text, arena, &o, &fault) == ERR_OK && o->type == JDOC_OBJECT ? o : NULL;
+    struct jdoc_fault error;
+    return jdoc_read(text, arena, &o, &error) == ERR_OK && o->type == JDOC_OBJECT ? o : NULL;
 }
 
 bool rollout_parse_int_in_range(const struct jdoc *v, int64_t min, int64_t max, int64_t *out)

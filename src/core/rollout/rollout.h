@@ -672,7 +672,8 @@ struct rollout_leader_state {
      * over. */
     uint32_t rebakes;
     struct rollout_gate_result gates[ROLLOUT_BUILTIN_GATES + ROLLOUT_GATES_MAX];
-    int64_t asked_ms[ROLLOUT_GATES_MAX]; /* for each gate, when its latest result was requested */
+    int64_t
+        requested_ms[ROLLOUT_GATES_MAX]; /* for each gate, when its latest result was requested */
     bool outside[ROLLOUT_GATES_MAX];     /* the query's latest result was outside its thresholds */
 };
 

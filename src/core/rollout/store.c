@@ -16,14 +16,14 @@ struct span rollout_build_store_key(enum keys_prefix_id prefix, int64_t id, cons
 }
 
 struct span rollout_staged_value_key(int64_t id, bool is_split_flag, struct span key,
-                                     struct keys_buffer *room)
+                                     struct keys_buffer *key_buffer)
 {
     struct span rest = span_from(key, SPAN(ROLLOUT_ROOT).len);
-    int len = snprintf((char *)room->bytes, KEYS_BUFFER_BYTES, "%.*s%016lld/%s/%.*s",
+    int len = snprintf((char *)key_buffer->bytes, KEYS_BUFFER_BYTES, "%.*s%016lld/%s/%.*s",
                        SPAN_ARG(keys_prefix(KEYS_ROLLOUT)), (long long)id,
                        is_split_flag ? "mix" : "new", SPAN_ARG(rest));
     CHECK(len > 0 && len < KEYS_BUFFER_BYTES);
-    return room->key = span_of(room->bytes, (size_t)len);
+    return key_buffer->key = span_of(key_buffer->bytes, (size_t)len);
 }
 
 int64_t rollout_id_from_state_key(const struct kv_version *state)
@@ -62,9 +62,10 @@ static struct span overtaken_key(const struct kv *kv, const struct rollout *r, i
 {
     for (size_t i = 0; i < r->plan.n_changes; i++) {
         const struct rollout_change *c = &r->plan.changes[i];
-        struct keys_buffer room;
-        bool staged = c->deletes ||
-                      kv_get(kv, rollout_staged_value_key(r->id, false, c->key, &room), revision);
+        struct keys_buffer key_buffer;
+        bool staged =
+            c->deletes ||
+            kv_get(kv, rollout_staged_value_key(r->id, false, c->key, &key_buffer), revision);
         if (!staged || !is_unchanged(kv, c, started, revision))
             return c->key;
     }

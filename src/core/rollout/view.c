@@ -97,8 +97,9 @@ struct rollout_view rollout_make_client_view(const struct rollout_set *s, const 
 static const struct kv_version *staged(const struct rollout_view *v, const struct rollout *r,
                                        const struct rollout_change *c)
 {
-    struct keys_buffer room;
-    return kv_get(v->kv, rollout_staged_value_key(r->id, c->flag, c->key, &room), v->revision);
+    struct keys_buffer key_buffer;
+    return kv_get(v->kv, rollout_staged_value_key(r->id, c->flag, c->key, &key_buffer),
+                  v->revision);
 }
 
 const struct kv_version *rollout_select_key_version_for_client(const struct rollout_view *v,

@@ -315,7 +315,7 @@ int64_t rollout_cap_wave_size_to_limit_app_restarts(const struct rollout_plan *p
 /* ---- expanding the waves when a rollout starts ---- */
 
 struct wave_builder {
-    const struct rollout_plan *asked;
+    const struct rollout_plan *requested;
     const struct rollout_census *census;
     struct arena *arena;
     struct rollout_regions regions;
@@ -373,9 +373,10 @@ static const char *no_clients_message(const struct wave_builder *x, int64_t unna
     if (!unnamed)
         return arena_format(
             x->arena, "no %s subscribes to these keys%s",
-            x->asked->reporters ? "client that is logged in as one of the reporters"
-                                : "connected client",
-            x->asked->n_environments ? " in an environment whose guard requires the rollout" : "");
+            x->requested->reporters ? "client that is logged in as one of the reporters"
+                                    : "connected client",
+            x->requested->n_environments ? " in an environment whose guard requires the rollout"
+                                         : "");
     return arena_format(x->arena,
                         "none of the %lld clients that subscribe to these keys sends "
                         "X-Confman-Client, so all would change at once",
@@ -386,8 +387,9 @@ static const char *no_clients_message(const struct wave_builder *x, int64_t unna
  * default waves use the regions as zones, starting with the home region. */
 static void find_zones(struct wave_builder *x)
 {
-    x->label = x->regions.n > 1 && !x->asked->n_waves ? SPAN("region")
-                                                      : rollout_plan_zone_label_name(x->asked);
+    x->label = x->regions.n > 1 && !x->requested->n_waves
+                   ? SPAN("region")
+                   : rollout_plan_zone_label_name(x->requested);
     if (!span_is(x->label, "region")) {
         x->n_zones = rollout_count_client_groups_per_zone(&not_begun, x->census, x->zones,
                                                           ROLLOUT_WAVES_MAX);
@@ -441,7 +443,7 @@ static struct span host_or_instance(const struct rollout_client *x)
 static bool hosts_are_inseparable(const struct wave_builder *b,
                                   const struct rollout_client *clients, size_t n)
 {
-    const struct rollout_plan *p = b->asked;
+    const struct rollout_plan *p = b->requested;
     const struct rollout_wave *w = p->waves;
     if ((p->n_waves && (w->where || w->each.len || rollout_wave_targets_all_clients(w))) ||
         (b->regions.n > 1 && groups_by(p, "region")))
@@ -473,10 +475,10 @@ static const char *add_for_configs(struct wave_builder *x)
     if (!k.units && !federated)
         return no_clients_message(x, k.unnamed);
     find_zones(x);
-    if (!x->asked->n_waves)
+    if (!x->requested->n_waves)
         add_defaults(x, federated ? INT64_MAX : k.units);
-    for (size_t i = 0; i < x->asked->n_waves; i++) {
-        const struct rollout_wave *w = &x->asked->waves[i];
+    for (size_t i = 0; i < x->requested->n_waves; i++) {
+        const struct rollout_wave *w = &x->requested->waves[i];
         if (w->each.len && !x->n_zones)
             return arena_format(x->arena, "wave %zu: no connected client has the label %.*s", i + 1,
                                 SPAN_ARG(w->each));
@@ -499,9 +501,9 @@ static const char *add_for_configs(struct wave_builder *x)
  * the next flag wave (of size `next_share`) is already that small. */
 static void replace_first_wave(struct wave_builder *x, int64_t next_share)
 {
-    if (!x->asked->guarded || !x->asked->n_waves)
+    if (!x->requested->guarded || !x->requested->n_waves)
         return;
-    int64_t share = rollout_wave_target_fraction_of_users(x->asked->waves);
+    int64_t share = rollout_wave_target_fraction_of_users(x->requested->waves);
     if (share > ROLLOUT_SHARE_SCALE / 100)
         share = ROLLOUT_SHARE_SCALE / 100;
     if (share < next_share)
@@ -516,8 +518,8 @@ static const char *add_for_flags(struct wave_builder *x)
     static const int64_t percents[] = { 1, 10, 50 };
     size_t first = x->n;
     x->end = first + ROLLOUT_WAVES_MAX;
-    for (size_t i = 0; i < x->asked->n_waves; i++) {
-        const struct rollout_wave *w = &x->asked->waves[i];
+    for (size_t i = 0; i < x->requested->n_waves; i++) {
+        const struct rollout_wave *w = &x->requested->waves[i];
         if (w->each.len && !first)
             return "the users of a flag cannot be listed: use where instead of each";
         if (rollout_wave_targets_all_clients(w) || w->each.len || (first && w->where))
@@ -526,7 +528,7 @@ static const char *add_for_flags(struct wave_builder *x)
             replace_first_wave(x, rollout_wave_target_fraction_of_users(w));
         add_wave(x, *w);
     }
-    bool at_once = x->asked->n_waves && rollout_wave_targets_all_clients(x->asked->waves);
+    bool at_once = x->requested->n_waves && rollout_wave_targets_all_clients(x->requested->waves);
     if (x->n == first && !at_once) {
         replace_first_wave(x, percents[0] * 100);
         for (size_t i = 0; i < sizeof(percents) / sizeof(*percents); i++)
@@ -544,7 +546,7 @@ enum err rollout_plan_build_waves_from_request(struct rollout_plan *p,
                                                const char **why)
 {
     struct wave_builder x = {
-        .asked = p, .census = c, .arena = arena, .regions = regions, .end = ROLLOUT_WAVES_MAX
+        .requested = p, .census = c, .arena = arena, .regions = regions, .end = ROLLOUT_WAVES_MAX
     };
     *why = rollout_plan_changes_any_key_of_kind(p, false) ? add_for_configs(&x) : NULL;
     if (*why)

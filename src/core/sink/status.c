@@ -58,12 +58,12 @@ static bool read_status(const struct kv *kv, const struct kv_version *v, struct 
 {
     struct span name = span_from(kv_key(v), keys_prefix(KEYS_SINK).len), end = SPAN(FEED_STATUS);
     struct jdoc *report;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     if (name.len <= end.len || !span_equal(span_from(name, name.len - end.len), end))
         return false;
     name.len -= end.len;
     if (!feed_sink_name_is_valid(name) || v->value_size > SINK_STATUS_BYTES_MAX ||
-        jdoc_read(kv_value(v), arena, &report, &fault) != ERR_OK || report->type != JDOC_OBJECT)
+        jdoc_read(kv_value(v), arena, &report, &error) != ERR_OK || report->type != JDOC_OBJECT)
         return false;
     const struct jdoc *revision = jdoc_member(report, SPAN("revision"));
     const struct jdoc *state = jdoc_member(report, SPAN("state"));

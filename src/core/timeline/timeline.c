@@ -42,7 +42,7 @@ enum {
 
 struct timeline {
     struct alloc *alloc;
-    const struct timeline_query *ask;
+    const struct timeline_query *query;
     struct timeline_change *items; /* a heap with the oldest change on top */
     size_t n, cap;
     size_t source;   /* index into `sources`: the kind of key being scanned */
@@ -50,11 +50,11 @@ struct timeline {
     bool cut;
 };
 
-struct timeline *timeline_open(struct alloc *alloc, const struct timeline_query *ask)
+struct timeline *timeline_open(struct alloc *alloc, const struct timeline_query *query)
 {
     struct timeline *t = mem_zero(alloc, sizeof(*t));
     t->alloc = alloc;
-    t->ask = ask;
+    t->query = query;
     buf_open(&t->from, alloc);
     return t;
 }
@@ -93,12 +93,12 @@ bool timeline_change_kind_filter_is_valid(struct span kinds)
     return known;
 }
 
-static bool wants_kind(const struct timeline_query *ask, const char *kind)
+static bool wants_kind(const struct timeline_query *query, const char *kind)
 {
-    for (struct span rest = ask->kinds; rest.len;)
+    for (struct span rest = query->kinds; rest.len;)
         if (span_is(next_kind(&rest), kind))
             return true;
-    return !ask->kinds.len;
+    return !query->kinds.len;
 }
 
 /* ---- keeping the newest changes ---- */
@@ -188,16 +188,16 @@ static void add_change(struct timeline *t, struct timeline_change c)
     sift_up(t);
 }
 
-static bool in_time_range(const struct timeline_query *ask, struct timeline_position p)
+static bool in_time_range(const struct timeline_query *query, struct timeline_position p)
 {
-    return p.at_ms >= ask->since_ms && p.at_ms < ask->until_ms &&
-           (!ask->has_before || compare_places(p, ask->before) < 0);
+    return p.at_ms >= query->since_ms && p.at_ms < query->until_ms &&
+           (!query->has_before || compare_places(p, query->before) < 0);
 }
 
 /* ---- keys ---- */
 
 /* Splits the key into scope and name. Returns false if the query does not match them. */
-static bool split_and_match(const struct timeline_query *ask, const struct source *s,
+static bool split_and_match(const struct timeline_query *query, const struct source *s,
                             struct span key, struct timeline_change *out)
 {
     struct span rest = span_from(key, keys_prefix((enum keys_prefix_id)s->row).len);
@@ -209,8 +209,8 @@ static bool split_and_match(const struct timeline_query *ask, const struct sourc
         out->scope = span_of(rest.data, len);
         out->name = span_from(rest, slash ? len + 1 : len);
     }
-    return span_starts(out->name, ask->prefix) &&
-           (!ask->has_scope || (s->scoped && span_equal(out->scope, ask->scope)));
+    return span_starts(out->name, query->prefix) &&
+           (!query->has_scope || (s->scoped && span_equal(out->scope, query->scope)));
 }
 
 static void add_write(struct timeline *t, const struct kv *kv, const struct kv_write *w,
@@ -226,7 +226,8 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
                                    : TIMELINE_CHANGED;
     if (!c.version && !v->tombstone)
         c.version = kv_version_counted_across_deletes(v);
-    if (!in_time_range(t->ask, c.place) || (t->ask->has_by && !span_equal(c.by, t->ask->by)) ||
+    if (!in_time_range(t->query, c.place) ||
+        (t->query->has_by && !span_equal(c.by, t->query->by)) ||
         !sight->may(sight->context, kv_key(v)))
         return;
     c.why = sight->why ? sight->why(kv, v) : SPAN_NONE;
@@ -257,7 +258,7 @@ static void add_older_versions(struct timeline *t, const struct secret *s, int64
         c.place = (struct timeline_position){ .at_ms = s->versions[i].created_ms,
                                               .rank = rank_of(key, c.version) };
         c.action = c.version == 1 ? TIMELINE_CREATED : TIMELINE_CHANGED;
-        if (c.version < below && !t->ask->has_by && in_time_range(t->ask, c.place) &&
+        if (c.version < below && !t->query->has_by && in_time_range(t->query, c.place) &&
             sight->may(sight->context, key))
             add_change(t, c);
     }
@@ -351,7 +352,7 @@ static void add_secret(struct timeline *t, const struct kv *kv, const struct kv_
 
 /* Sets the name and scope of `c` to those of the rollout's first key that matches the query.
  * Returns false if no key matches, or if the caller may not see all of the rollout's keys. */
-static bool name_rollout(const struct timeline_query *ask, const struct rollout *r,
+static bool name_rollout(const struct timeline_query *query, const struct rollout *r,
                          const struct timeline_callbacks *sight, struct timeline_change *c)
 {
     bool found = false;
@@ -361,8 +362,8 @@ static bool name_rollout(const struct timeline_query *ask, const struct rollout 
         if (found)
             continue;
         rollout_parse_key_environment_and_name(r->plan.changes[i].key, &c->scope, &c->name);
-        found = span_starts(c->name, ask->prefix) &&
-                (!ask->has_scope || span_equal(c->scope, ask->scope));
+        found = span_starts(c->name, query->prefix) &&
+                (!query->has_scope || span_equal(c->scope, query->scope));
     }
     return found;
 }
@@ -374,7 +375,7 @@ static void add_rollout(struct timeline *t, const struct rollout *r,
                         const struct timeline_callbacks *sight, struct arena *arena)
 {
     struct timeline_change c = { .row = KEYS_ROLLOUT_STATE };
-    if (!r || !name_rollout(t->ask, r, sight, &c))
+    if (!r || !name_rollout(t->query, r, sight, &c))
         return;
     struct span id = arena_format_span(arena, "%lld", (long long)r->id);
     for (; c.sub < r->state.n_log; c.sub++) {
@@ -390,7 +391,8 @@ static void add_rollout(struct timeline *t, const struct rollout *r,
         c.more = arena_format_span(arena, "rollout %lld%s", (long long)r->id, e->wave ? wave : "");
         for (c.action = 0; c.action < ROLLOUT_ACTIONS; c.action++)
             if (span_is(e->what, rollout_actions[c.action].what) &&
-                in_time_range(t->ask, c.place) && (!t->ask->has_by || span_equal(c.by, t->ask->by)))
+                in_time_range(t->query, c.place) &&
+                (!t->query->has_by || span_equal(c.by, t->query->by)))
                 add_change(t, c);
     }
 }
@@ -405,7 +407,7 @@ static void step_rollouts(struct timeline *t, const struct kv *kv,
                          ROLLOUTS_PER_STEP, arena, &page);
     CHECK(e == ERR_OK);
     for (size_t i = 0; i < page.n; i++)
-        if (kv_updated_ms(page.items[i]) >= t->ask->since_ms)
+        if (kv_updated_ms(page.items[i]) >= t->query->since_ms)
             add_rollout(t, rollout_load(kv, rollout_id_from_state_key(page.items[i]), 0, arena),
                         sight, arena);
     buf_reset(&t->from);
@@ -421,12 +423,12 @@ static struct span range_of(const struct timeline *t, const struct source *s, st
     struct buf b;
     buf_open(&b, arena->alloc);
     buf_span(&b, root);
-    if (s->scoped && t->ask->has_scope) {
-        buf_span(&b, t->ask->scope);
+    if (s->scoped && t->query->has_scope) {
+        buf_span(&b, t->query->scope);
         buf_u8(&b, '/');
     }
-    if (!s->scoped || t->ask->has_scope)
-        buf_span(&b, t->ask->prefix);
+    if (!s->scoped || t->query->has_scope)
+        buf_span(&b, t->query->prefix);
     struct span from = arena_take(arena, &b);
     *end = kv_prefix_end(from, arena);
     return t->from.len ? arena_copy(arena, buf_all(&t->from)) : from;
@@ -436,9 +438,9 @@ bool timeline_scan_step(struct timeline *t, const struct kv *kv,
                         const struct timeline_callbacks *sight, struct arena *arena)
 {
     const struct source *s = &sources[t->source];
-    const struct timeline_query *ask = t->ask;
+    const struct timeline_query *query = t->query;
     struct kv_written page;
-    if (!wants_kind(ask, s->kind))
+    if (!wants_kind(query, s->kind))
         return ++t->source < SOURCES;
     if (s->row == KEYS_ROLLOUT_STATE) {
         step_rollouts(t, kv, sight, arena);
@@ -448,14 +450,14 @@ bool timeline_scan_step(struct timeline *t, const struct kv *kv,
     bool secrets = s->row == KEYS_SECRET;
     struct secret *record = secrets ? ARENA_NEW(arena, struct secret) : NULL;
     struct secret *before = secrets ? ARENA_NEW(arena, struct secret) : NULL;
-    kv_written(kv, from, end, secrets ? INT64_MIN : ask->since_ms,
-               secrets ? INT64_MAX : ask->until_ms, arena, &page);
+    kv_written(kv, from, end, secrets ? INT64_MIN : query->since_ms,
+               secrets ? INT64_MAX : query->until_ms, arena, &page);
     for (size_t i = 0, n; i < page.n; i += n) {
         struct timeline_change c = { 0 };
         const struct kv_version *v = page.items[i].version;
         for (n = 1; i + n < page.n && kv_same_key(page.items[i + n].version, v);)
             n++;
-        if (!split_and_match(ask, s, kv_key(v), &c))
+        if (!split_and_match(query, s, kv_key(v), &c))
             continue;
         size_t writes = drop_repeated_writes(page.items + i, n);
         if (secrets)
@@ -472,7 +474,7 @@ bool timeline_scan_step(struct timeline *t, const struct kv *kv,
 
 void timeline_add_journal_entries(struct timeline *t, const struct journal *j)
 {
-    if (t->ask->prefix.len || t->ask->has_scope)
+    if (t->query->prefix.len || t->query->has_scope)
         return;
     /* Identify a journal entry by its revision and its rank among the entries with that revision.
      * Its index in the journal cannot be used, because the index changes when old entries are
@@ -485,8 +487,9 @@ void timeline_add_journal_entries(struct timeline *t, const struct journal *j)
         struct timeline_change c = {
             .place = place, .line = l.what, .name = l.name, .more = l.more, .by = l.who
         };
-        if (in_time_range(t->ask, c.place) && (!t->ask->has_by || span_equal(l.who, t->ask->by)) &&
-            wants_kind(t->ask, journal_event_object_type_name(l.what)))
+        if (in_time_range(t->query, c.place) &&
+            (!t->query->has_by || span_equal(l.who, t->query->by)) &&
+            wants_kind(t->query, journal_event_object_type_name(l.what)))
             add_change(t, c);
     }
 }

@@ -288,24 +288,24 @@ bool watch_is_range(const struct watcher *w)
 
 /* Call when the history that the watchers in `r` were reading has been compacted. Removes up to
  * MOVE_MAX of them from `r`. A watcher that still needs a compacted revision is reported in
- * news->compacted. The others go back to the waiting list. */
+ * events->compacted. The others go back to the waiting list. */
 static void evict_from_run(struct watch_hub *hub, struct run *r, int64_t compact,
-                           struct watch_news *news)
+                           struct watch_news *events)
 {
     for (size_t i = 0; i < MOVE_MAX && r->first; i++) {
         struct watcher *w = &r->first->public;
         watch_pause_catch_up(hub, w);
         if (w->next_revision < compact)
-            news->compacted[news->n_compacted++] = w;
+            events->compacted[events->n_compacted++] = w;
     }
 }
 
-static void sync_run(struct watch_hub *hub, struct run *r, int64_t now, struct watch_news *news)
+static void sync_run(struct watch_hub *hub, struct run *r, int64_t now, struct watch_news *events)
 {
     for (size_t i = 0; i < MOVE_MAX && r->first; i++) {
         struct watcher *w = &r->first->public;
         mark_synced(hub, r->first, now);
-        news->synced[news->n_synced++] = w;
+        events->synced[events->n_synced++] = w;
     }
 }
 
@@ -313,7 +313,7 @@ static void sync_run(struct watch_hub *hub, struct run *r, int64_t now, struct w
  * compaction between two steps invalidates the matches collected so far, so the revision is then
  * read again from its start. */
 static void read_large_revision(struct watch_hub *hub, struct run *r, const struct kv *kv,
-                                struct arena *arena, struct watch_news *news)
+                                struct arena *arena, struct watch_news *events)
 {
     const struct kv_version **past = ARENA_ARRAY(arena, const struct kv_version *, LONG_STEP);
     hub->keeps = true;
@@ -330,15 +330,15 @@ static void read_large_revision(struct watch_hub *hub, struct run *r, const stru
         return;
     struct watch_matcher *m = r->match;
     r->match = NULL;
-    watch_matcher_build_event_batches(m, r->next, &news->batches, &news->n);
+    watch_matcher_build_event_batches(m, r->next, &events->batches, &events->n);
     r->next++;
 }
 
 /* Reads up to r->look past changes for the lagging watchers in `r`, and puts their events into
- * `news`. Only whole revisions are delivered. A single revision with more than r->look changes is
+ * `events`. Only whole revisions are delivered. A single revision with more than r->look changes is
  * read over several steps instead. */
 static void read_step(struct watch_hub *hub, struct run *r, const struct kv *kv,
-                      struct arena *arena, struct watch_news *news)
+                      struct arena *arena, struct watch_news *events)
 {
     struct kv_cursor cursor = { .revision = r->next };
     const struct kv_version **past = ARENA_ARRAY(arena, const struct kv_version *, r->look + 1);
@@ -351,19 +351,19 @@ static void read_step(struct watch_hub *hub, struct run *r, const struct kv *kv,
             whole--;
     }
     if (n && !whole) {
-        read_large_revision(hub, r, kv, arena, news);
+        read_large_revision(hub, r, kv, arena, events);
         return;
     }
     for (size_t i = 0; i < whole; i++)
         watch_matcher_find_watchers_of_past_change(m, kv, past[i]);
     r->next = next;
-    watch_matcher_build_event_batches(m, next - 1, &news->batches, &news->n);
-    size_t heard = news->n;
-    for (size_t i = 0; i < news->n; i++)
-        heard += news->batches[i].n;
-    if (heard > STEP_EVENTS_MAX)
+    watch_matcher_build_event_batches(m, next - 1, &events->batches, &events->n);
+    size_t n_events = events->n;
+    for (size_t i = 0; i < events->n; i++)
+        n_events += events->batches[i].n;
+    if (n_events > STEP_EVENTS_MAX)
         r->look = (r->look + 1) / 2;
-    else if (heard < STEP_EVENTS_MAX / 4 && r->look < WATCH_CATCH_UP_MAX)
+    else if (n_events < STEP_EVENTS_MAX / 4 && r->look < WATCH_CATCH_UP_MAX)
         r->look *= 2;
 }
 

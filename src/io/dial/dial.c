@@ -16,7 +16,7 @@ struct dial {
     struct loop *loop;
     struct tls *tls;
     struct buf out; /* bytes that the kernel has not accepted yet */
-    dial_callback *hear;
+    dial_callback *callback;
     void *context;
     int fd;
     bool datagram, connected, open, over;
@@ -89,11 +89,11 @@ void dial_send(struct dial *d, struct span bytes)
 
 static void notify(struct dial *d, enum dial_state state, struct span in, const char *why)
 {
-    struct dial_event news = { .state = state, .in = in, .why = why, .reached = d->connected };
+    struct dial_event event = { .state = state, .in = in, .why = why, .reached = d->connected };
     d->over = state >= DIAL_ENDED;
     if (d->over)
         loop_unwatch(d->loop, d->fd);
-    d->hear(d->context, &news);
+    d->callback(d->context, &event);
 }
 
 static void feed_tls(struct dial *d, struct span in)
@@ -174,7 +174,7 @@ static void on_event(void *context, int fd, int events)
 /* ---- opening and closing ---- */
 
 struct dial *dial_open(struct alloc *alloc, struct loop *loop, const struct dial_options *o,
-                       dial_callback *hear, void *context, bool *refused, char *why)
+                       dial_callback *callback, void *context, bool *refused, char *why)
 {
     int fd = -1;
     *refused = false;
@@ -189,7 +189,7 @@ struct dial *dial_open(struct alloc *alloc, struct loop *loop, const struct dial
     *d = (struct dial){ .alloc = alloc,
                         .loop = loop,
                         .tls = o->tls ? tls_open(o->tls, o->name) : NULL,
-                        .hear = hear,
+                        .callback = callback,
                         .context = context,
                         .fd = fd,
                         .datagram = o->datagram };

@@ -82,20 +82,20 @@ static enum err finish(struct process_filter *f, int id, int out, int err)
     int ended = (int)syscall(SYS_pidfd_open, id, 0);
     struct pollfd fds[3] = { { out, POLLIN, 0 }, { err, POLLIN, 0 }, { ended, POLLIN, 0 } };
     buf_open(&errors, f->output->alloc);
-    const char *fault = ended < 0 ? strerrordesc_np(errno) : collect(f, fds, &errors);
+    const char *error = ended < 0 ? strerrordesc_np(errno) : collect(f, fds, &errors);
     int status = process_script_kill_and_wait(id);
     while (errors.len && errors.data[errors.len - 1] <= ' ')
         errors.len--;
     for (size_t i = 0; i < errors.len; i++)
         errors.data[i] = errors.data[i] < ' ' ? ' ' : errors.data[i];
     buf_u8(&errors, 0);
-    if (fault)
-        snprintf(f->why, sizeof(f->why), "%s", fault);
+    if (error)
+        snprintf(f->why, sizeof(f->why), "%s", error);
     else
         snprintf(f->why, sizeof(f->why), "exit status %d: %.200s", status, (char *)errors.data);
     buf_close(&errors);
     close_all(&ended, 1);
-    return fault || status ? ERR_IO : ERR_OK;
+    return error || status ? ERR_IO : ERR_OK;
 }
 
 enum err process_run_and_capture_output(struct process_filter *f)

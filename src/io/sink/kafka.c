@@ -32,7 +32,7 @@ enum { TOPIC_POLL_MS = 100 };
 
 struct kafka {
     struct alloc *alloc;
-    struct sink_error *fault;
+    struct sink_error *error;
     struct kafka_options o;
     int timeout_ms;
     rd_kafka_t *producer;
@@ -60,7 +60,7 @@ static bool failed(struct kafka *k, const char *what, rd_kafka_resp_err_t code, 
                    code == RD_KAFKA_RESP_ERR_CLUSTER_AUTHORIZATION_FAILED ||
                    code == RD_KAFKA_RESP_ERR_POLICY_VIOLATION ||
                    code == RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE;
-    return sink_set_error(k->fault, refused, "%s: %s%s", what,
+    return sink_set_error(k->error, refused, "%s: %s%s", what,
                           text ? text : rd.rd_kafka_err2str(code), k->cause);
 }
 
@@ -103,7 +103,7 @@ static rd_kafka_t *new_handle(struct kafka *k, rd_kafka_type_t type, const char 
     rd_kafka_t *handle = good ? rd.rd_kafka_new(type, conf, why, sizeof(why)) : NULL;
     if (!handle) {
         rd.rd_kafka_conf_destroy(conf);
-        sink_set_error(k->fault, true, "kafka: %s", why);
+        sink_set_error(k->error, true, "kafka: %s", why);
     }
     return handle;
 }
@@ -156,7 +156,7 @@ static bool open_topic(struct kafka *k, enum kafka_topic topic)
     int n;
     k->topics[topic] = rd.rd_kafka_topic_new(k->producer, k->o.topics[topic], NULL);
     if (!k->topics[topic])
-        return sink_set_error(k->fault, true, "kafka: the properties do not allow transactions");
+        return sink_set_error(k->error, true, "kafka: the properties do not allow transactions");
     rd_kafka_resp_err_t e = count_partitions(k, topic, &n);
     k->missing[topic] = k->o.read_only && e == RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART;
     if (k->missing[topic])
@@ -213,7 +213,7 @@ struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
                                 NULL };
     struct kafka *k = mem_alloc(alloc, sizeof(*k));
     *k = (struct kafka){
-        .alloc = alloc, .fault = error, .o = *o, .timeout_ms = (int)o->timeout_s * 1000
+        .alloc = alloc, .error = error, .o = *o, .timeout_ms = (int)o->timeout_s * 1000
     };
     k->producer = new_handle(k, RD_KAFKA_PRODUCER, o->read_only ? own + 2 : own);
     if (k->producer && open_topic(k, KAFKA_DATA) && open_topic(k, KAFKA_POSITION))

@@ -19,7 +19,7 @@ static struct {
 
 struct postgres {
     struct alloc *alloc;
-    struct sink_error *fault;
+    struct sink_error *error;
     PGconn *connection;
     int timeout_ms;
 };
@@ -91,7 +91,7 @@ void postgres_close(struct postgres *p)
 
 static bool broken(struct postgres *p)
 {
-    return sink_set_error(p->fault, false, "%s", pq.PQerrorMessage(p->connection));
+    return sink_set_error(p->error, false, "%s", pq.PQerrorMessage(p->connection));
 }
 
 static bool wait_for_result(struct postgres *p)
@@ -99,7 +99,7 @@ static bool wait_for_result(struct postgres *p)
     while (pq.PQisBusy(p->connection)) {
         struct pollfd fd = { pq.PQsocket(p->connection), POLLIN, 0 };
         if (poll(&fd, 1, p->timeout_ms) == 0)
-            return sink_set_error(p->fault, false, "PostgreSQL did not answer in time");
+            return sink_set_error(p->error, false, "PostgreSQL did not answer in time");
         if (!pq.PQconsumeInput(p->connection))
             return broken(p);
     }
@@ -117,7 +117,7 @@ static bool handle_result(struct postgres *p, struct postgres_query *q, const PG
         /* These SQLSTATE classes are permanent: data, constraint, schema, syntax and privilege
          * errors, unsupported features, and errors raised by triggers. */
         const char class[] = { state[0], state[1], 0 };
-        return sink_set_error(p->fault, strstr("22 23 3F 42 0A P0", class) != NULL, "%s",
+        return sink_set_error(p->error, strstr("22 23 3F 42 0A P0", class) != NULL, "%s",
                               pq.PQresultErrorField(r, PG_DIAG_MESSAGE_PRIMARY));
     }
     int n = pq.PQnfields(r) < POSTGRES_COLUMNS_MAX ? pq.PQnfields(r) : POSTGRES_COLUMNS_MAX;

@@ -10,7 +10,7 @@ enum { READ_BYTES = 64 << 10, SENTINEL_MS = 2000, NAME_MAX_BYTES = 200, SCAN_KEY
 
 struct redis {
     struct alloc *alloc;
-    struct sink_error *fault;
+    struct sink_error *error;
     struct redis_options o;
     char master[NAME_MAX_BYTES]; /* the master's name at the sentinels; "" without sentinels */
     const char *database;
@@ -27,7 +27,7 @@ struct redis {
 
 static bool broken(struct redis *r, const char *why)
 {
-    return sink_set_error(r->fault, false, "%s:%s: %s", r->address.host, r->address.port, why);
+    return sink_set_error(r->error, false, "%s:%s: %s", r->address.host, r->address.port, why);
 }
 
 static bool flush(struct redis *r)
@@ -61,7 +61,7 @@ static bool receive(struct redis *r)
     if (!r->tls)
         buf_put(&r->in, bytes, (size_t)n);
     else if (tls_feed(r->tls, span_of(bytes, (size_t)n), &r->in, &r->wire, &ended) != ERR_OK)
-        return sink_set_error(r->fault, !tls_ready(r->tls), "TLS: %s", tls_why(r->tls));
+        return sink_set_error(r->error, !tls_ready(r->tls), "TLS: %s", tls_why(r->tls));
     return true;
 }
 
@@ -84,10 +84,10 @@ bool redis_read_reply_item(struct redis *r, struct resp_item *out)
         enum resp_result result = resp_parse_next_item(&rest, out);
         r->taken = r->in.len - rest.len;
         if (result == RESP_MALFORMED)
-            return sink_set_error(r->fault, true, "the server at that address is not Redis");
+            return sink_set_error(r->error, true, "the server at that address is not Redis");
         if (result == RESP_PARSED)
             return out->type != RESP_ERROR ||
-                   sink_set_error(r->fault, is_permanent_error(out->text), "%.*s",
+                   sink_set_error(r->error, is_permanent_error(out->text), "%.*s",
                                   SPAN_ARG(out->text));
         if (!flush(r) || !receive(r))
             return false;
@@ -132,7 +132,7 @@ static bool dial(struct redis *r, int64_t timeout_ms)
     disconnect(r);
     open_buffers(r);
     if (tcp_connect(&r->address, timeout_ms, &fd, why) != ERR_OK)
-        return sink_set_error(r->fault, false, "%s", why);
+        return sink_set_error(r->error, false, "%s", why);
     r->fd = fd;
     if (r->context)
         r->tls = tls_open(r->context, r->address.host);
@@ -157,15 +157,15 @@ static bool next_host(struct redis *r, const char **list, const char *port)
     snprintf(one, sizeof(one), "%.*s%s", (int)n, *list, has_port ? "" : port);
     *list += n + ((*list)[n] == ',');
     return (n && tcp_parse(one, &r->address, NULL) == ERR_OK) ||
-           sink_set_error(r->fault, true, "\"%s\" is not HOST:PORT", one);
+           sink_set_error(r->error, true, "\"%s\" is not HOST:PORT", one);
 }
 
-static bool read_text(struct redis *r, char *out, size_t room)
+static bool read_text(struct redis *r, char *out, size_t capacity)
 {
     struct resp_item item;
     if (!redis_read_reply_item(r, &item))
         return false;
-    snprintf(out, room, "%.*s", SPAN_ARG(item.text));
+    snprintf(out, capacity, "%.*s", SPAN_ARG(item.text));
     return true;
 }
 
@@ -176,20 +176,20 @@ static bool query_sentinel(struct redis *s, const char *master, struct tcp_addre
     struct resp_item item;
     RESP_COMMAND(&s->out, SPAN("PING"));
     if (!redis_discard_reply_items(s, 1) &&
-        (strncmp(s->fault->why, "NOAUTH", 6) != 0 || !log_in(s)))
+        (strncmp(s->error->why, "NOAUTH", 6) != 0 || !log_in(s)))
         return false;
     RESP_COMMAND(&s->out, SPAN("SENTINEL"), SPAN("get-master-addr-by-name"), span_text(master));
     if (!redis_read_reply_item(s, &item))
         return false;
     if (item.n != 2)
-        return sink_set_error(s->fault, true, "the sentinel knows no master \"%s\"", master);
+        return sink_set_error(s->error, true, "the sentinel knows no master \"%s\"", master);
     return read_text(s, out->host, sizeof(out->host)) && read_text(s, out->port, sizeof(out->port));
 }
 
 static bool find_master(struct redis *r, struct tcp_address *out)
 {
     struct redis s = {
-        .alloc = r->alloc, .fault = r->fault, .o = r->o, .context = r->context, .fd = -1
+        .alloc = r->alloc, .error = r->error, .o = r->o, .context = r->context, .fd = -1
     };
     bool found = false;
     open_buffers(&s);
@@ -235,21 +235,21 @@ static bool read_url(struct redis *r)
     r->database = o->path + n + (o->path[n] == '/');
     if (!o->hosts[0] || o->query[0] || (sentinels && !n) ||
         r->database[strspn(r->database, "0123456789")])
-        return sink_set_error(r->fault, true,
+        return sink_set_error(r->error, true,
                               "the URL must be redis://HOST:PORT[/DATABASE] or "
                               "redis+sentinel://HOST:PORT,.../MASTER[/DATABASE]");
     if (!tls)
-        return !o->ca_file || sink_set_error(r->fault, true, "a CA file needs rediss://");
+        return !o->ca_file || sink_set_error(r->error, true, "a CA file needs rediss://");
     const struct tls_options t = { .ca_file = o->ca_file, .client = true, .any_protocol = true };
     return tls_context_open(&t, &r->context, why) == ERR_OK ||
-           sink_set_error(r->fault, true, "%s", why);
+           sink_set_error(r->error, true, "%s", why);
 }
 
 struct redis *redis_open(const struct redis_options *o, struct alloc *alloc,
                          struct sink_error *error)
 {
     struct redis *r = mem_alloc(alloc, sizeof(*r));
-    *r = (struct redis){ .alloc = alloc, .fault = error, .o = *o, .fd = -1 };
+    *r = (struct redis){ .alloc = alloc, .error = error, .o = *o, .fd = -1 };
     open_buffers(r);
     if (read_url(r)) {
         if (r->master[0] && find_master(r, &r->address) && connect_and_log_in(r))
@@ -281,9 +281,9 @@ bool redis_follow_redirect(struct redis *r, struct span key)
     RESP_COMMAND(&r->out, SPAN("GET"), key);
     if (redis_discard_reply_items(r, 1))
         return true;
-    if (strncmp(r->fault->why, "MOVED ", 6) != 0)
+    if (strncmp(r->error->why, "MOVED ", 6) != 0)
         return false;
-    const char *host = strrchr(r->fault->why, ' ') + 1, *port = strrchr(host, ':');
+    const char *host = strrchr(r->error->why, ' ') + 1, *port = strrchr(host, ':');
     if (!port)
         return false;
     if (port > host)

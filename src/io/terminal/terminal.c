@@ -8,7 +8,7 @@
 #include <unistd.h>
 #include "base/check.h"
 
-enum { CELLS = 16, CELL_MAX = 2048, ROOM = 8 };
+enum { CELLS = 16, CELL_MAX = 2048, SUFFIX_BYTES = 8 };
 
 static bool guarded; /* standard output is a terminal */
 
@@ -128,12 +128,12 @@ const char *terminal_escape_single_line(const char *text)
         return text;
     char *out = cells[next++ % CELLS];
     size_t n = 0;
-    for (; *text && n < CELL_MAX - ROOM; text++) {
+    for (; *text && n < CELL_MAX - SUFFIX_BYTES; text++) {
         if (*text == '\n' || *text == '\t')
             out[n++] = '\\';
         out[n++] = *text == '\n' ? 'n' : *text == '\t' ? 't' : *text;
     }
-    snprintf(out + n, ROOM, "%s", *text ? "..." : "");
+    snprintf(out + n, SUFFIX_BYTES, "%s", *text ? "..." : "");
     return out;
 }
 

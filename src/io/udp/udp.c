@@ -20,7 +20,7 @@ enum {
  * UDP_SEGMENT). */
 union segment_cmsg {
     struct cmsghdr head;
-    char room[CMSG_SPACE(sizeof(uint16_t))];
+    char buffer[CMSG_SPACE(sizeof(uint16_t))];
 };
 
 /* Control message with a datagram's destination address, so that the response is sent from that
@@ -28,7 +28,7 @@ union segment_cmsg {
  * source. */
 union pktinfo_cmsg {
     struct cmsghdr head;
-    char room[CMSG_SPACE(sizeof(struct in6_pktinfo))];
+    char buffer[CMSG_SPACE(sizeof(struct in6_pktinfo))];
 };
 
 struct udp {
@@ -41,7 +41,7 @@ struct udp {
     size_t n;   /* number of datagrams in the last batch */
     struct udp_datagram datagrams[UDP_BATCH];
     struct mmsghdr in[UDP_BATCH], out[UDP_BATCH];
-    struct iovec in_room[UDP_BATCH], gathered[UDP_BATCH];
+    struct iovec in_buffers[UDP_BATCH], gathered[UDP_BATCH];
     size_t n_gathered;
     struct sockaddr_storage from[UDP_BATCH];
     union pktinfo_cmsg places[UDP_BATCH];
@@ -101,8 +101,8 @@ static int bind_first(const struct tcp_address *a, const struct addrinfo *list, 
 static void lay_out(struct udp *u)
 {
     for (size_t i = 0; i < UDP_BATCH; i++) {
-        u->in_room[i] = (struct iovec){ u->in_bytes[i], UDP_IN_BYTES };
-        u->in[i].msg_hdr = (struct msghdr){ .msg_iov = &u->in_room[i], .msg_iovlen = 1 };
+        u->in_buffers[i] = (struct iovec){ u->in_bytes[i], UDP_IN_BYTES };
+        u->in[i].msg_hdr = (struct msghdr){ .msg_iov = &u->in_buffers[i], .msg_iovlen = 1 };
     }
 }
 

@@ -150,7 +150,7 @@ static struct span value_of(struct span header)
 struct head {
     struct span status, location, body; /* status is empty if the response is not HTTP */
     int64_t length;                     /* Content-Length, or -1 if absent */
-    bool chunked, whole;                /* `whole` is true once all headers have arrived */
+    bool chunked, head_complete;        /* `head_complete` is true once all headers have arrived */
 };
 
 static int64_t parse_length(struct span v)
@@ -180,7 +180,7 @@ static struct head read_head(struct span answer)
         bool last = !answer.len;
         line = read_line(&answer);
         if (!line.len) {
-            h.whole = !last;
+            h.head_complete = !last;
             break;
         }
         if (probe_header_has_name(line, "content-length"))
@@ -198,12 +198,12 @@ static struct head read_head(struct span answer)
 static struct head final_head(struct span answer)
 {
     struct head h = read_head(answer);
-    while (h.whole && h.status.data[0] == '1' && !span_starts(h.status, SPAN("101"))) {
+    while (h.head_complete && h.status.data[0] == '1' && !span_starts(h.status, SPAN("101"))) {
         struct head next = read_head(h.body);
         if (next.status.len)
             h = next;
         else
-            h.whole = false;
+            h.head_complete = false;
     }
     return h;
 }
@@ -211,7 +211,7 @@ static struct head final_head(struct span answer)
 bool probe_http_response_is_complete(struct span answer, bool head)
 {
     struct head h = final_head(answer);
-    if (!h.whole)
+    if (!h.head_complete)
         return false;
     if (head || span_starts(h.status, SPAN("204")) || span_starts(h.status, SPAN("304")))
         return true;
@@ -254,7 +254,7 @@ static bool redirects(struct span status)
 bool probe_http_has_final_response_headers(struct span answer)
 {
     struct head h = final_head(answer);
-    return h.whole && !redirects(h.status);
+    return h.head_complete && !redirects(h.status);
 }
 
 enum probe_verdict probe_http_evaluate(struct span answer, struct span *status,
@@ -265,7 +265,7 @@ enum probe_verdict probe_http_evaluate(struct span answer, struct span *status,
     *location = redirects(h.status) ? h.location : SPAN_NONE;
     if (!h.status.len)
         return PROBE_FAILS;
-    if (!h.whole && answer.len < PROBE_ANSWER_MAX) {
+    if (!h.head_complete && answer.len < PROBE_ANSWER_MAX) {
         *location = SPAN_NONE;
         buf_text(output, "the headers are incomplete");
         return PROBE_FAILS;

@@ -10,7 +10,7 @@ struct probe_exchange {
     struct buf in;
     struct probe_grpc *rpc; /* NULL unless this is a gRPC check */
     size_t looked;          /* for an HTTP/2 ping: bytes of `in` already parsed */
-    bool judged, passes;
+    bool decided, passes;
 };
 
 /* ---- HTTP/2's PING (RFC 9113 6.7) ---- */
@@ -29,16 +29,16 @@ static void write_ping(struct buf *out)
 /* Reads frames until the PING is acknowledged or a GOAWAY arrives. Other frames are ignored. */
 static void read_ping(struct probe_exchange *t)
 {
-    while (!t->judged && t->in.len - t->looked >= FRAME_HEAD) {
+    while (!t->decided && t->in.len - t->looked >= FRAME_HEAD) {
         const uint8_t *head = t->in.data + t->looked;
         size_t len = (size_t)head[0] << 16 | (size_t)head[1] << 8 | head[2];
         if (t->looked == 0 && head[3] != 4)
             /* Fail the check, because an HTTP/2 server's first frame must be SETTINGS (type 4). */
-            t->judged = true;
+            t->decided = true;
         if (t->in.len - t->looked < FRAME_HEAD + len)
             return;
-        t->passes = !t->judged && head[3] == FRAME_PING && head[4] & FRAME_ACK;
-        t->judged = t->judged || t->passes || head[3] == FRAME_GOAWAY;
+        t->passes = !t->decided && head[3] == FRAME_PING && head[4] & FRAME_ACK;
+        t->decided = t->decided || t->passes || head[3] == FRAME_GOAWAY;
         t->looked += FRAME_HEAD + len;
     }
 }
@@ -61,7 +61,7 @@ struct probe_exchange *probe_exchange_open(struct alloc *alloc, const struct pro
     else if (target->kind == PROBE_H2PING)
         write_ping(out);
     else
-        t->judged = t->passes = true;
+        t->decided = t->passes = true;
     return t;
 }
 
@@ -76,35 +76,35 @@ void probe_exchange_close(struct probe_exchange *exchange)
 bool probe_exchange_receive(struct probe_exchange *exchange, struct span in, bool ended,
                             struct buf *out)
 {
-    if (exchange->judged)
+    if (exchange->decided)
         return true;
     if (exchange->rpc) {
-        exchange->judged = probe_grpc_receive(exchange->rpc, in, out) || ended;
-        return exchange->judged;
+        exchange->decided = probe_grpc_receive(exchange->rpc, in, out) || ended;
+        return exchange->decided;
     }
-    size_t room = PROBE_ANSWER_MAX - exchange->in.len;
-    buf_put(&exchange->in, in.data, in.len < room ? in.len : room);
+    size_t available = PROBE_ANSWER_MAX - exchange->in.len;
+    buf_put(&exchange->in, in.data, in.len < available ? in.len : available);
     if (exchange->target->kind == PROBE_UDP)
-        exchange->judged = exchange->passes = true;
+        exchange->decided = exchange->passes = true;
     else if (exchange->target->kind == PROBE_H2PING)
         read_ping(exchange);
     else
-        exchange->judged = probe_http_response_is_complete(
+        exchange->decided = probe_http_response_is_complete(
             buf_all(&exchange->in), span_is(exchange->words->method, "HEAD"));
-    exchange->judged = exchange->judged || ended || exchange->in.len == PROBE_ANSWER_MAX;
-    return exchange->judged;
+    exchange->decided = exchange->decided || ended || exchange->in.len == PROBE_ANSWER_MAX;
+    return exchange->decided;
 }
 
 bool probe_exchange_accept_partial_response(struct probe_exchange *exchange)
 {
-    exchange->judged = exchange->target->kind == PROBE_HTTP &&
-                       probe_http_has_final_response_headers(buf_all(&exchange->in));
-    return exchange->judged;
+    exchange->decided = exchange->target->kind == PROBE_HTTP &&
+                        probe_http_has_final_response_headers(buf_all(&exchange->in));
+    return exchange->decided;
 }
 
 /* ---- the result ---- */
 
-static enum probe_verdict evaluate_http(struct probe_exchange *t, struct buf *says,
+static enum probe_verdict evaluate_http(struct probe_exchange *t, struct buf *output,
                                         struct probe_redirect *redirect)
 {
     struct span status;
@@ -113,30 +113,30 @@ static enum probe_verdict evaluate_http(struct probe_exchange *t, struct buf *sa
     enum probe_verdict v =
         probe_http_evaluate(buf_all(&t->in), &status, &redirect->location, &body);
     if (status.len && t->words->status_only) {
-        buf_span(says, status);
-        buf_text(says, " " PROBE_WITHHELD);
+        buf_span(output, status);
+        buf_text(output, " " PROBE_WITHHELD);
     } else if (status.len) {
-        buf_span(says, status);
-        buf_text(says, " Output: ");
-        buf_span(says, buf_all(&body));
+        buf_span(output, status);
+        buf_text(output, " Output: ");
+        buf_span(output, buf_all(&body));
     } else {
-        buf_text(says, "the response is not HTTP");
+        buf_text(output, "the response is not HTTP");
     }
     redirect->keeps_method = span_starts(status, SPAN("307")) || span_starts(status, SPAN("308"));
     buf_close(&body);
     return v;
 }
 
-enum probe_verdict probe_exchange_get_result(struct probe_exchange *exchange, struct buf *says,
+enum probe_verdict probe_exchange_get_result(struct probe_exchange *exchange, struct buf *output,
                                              struct probe_redirect *redirect)
 {
-    CHECK(exchange->judged);
+    CHECK(exchange->decided);
     *redirect = (struct probe_redirect){ .location = SPAN_NONE };
     if (exchange->target->kind == PROBE_HTTP)
-        return evaluate_http(exchange, says, redirect);
+        return evaluate_http(exchange, output, redirect);
     if (exchange->rpc)
-        return probe_grpc_get_result(exchange->rpc, exchange->words->status_only, says);
-    buf_text(says, exchange->passes ? "Success" : "the response is not HTTP/2");
+        return probe_grpc_get_result(exchange->rpc, exchange->words->status_only, output);
+    buf_text(output, exchange->passes ? "Success" : "the response is not HTTP/2");
     return exchange->passes ? PROBE_PASSES : PROBE_FAILS;
 }
 

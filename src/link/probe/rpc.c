@@ -118,23 +118,23 @@ bool probe_grpc_receive(struct probe_grpc *probe, struct span in, struct buf *ou
 }
 
 enum probe_verdict probe_grpc_get_result(const struct probe_grpc *probe, bool status_only,
-                                         struct buf *says)
+                                         struct buf *output)
 {
     static const char *const states[] = { "UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN" };
     if (probe->code == 0 && probe->serving == 1) {
-        buf_text(says, "success");
+        buf_text(output, "success");
         return PROBE_PASSES;
     }
     if (probe->code > 0) {
-        buf_format(says, "status %d: ", probe->code);
-        buf_span(says, status_only ? SPAN(PROBE_WITHHELD) : buf_all(&probe->text));
+        buf_format(output, "status %d: ", probe->code);
+        buf_span(output, status_only ? SPAN(PROBE_WITHHELD) : buf_all(&probe->text));
     } else if (probe->code == 0 && probe->serving >= 0) {
-        buf_format(says, "it is %s",
+        buf_format(output, "it is %s",
                    probe->serving < 4 ? states[probe->serving] : "in an unknown state");
     } else if (probe->http > 0 && probe->http != 200) {
-        buf_format(says, "the response is HTTP %d, not gRPC", probe->http);
+        buf_format(output, "the response is HTTP %d, not gRPC", probe->http);
     } else {
-        buf_text(says, "the response is not gRPC");
+        buf_text(output, "the response is not gRPC");
     }
     return PROBE_FAILS;
 }

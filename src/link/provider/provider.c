@@ -36,8 +36,8 @@ bool secret_provider_parse_response(struct span body, struct arena *arena,
                                     struct provider_response *out)
 {
     struct jdoc *answer;
-    struct jdoc_fault fault;
-    if (jdoc_read(body, arena, &answer, &fault) != ERR_OK || answer->type != JDOC_OBJECT)
+    struct jdoc_fault error;
+    if (jdoc_read(body, arena, &answer, &error) != ERR_OK || answer->type != JDOC_OBJECT)
         return false;
     const struct jdoc *auth = jdoc_get_typed(answer, "auth", JDOC_OBJECT),
                       *lease = auth ? auth : answer;

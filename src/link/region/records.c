@@ -16,23 +16,23 @@ bool region_batch_next_record(struct span *records, struct span *out)
     return records->len && span_sized(records, REGION_FRAME_RECORDS_MAX, out);
 }
 
-void region_batch_compress(struct span records, struct region_frame_batch *b, struct buf *room)
+void region_batch_compress(struct span records, struct region_frame_batch *b, struct buf *scratch)
 {
     b->size = 0;
     b->records = records;
     if (records.len < PACK_BYTES_MIN)
         return;
-    buf_reset(room);
-    size_t got =
-        ZSTD_compress(buf_room(room, records.len), records.len, records.data, records.len, LEVEL);
+    buf_reset(scratch);
+    size_t got = ZSTD_compress(buf_room(scratch, records.len), records.len, records.data,
+                               records.len, LEVEL);
     if (ZSTD_isError(got) || got >= records.len) /* compression did not make the records smaller */
         return;
-    room->len = got;
+    scratch->len = got;
     b->size = records.len;
-    b->records = buf_all(room);
+    b->records = buf_all(scratch);
 }
 
-enum err region_batch_decompress(const struct region_frame_batch *b, struct buf *room,
+enum err region_batch_decompress(const struct region_frame_batch *b, struct buf *scratch,
                                  struct span *records)
 {
     *records = b->records;
@@ -41,12 +41,12 @@ enum err region_batch_decompress(const struct region_frame_batch *b, struct buf 
     if (b->size > REGION_FRAME_RECORDS_MAX ||
         ZSTD_getFrameContentSize(b->records.data, b->records.len) != b->size)
         return ERR_CORRUPT;
-    buf_reset(room);
+    buf_reset(scratch);
     size_t size = (size_t)b->size;
-    size_t got = ZSTD_decompress(buf_room(room, size), size, b->records.data, b->records.len);
+    size_t got = ZSTD_decompress(buf_room(scratch, size), size, b->records.data, b->records.len);
     if (ZSTD_isError(got) || got != size)
         return ERR_CORRUPT;
-    room->len = size;
-    *records = buf_all(room);
+    scratch->len = size;
+    *records = buf_all(scratch);
     return ERR_OK;
 }

@@ -8,10 +8,10 @@
 void sink_infer_value_type(struct feed_change *c, struct arena *arena)
 {
     struct jdoc *doc;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     if (c->type != FEED_BYTES || !utf8_valid(c->value))
         return;
-    bool json = c->flag && jdoc_read(c->value, arena, &doc, &fault) == ERR_OK;
+    bool json = c->flag && jdoc_read(c->value, arena, &doc, &error) == ERR_OK;
     c->type = json ? FEED_JSON : FEED_STRING;
 }
 

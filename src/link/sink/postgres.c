@@ -158,8 +158,8 @@ static void put_flag(struct buf *columns, const struct feed_change *c, struct bu
                      struct arena *arena)
 {
     struct jdoc *flag;
-    struct jdoc_fault fault;
-    if (jdoc_read(c->value, arena, &flag, &fault) != ERR_OK)
+    struct jdoc_fault error;
+    if (jdoc_read(c->value, arena, &flag, &error) != ERR_OK)
         flag = NULL;
     const struct jdoc *state = jdoc_get_typed(flag, "state", JDOC_STRING);
     const struct jdoc *enabled = jdoc_get_typed(flag, "enabled", JDOC_BOOL);

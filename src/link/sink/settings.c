@@ -156,13 +156,14 @@ static const char *unknown_setting_error(const char *name, struct arena *arena)
     const char *names[SETTINGS];
     for (size_t i = 0; i < SETTINGS; i++)
         names[i] = table[i].name;
-    const char *near = nearest_word(name, names, SETTINGS);
+    const char *suggestion = nearest_word(name, names, SETTINGS);
     /* Prefer a setting that only adds a suffix to the given name, such as "ttl_s" for "ttl". */
     for (size_t i = 0, len = strlen(name); i < SETTINGS; i++)
         if (span_starts(span_text(names[i]), span_text(name)) && names[i][len] == '_')
-            near = names[i];
-    return near ? arena_format(arena, "unknown setting \"%.60s\"; did you mean %s?", name, near)
-                : arena_format(arena, "unknown setting \"%.60s\"", name);
+            suggestion = names[i];
+    return suggestion ? arena_format(arena, "unknown setting \"%.60s\"; did you mean %s?", name,
+                                     suggestion)
+                      : arena_format(arena, "unknown setting \"%.60s\"", name);
 }
 
 const char *sink_settings_set(struct sink_settings *s, struct span name, struct span value,
@@ -197,7 +198,7 @@ const char *sink_settings_set(struct sink_settings *s, struct span name, struct 
 static const char *read_field(struct sink_settings *s, const char *name, const struct jdoc *v,
                               struct arena *arena)
 {
-    const char *fault = NULL;
+    const char *error = NULL;
     if (v->type == JDOC_STRING || v->type == JDOC_NUMBER)
         return sink_settings_set(s, span_text(name), v->text, arena);
     if (v->type == JDOC_BOOL)
@@ -205,26 +206,26 @@ static const char *read_field(struct sink_settings *s, const char *name, const s
     bool list = v->type == JDOC_ARRAY && v->n && strcmp(name, "environments") == 0;
     if (!list && (v->type != JDOC_OBJECT || strcmp(name, "kafka") != 0))
         return arena_format(arena, "%.60s needs a value: a string, a number, true or false", name);
-    for (uint32_t i = 0; i < v->n && !fault; i++) {
+    for (uint32_t i = 0; i < v->n && !error; i++) {
         const char *inner =
             list ? name : arena_format(arena, "kafka.%s", arena_text(arena, v->items[i].name));
-        fault = read_field(s, inner, &v->items[i], arena);
+        error = read_field(s, inner, &v->items[i], arena);
     }
-    return fault;
+    return error;
 }
 
 const char *sink_settings_parse_json(struct sink_settings *s, struct span json, struct arena *arena)
 {
     struct jdoc *doc;
     struct jdoc_fault wrong = { .why = "the file is too large" };
-    const char *fault = NULL;
+    const char *error = NULL;
     if (jdoc_read(json, arena, &doc, &wrong) != ERR_OK)
         return arena_format(arena, "%s %.60s", wrong.why, arena_text(arena, wrong.name));
     if (doc->type != JDOC_OBJECT)
         return "the file must be a mapping, such as \"to: redis://127.0.0.1:6379\"";
-    for (uint32_t i = 0; i < doc->n && !fault; i++)
-        fault = read_field(s, arena_text(arena, doc->items[i].name), &doc->items[i], arena);
-    return fault;
+    for (uint32_t i = 0; i < doc->n && !error; i++)
+        error = read_field(s, arena_text(arena, doc->items[i].name), &doc->items[i], arena);
+    return error;
 }
 
 const char *sink_type_name(enum sink_type type)

@@ -23,14 +23,16 @@ static enum err status_to_err(int status)
     return status < 300 ? ERR_OK : status == 403 ? ERR_PERMISSION_DENIED : ERR_BAD_REQUEST;
 }
 
-const struct http_answer *call_wrap_as_mcp_result(struct call *call, const struct http_answer *said)
+const struct http_answer *call_wrap_as_mcp_result(struct call *call,
+                                                  const struct http_answer *response)
 {
     static const char *const names[] = { "tool" };
     struct span tool = span_text(call_mcp(call)->tool);
     struct http_answer *out = ARENA_NEW(&call->arena, struct http_answer);
     audit_log_sensitive_read(call, "tool", names, &tool, 1,
-                             said->problem != ERR_OK ? said->problem : status_to_err(said->status));
-    mcp_encode_tool_result(call_mcp(call), said, &call->arena, out);
+                             response->problem != ERR_OK ? response->problem
+                                                         : status_to_err(response->status));
+    mcp_encode_tool_result(call_mcp(call), response, &call->arena, out);
     call->api = CALL_API_OTHER;
     return out;
 }

@@ -135,7 +135,7 @@ struct call {
     bool refusal_counted;
     /* True if the response is served from this member's local state and reports how stale that
      * state is. */
-    bool tells_age;
+    bool reports_age;
     uint8_t consistency; /* enum consistency, from gRPC metadata */
     bool bounded;        /* the caller accepts state up to staleness_ms old */
     int64_t staleness_ms;

@@ -23,10 +23,10 @@ inline size_t call_build_consistency_headers(struct call *call, struct http_head
     }
     if (call->regional)
         return call->node->subsystems.hooks->regions->headers(call, out);
-    if (call->tells_age)
+    if (call->reports_age)
         *out =
             (struct http_header){ SPAN("x-confman-age-ms"), call_format_staleness_ms(call->node) };
-    return call->tells_age;
+    return call->reports_age;
 }
 
 void call_save_revision_and_consistency_headers(struct call *call)
@@ -91,7 +91,7 @@ enum err call_apply_read_consistency_level(struct call *call, struct request *r)
             !call_consistency_needs_read_index(call) && call_is_within_max_staleness(call);
         call->waiter.needs_leader = true;
     }
-    call->tells_age = reads && (r->serializable || call->bounded);
+    call->reports_age = reads && (r->serializable || call->bounded);
     return call->bounded && reads && !r->serializable && !replica_leader_id(call->node)
                ? ERR_NO_LEADER
                : ERR_OK;

@@ -12,7 +12,7 @@ struct export_stream {
      * be empty. */
     struct span user;
     struct rest_export *text;
-    bool whole; /* the pages are collected in `file` instead of being streamed */
+    bool buffered; /* the pages are collected in `file` instead of being streamed */
     struct buf file;
     bool encoding; /* a page is being encoded by call_run_response_encoder */
 };
@@ -80,7 +80,7 @@ static void begin_stream(struct call *call, const struct reply *reply)
     struct span user = user_name_for_fair_share_limit(call->rest->world);
     size_t own = 0, total = 0;
     for (size_t i = 0; i < s->exports.n; i++) {
-        total += !s->exports.items[i]->whole;
+        total += !s->exports.items[i]->buffered;
         own += user.len && span_equal(s->exports.items[i]->user, user);
     }
     if (user_has_reached_fair_share(own, total, EXPORT_STREAMS_MAX))
@@ -95,7 +95,7 @@ bool export_stream_try_begin(struct call *call, const struct reply *reply)
         return false;
     if (!rest_export_needs_streaming(call->rest, reply, &call->arena)) {
         struct export_stream *x = open_export(call, reply);
-        x->whole = true;
+        x->buffered = true;
         for (bool more = true; more && rest_export_is_small(x->text);)
             more = collect_next_page(x);
         return true;
@@ -167,7 +167,7 @@ static void run_step(struct export_stream *x)
     x->encoding = encoder != NULL;
     if (encoder)
         call_run_response_encoder(x->call, encoder, on_encoded, x);
-    else if (x->whole)
+    else if (x->buffered)
         collect_next_page(x);
     else
         send_next_page(x);
@@ -184,7 +184,7 @@ bool export_streams_send_step(struct node *n)
     while (idle < s->exports.n && (!any || loop_left(n->loop))) {
         struct export_stream *x = s->exports.items[s->export_at++ % s->exports.n];
         if (x->call->ended || x->encoding ||
-            (!x->whole && call_queued_bytes(x->call) >= EXPORT_QUEUE_BYTES)) {
+            (!x->buffered && call_queued_bytes(x->call) >= EXPORT_QUEUE_BYTES)) {
             idle++;
             continue;
         }

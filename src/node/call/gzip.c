@@ -19,12 +19,12 @@ void gzip_compress(struct span in, struct buf *out)
 {
     z_stream z = { .zalloc = zlib_alloc, .zfree = zlib_free, .opaque = out->alloc };
     CHECK(deflateInit2(&z, Z_BEST_SPEED, Z_DEFLATED, 15 + 16, 8, Z_DEFAULT_STRATEGY) == Z_OK);
-    size_t room = deflateBound(&z, in.len);
+    size_t capacity = deflateBound(&z, in.len);
     z.next_in = (Bytef *)(uintptr_t)in.data;
     z.avail_in = (uInt)in.len;
-    z.next_out = buf_room(out, room);
-    z.avail_out = (uInt)room;
+    z.next_out = buf_room(out, capacity);
+    z.avail_out = (uInt)capacity;
     CHECK(deflate(&z, Z_FINISH) == Z_STREAM_END);
-    out->len += room - z.avail_out;
+    out->len += capacity - z.avail_out;
     deflateEnd(&z);
 }

@@ -22,7 +22,7 @@ struct long_range {
     size_t n_parts, at;
     bool txn, succeeded;
     bool found; /* the scan and sort are complete */
-    bool told;  /* the response has started */
+    bool response_started;
     int64_t revision, since_ms;
 };
 
@@ -61,7 +61,7 @@ static const struct work_ops long_range_work = { .gone = on_call_ended };
 bool chunked_range_response_started(const struct call *call)
 {
     const struct long_range *x = (const struct long_range *)call->work;
-    return call->work->ops == &long_range_work && x->told;
+    return call->work->ops == &long_range_work && x->response_started;
 }
 
 /* ---- choosing the requests to read in steps ---- */
@@ -257,8 +257,8 @@ static void begin_message(struct long_range *x)
         p->tail = move_to_arena(x, &b);
         size += p->head.len + p->size + p->tail.len;
     }
-    CHECK(!x->told);
-    x->told = true;
+    CHECK(!x->response_started);
+    x->response_started = true;
     n->metrics.methods[call->method->number].sent++;
     if (!call_gateway(call)) {
         if (!call->begun)
@@ -307,7 +307,7 @@ static void put_pairs(struct long_range *x, struct range_part *p, const struct k
 /* Sends the next piece of the response. The last piece ends the call. */
 static void send_next_piece(struct long_range *x)
 {
-    CHECK(x->told && x->at < x->n_parts);
+    CHECK(x->response_started && x->at < x->n_parts);
     struct range_part *p = &x->parts[x->at];
     const struct kv_range_result *r = kv_range_cursor_result(p->work);
     if (!p->made)

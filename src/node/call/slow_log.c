@@ -23,7 +23,8 @@ static int64_t clock_us(const struct call *call)
 
 static void append_subject(struct slow_trace *t, struct span text)
 {
-    size_t room = sizeof(t->subject) - t->len, len = text.len < room ? text.len : room;
+    size_t available = sizeof(t->subject) - t->len,
+           len = text.len < available ? text.len : available;
     if (len)
         memcpy(t->subject + t->len, text.data, len);
     t->len = (uint8_t)(t->len + len);

@@ -28,20 +28,20 @@ static bool has_provider(void *context, struct span name)
 
 struct config_callbacks config_make_callbacks_to_validate_as_author(struct change_author *author)
 {
-    struct config_callbacks world = { .permits = authorize_request_as_change_author,
-                                      .permits_user = authorize_request_as_user,
-                                      .provides = has_provider,
-                                      .context = author };
-    config_fill_validation_context(author->node, &world);
-    return world;
+    struct config_callbacks callbacks = { .permits = authorize_request_as_change_author,
+                                          .permits_user = authorize_request_as_user,
+                                          .provides = has_provider,
+                                          .context = author };
+    config_fill_validation_context(author->node, &callbacks);
+    return callbacks;
 }
 
 const struct config_callbacks *
 config_make_validation_context_for_user(struct node *n, struct span user, struct arena *arena)
 {
     struct change_author *a = ARENA_NEW(arena, struct change_author);
-    struct config_callbacks *world = ARENA_NEW(arena, struct config_callbacks);
+    struct config_callbacks *callbacks = ARENA_NEW(arena, struct config_callbacks);
     *a = (struct change_author){ .node = n, .author = user };
-    *world = config_make_callbacks_to_validate_as_author(a);
-    return world;
+    *callbacks = config_make_callbacks_to_validate_as_author(a);
+    return callbacks;
 }

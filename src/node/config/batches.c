@@ -122,7 +122,7 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
                              struct request *r)
 {
     struct change_author requester = { n, kv_author(n->machine.kv, b->head) };
-    struct config_callbacks world = config_make_callbacks_to_validate_as_author(&requester);
+    struct config_callbacks callbacks = config_make_callbacks_to_validate_as_author(&requester);
     struct config_write_options consent = {
         .batch_step = true, .confirmed = true, .forced = true, .now = !b->without_now
     };
@@ -138,12 +138,12 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     enum err e = authorize_request_as_change_author(&requester, &unconditional);
     if (e != ERR_OK)
         return err_native_text(e);
-    out.err = batch_validate_step(&world, b, n->machine.kv, &r->txn, &n->turn, &out.faults);
+    out.err = batch_validate_step(&callbacks, b, n->machine.kv, &r->txn, &n->turn, &out.faults);
     if (out.err != ERR_OK)
         return rejection_text(n, &out);
     /* Check the guards for each step, not only for the final result, because the batch may stop
      * after this step. */
-    config_validate_request(&world, &consent, NULL, false, n->machine.kv, r, &n->turn, &guards,
+    config_validate_request(&callbacks, &consent, NULL, false, n->machine.kv, r, &n->turn, &guards,
                             &out);
     if (out.kind != OUTCOME_WRITES)
         return rejection_text(n, &out);
@@ -232,10 +232,10 @@ static const struct waiter_ops flight_ops = { .replied = on_step_reply };
 static bool verify_and_end(struct node *n, struct running *r, const struct batch *b)
 {
     struct change_author author = { n, kv_author(n->machine.kv, b->head) };
-    struct config_callbacks world = config_make_callbacks_to_validate_as_author(&author);
+    struct config_callbacks callbacks = config_make_callbacks_to_validate_as_author(&author);
     const char *why;
-    if (batch_verification_check_next_configs(&r->verification, &world, b, n->machine.kv, &n->turn,
-                                              &why))
+    if (batch_verification_check_next_configs(&r->verification, &callbacks, b, n->machine.kv,
+                                              &n->turn, &why))
         return true;
     put_state(n, b, why ? BATCH_STOPPED : BATCH_DONE, why);
     return false;

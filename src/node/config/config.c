@@ -158,15 +158,15 @@ uint64_t config_hash_state_for_list_cache(const struct node *n, struct span user
     return siphash(n->state.config->list_tags.key, span_of(state, sizeof(state)), user);
 }
 
-void config_fill_validation_context(const struct node *n, struct config_callbacks *world)
+void config_fill_validation_context(const struct node *n, struct config_callbacks *callbacks)
 {
-    world->list_tags = &n->state.config->list_tags;
-    world->schemas = n->state.config->schemas;
-    world->links = n->state.config->links;
-    world->rollouts =
+    callbacks->list_tags = &n->state.config->list_tags;
+    callbacks->schemas = n->state.config->schemas;
+    callbacks->links = n->state.config->links;
+    callbacks->rollouts =
         n->machine.level >= MACHINE_LEVEL_ROLLOUTS ? config_get_rollout_index(n) : NULL;
-    world->reporters = n->machine.level >= MACHINE_LEVEL_REPORTERS;
-    world->guards_11 = n->machine.level >= MACHINE_LEVEL_GUARDS;
-    world->approval_digests = n->machine.level >= MACHINE_LEVEL_APPROVALS;
-    world->mesh_before_9 = n->machine.level < MACHINE_LEVEL_MESH_TLS;
+    callbacks->reporters = n->machine.level >= MACHINE_LEVEL_REPORTERS;
+    callbacks->guards_11 = n->machine.level >= MACHINE_LEVEL_GUARDS;
+    callbacks->approval_digests = n->machine.level >= MACHINE_LEVEL_APPROVALS;
+    callbacks->mesh_before_9 = n->machine.level < MACHINE_LEVEL_MESH_TLS;
 }

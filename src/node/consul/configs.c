@@ -74,7 +74,7 @@ static void respond_with_error(struct call *call, enum err e, const char *detail
 struct entry_encoder {
     struct encoder encoder; /* must be first */
     const struct encoder *document;
-    struct consul_call asked;
+    struct consul_call request;
     int64_t index;
     struct http_answer head; /* the response without its body */
 };
@@ -83,9 +83,9 @@ static void build_entry(const struct entry_encoder *x, struct span value, struct
                         struct http_answer *out)
 {
     struct consul_kv_entry entry = {
-        .key = x->asked.name, .value = value, .created = 1, .modified = x->index
+        .key = x->request.name, .value = value, .created = 1, .modified = x->index
     };
-    consul_build_kv_response(&x->asked, &entry, 1, arena, out);
+    consul_build_kv_response(&x->request, &entry, 1, arena, out);
 }
 
 static struct encoded encode_entry(const struct encoder *e, size_t budget, struct arena *arena)
@@ -121,10 +121,10 @@ static void respond_with_document(const struct config_query *c, const struct con
     x->document = document_create_encoder(&d, &call->arena);
     x->encoder =
         (struct encoder){ .encode = encode_entry, .input_bytes = x->document->input_bytes };
-    x->asked = (struct consul_call){ .name = arena_copy(&call->arena, q->call.name),
-                                     .raw = q->call.raw,
-                                     .recurse = q->call.recurse,
-                                     .keys = q->call.keys };
+    x->request = (struct consul_call){ .name = arena_copy(&call->arena, q->call.name),
+                                       .raw = q->call.raw,
+                                       .recurse = q->call.recurse,
+                                       .keys = q->call.keys };
     x->index = index;
     build_entry(x, SPAN_NONE, &call->arena, &x->head);
     consul_add_meta_headers(q, (uint64_t)index, &x->head);
@@ -170,10 +170,10 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
 {
     struct config_query *c = (struct config_query *)p;
     struct call *call = p->request.call;
-    const struct consul_call *asked = &consul_of(call)->call;
+    const struct consul_call *request = &consul_of(call)->call;
     if (!consul_enforce_max_stale(consul_of(call), &p->request))
         return true;
-    bool ahead = asked->index > (uint64_t)kv_revision(call->node->machine.kv);
+    bool ahead = request->index > (uint64_t)kv_revision(call->node->machine.kv);
     if (ahead && !call_pass_or_await_read_barrier(&p->request, CALL_STRICT))
         return true;
     if (r->err != ERR_OK) {
@@ -181,7 +181,7 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
         return true;
     }
     int64_t index = config_poll_last_change_revision(p, r),
-            known = ahead ? 0 : (int64_t)asked->index;
+            known = ahead ? 0 : (int64_t)request->index;
     /* Report the configs as changed if a restore may have reverted them. A restore with
      * --bump-revision brings back old values without recording a change, so the client would keep a
      * value that no longer exists. This is possible if the client's index (`known`) lies between
@@ -251,17 +251,18 @@ static bool parse_key(struct consul_query *q, struct config_query *c)
 
 bool consul_try_serve_kv_get_from_configs(struct consul_query *q)
 {
-    const struct consul_call *asked = &q->call;
-    if (asked->op != CONSUL_KV || !span_is(q->owner->http.method, "GET") ||
-        !is_below_prefix(q->owner->node, asked->name, asked->recurse || asked->keys))
+    const struct consul_call *request = &q->call;
+    if (request->op != CONSUL_KV || !span_is(q->owner->http.method, "GET") ||
+        !is_below_prefix(q->owner->node, request->name, request->recurse || request->keys))
         return false;
     struct config_query *c = ARENA_NEW(&q->owner->arena, struct config_query);
-    c->poll.accepts_stale = asked->consistency == CONSUL_STALE;
+    c->poll.accepts_stale = request->consistency == CONSUL_STALE;
     c->poll.request.consistency = c->poll.accepts_stale ? CALL_LOCAL : CALL_STRICT;
     c->poll.without_secrets = true;
-    c->poll.wait_ms = asked->blocks ? consul_cap_blocking_wait_after_checkpoint_load(q->owner->node,
-                                                                                     asked->wait_ms)
-                                    : 0;
+    c->poll.wait_ms =
+        request->blocks
+            ? consul_cap_blocking_wait_after_checkpoint_load(q->owner->node, request->wait_ms)
+            : 0;
     c->poll.respond = respond;
     if (parse_key(q, c))
         config_poll_submit_request(q->owner, &c->poll);

@@ -486,7 +486,7 @@ static void refused(struct call_request *request, enum err e)
 {
     struct consul_query *q = request->context;
     struct http_answer a;
-    bool condition_failed = e == ERR_PRECONDITION && q->plan.n_faults && !q->plan.n_ops;
+    bool condition_failed = e == ERR_PRECONDITION && q->plan.n_errors && !q->plan.n_ops;
     if (condition_failed || (q->call.op == CONSUL_CATALOG_DEREGISTER && e == ERR_LEASE_NOT_FOUND)) {
         q->step(q, NULL);
         return;

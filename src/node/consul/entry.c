@@ -88,11 +88,11 @@ static void next_stage(struct call *call, enum err e);
 static void put(struct call *call, struct span id, const struct catalog_record *record, size_t n,
                 registry_revise *revise)
 {
-    struct catalog_write ask = make_write(call, CATALOG_PUT, id);
-    ask.record = record;
-    ask.check = consul_of(call)->entering->checks;
-    ask.n_checks = n;
-    registry_read_modify_write(call, &ask, revise, next_stage);
+    struct catalog_write request = make_write(call, CATALOG_PUT, id);
+    request.record = record;
+    request.check = consul_of(call)->entering->checks;
+    request.n_checks = n;
+    registry_read_modify_write(call, &request, revise, next_stage);
 }
 
 /* Decodes the instance's record from a copy in the call's arena. The copy is needed because a
@@ -251,8 +251,8 @@ static bool put_service(struct call *call)
         return false;
     *r = q->call.record;
     if (!r->address.len && !catalog_parse_address(q->entering->agent, &a)) {
-        struct span now = node_address(call), asked = q->call.entry->facts.address;
-        r->address = now.len && (q->call.entry->skips_node || !asked.len) ? now : asked;
+        struct span now = node_address(call), requested = q->call.entry->facts.address;
+        r->address = now.len && (q->call.entry->skips_node || !requested.len) ? now : requested;
         r->more = &follows;
         r->n_more = 1;
     }
@@ -343,10 +343,10 @@ static bool put_follower(struct call *call)
         if (!needs_new_address(call, i, address) || !is_newest(a, i))
             continue;
         read_copy(call, i, &x->record);
-        struct catalog_write ask =
+        struct catalog_write request =
             make_write(call, CATALOG_PUT, arena_copy(&call->arena, catalog_instance_id(i)));
-        ask.record = &x->record;
-        registry_read_modify_write(call, &ask, follow_node, on_followed);
+        request.record = &x->record;
+        registry_read_modify_write(call, &request, follow_node, on_followed);
         return true;
     }
     return false;
@@ -406,8 +406,8 @@ static void remove_next(struct call *call, enum err e)
         on_removed(call, e);
         return;
     }
-    struct catalog_write ask = make_write(call, CATALOG_DEREGISTER, id);
-    registry_submit_catalog_write(call, &ask, id.len ? remove_next : on_removed);
+    struct catalog_write request = make_write(call, CATALOG_DEREGISTER, id);
+    registry_submit_catalog_write(call, &request, id.len ? remove_next : on_removed);
 }
 
 /* Revokes one session of a node that is being deregistered, and runs again until none is left. This
@@ -434,11 +434,11 @@ static void deregister(struct call *call)
 {
     const struct consul_entry *entry = consul_of(call)->call.entry;
     bool check = entry->check_id.len > 0;
-    struct catalog_write ask =
+    struct catalog_write request =
         make_write(call, check ? CATALOG_CHECK_REMOVE : CATALOG_DEREGISTER, entry->service_id);
-    ask.check_id = entry->check_id;
+    request.check_id = entry->check_id;
     if (check || entry->service_id.len)
-        registry_submit_catalog_write(call, &ask, on_removed);
+        registry_submit_catalog_write(call, &request, on_removed);
     else if (may_remove_node(call))
         end_next_session(consul_of(call), NULL);
     else
@@ -553,7 +553,7 @@ void consul_handle_catalog_write(struct call *call)
     struct consul_query *q = consul_of(call);
     const struct catalog *c = registry_get_catalog_if_ready(call->node);
     struct http_answer a;
-    struct catalog_address ip, told;
+    struct catalog_address ip, given;
     if (!c) {
         consul_respond_error(call, ERR_UNHEALTHY);
         return;
@@ -574,8 +574,8 @@ void consul_handle_catalog_write(struct call *call)
         consul_build_text_response(
             500, SPAN("named nodes are not supported until all members are upgraded"), &a);
         consul_respond(call, &a);
-    } else if (known && catalog_parse_address(address, &told) &&
-               memcmp(told.bytes, ip.bytes, sizeof(ip.bytes)) != 0) {
+    } else if (known && catalog_parse_address(address, &given) &&
+               memcmp(given.bytes, ip.bytes, sizeof(ip.bytes)) != 0) {
         consul_build_formatted_text_response(
             &call->arena, 400, &a, "Invalid node address: this node is at %.*s",
             (int)q->entering->agent.len, (const char *)q->entering->agent.data);

@@ -296,10 +296,10 @@ void consul_propose(struct consul_query *q, struct request *r,
     call_commit(&q->request, r);
 }
 
-static void respond_with_bool(struct consul_query *q, bool truth)
+static void respond_with_bool(struct consul_query *q, bool value)
 {
     struct http_answer a;
-    consul_build_json_response(truth ? SPAN("true") : SPAN("false"), &a);
+    consul_build_json_response(value ? SPAN("true") : SPAN("false"), &a);
     consul_respond(q->owner, &a);
 }
 
@@ -340,16 +340,16 @@ static void respond_with_outcome(struct consul_query *q, int64_t revision)
 {
     struct http_answer a;
     const struct consul_kv_plan *p = &q->plan;
-    if (q->call.op == CONSUL_TXN && !p->n_faults && p->result_bytes > LARGE_RESPONSE_BYTES) {
+    if (q->call.op == CONSUL_TXN && !p->n_errors && p->result_bytes > LARGE_RESPONSE_BYTES) {
         respond_with_large_txn(q, revision);
         return;
     }
     if (q->call.op == CONSUL_TXN) {
         consul_build_txn_response(p, revision, &q->owner->arena, &a);
-    } else if (p->n_faults && p->faults[0].unknown_session) {
-        consul_build_text_response(500, span_text(p->faults[0].what), &a);
+    } else if (p->n_errors && p->errors[0].unknown_session) {
+        consul_build_text_response(500, span_text(p->errors[0].what), &a);
     } else {
-        respond_with_bool(q, !p->n_faults);
+        respond_with_bool(q, !p->n_errors);
         return;
     }
     consul_respond(q->owner, &a);
@@ -401,7 +401,7 @@ static void plan_ops(struct consul_query *q)
     } else if (p->n_ops) {
         struct request r = { .type = REQUEST_TXN, .txn = consul_kv_plan_to_txn(p, &call->arena) };
         consul_propose(q, &r, ops_written);
-    } else if (p->n_faults) {
+    } else if (p->n_errors) {
         q->step = ops_failed;
         call_refuse(&q->request, ERR_PRECONDITION);
     } else {

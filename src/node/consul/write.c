@@ -4,7 +4,7 @@
 
 static const struct {
     enum consul_op op;
-    enum catalog_op ask;
+    enum catalog_op catalog_op;
     int unknown;                 /* HTTP status if the instance or check does not exist */
     const char *before, *behind; /* error text before and after the ID */
 } rows[] = {
@@ -42,15 +42,15 @@ static bool may_read_target(struct consul_query *q, struct span id)
 {
     struct node *n = q->owner->node;
     const struct catalog *catalog = registry_get_catalog_if_ready(n);
-    struct catalog_write ask = { .op = rows[row_of(q->call.op)].ask,
-                                 .ns = q->call.name_space,
-                                 .agent = q->agent,
-                                 .id = id,
-                                 .check_id = id,
-                                 .check = &q->call.check };
+    struct catalog_write request = { .op = rows[row_of(q->call.op)].catalog_op,
+                                     .ns = q->call.name_space,
+                                     .agent = q->agent,
+                                     .id = id,
+                                     .check_id = id,
+                                     .check = &q->call.check };
     size_t at;
     const struct catalog_instance *i =
-        catalog ? catalog_find_instance_targeted_by_write(catalog, &ask, &at, &n->turn) : NULL;
+        catalog ? catalog_find_instance_targeted_by_write(catalog, &request, &at, &n->turn) : NULL;
     return i && i->record &&
            call_may_access_list_item(&q->request,
                                      call_acl_resource_for_key(CALL_READ, kv_key(i->record)));
@@ -118,42 +118,42 @@ void consul_handle_agent_write(struct call *call)
     struct consul_query *q = consul_of(call);
     struct consul_call *c = &q->call;
     prefer_stored_check(q);
-    struct catalog_write ask = { .op = rows[row_of(c->op)].ask,
-                                 .ns = c->name_space,
-                                 .agent = q->agent,
-                                 .id = c->name,
-                                 .check_id = c->name,
-                                 .record = &c->record,
-                                 .check = &c->check,
-                                 .replace = c->replaces_checks,
-                                 .on = c->enable,
-                                 .text = c->op == CONSUL_AGENT_MAINTENANCE ||
-                                                 c->op == CONSUL_SERVICE_MAINTENANCE
-                                             ? c->reason
-                                             : c->output };
-    const char *fault = NULL, *check = NULL;
+    struct catalog_write request = { .op = rows[row_of(c->op)].catalog_op,
+                                     .ns = c->name_space,
+                                     .agent = q->agent,
+                                     .id = c->name,
+                                     .check_id = c->name,
+                                     .record = &c->record,
+                                     .check = &c->check,
+                                     .replace = c->replaces_checks,
+                                     .on = c->enable,
+                                     .text = c->op == CONSUL_AGENT_MAINTENANCE ||
+                                                     c->op == CONSUL_SERVICE_MAINTENANCE
+                                                 ? c->reason
+                                                 : c->output };
+    const char *error = NULL, *check = NULL;
     struct http_answer a;
     if (c->op == CONSUL_SERVICE_REGISTER) {
-        ask.id = c->id;
+        request.id = c->id;
         /* A registration that replaces the existing checks also ends maintenance mode, because
          * Consul implements that mode as a check. */
-        ask.on = ask.replace;
-        fault = catalog_validate_record(&c->record, c->id);
+        request.on = request.replace;
+        error = catalog_validate_record(&c->record, c->id);
         check = registry_validate_health_checks(call->node, &c->record);
     }
     if (c->op == CONSUL_CHECK_REGISTER) {
-        ask.id = c->service_id;
+        request.id = c->service_id;
         check = registry_validate_health_check(call->node, &c->check);
     }
-    if (fault || check) {
+    if (error || check) {
         consul_build_formatted_text_response(&call->arena, 400, &a, "Invalid %s: %s",
-                                             fault ? "service" : "check", fault ? fault : check);
+                                             error ? "service" : "check", error ? error : check);
         consul_respond(call, &a);
         return;
     }
     if (c->status.len)
-        CHECK(catalog_parse_status(c->status, &ask.status));
+        CHECK(catalog_parse_status(c->status, &request.status));
     registry_record_who_registered_checks(call, c->record.checks, c->record.n_checks);
     registry_record_who_registered_checks(call, &c->check, 1);
-    registry_submit_catalog_write(call, &ask, on_written);
+    registry_submit_catalog_write(call, &request, on_written);
 }

@@ -48,11 +48,11 @@ size_t dns_server_answer_query(struct dns_server *d, const struct dns_client *cl
 {
     struct node *n = d->node;
     bool udp = client->udp != NULL;
-    struct dns_zone_outcome asked;
+    struct dns_zone_outcome outcome;
     /* Answer SERVFAIL while the member cannot serve reads, because a resolver would treat NXDOMAIN
      * as final. */
     bool has_state = cluster_can_serve_reads(n);
-    bool asks = has_state && auth_enabled(n->machine.auth);
+    bool checks_permissions = has_state && auth_enabled(n->machine.auth);
     struct dns_zone_view view = {
         .settings = d->settings,
         .datacenter = has_state ? registry_datacenter(n) : SPAN_NONE,
@@ -64,26 +64,26 @@ size_t dns_server_answer_query(struct dns_server *d, const struct dns_client *cl
         .from = client->from,
         .revision = has_state ? kv_revision(n->machine.kv) : 0,
         .arena = &d->arena,
-        .may = asks ? may_show : NULL,
+        .may = checks_permissions ? may_show : NULL,
         .is_other_region = is_other_region,
         .context = n,
-        .closed = (asks && !has_user(n)) || (has_state && exceeds_rate_limit(n)),
+        .closed = (checks_permissions && !has_user(n)) || (has_state && exceeds_rate_limit(n)),
         .recursion = d->n_recursors && networks_contain(&d->recursion_allowed, client->from)
     };
-    size_t len = dns_zone_answer_query(d->zone, &view, message, udp, out, out_size, &asked);
+    size_t len = dns_zone_answer_query(d->zone, &view, message, udp, out, out_size, &outcome);
     if (!len)
         return 0;
-    n->metrics.consul_queries += asked.query;
-    n->metrics.consul_query_failovers += asked.failed_over;
-    if (asked.forward.name_len) {
+    n->metrics.consul_queries += outcome.query;
+    n->metrics.consul_query_failovers += outcome.failed_over;
+    if (outcome.forward.name_len) {
         n->metrics.dns_forwarded++;
-        if (dns_forward_to_recursors(d, client, message, out, &asked.forward))
+        if (dns_forward_to_recursors(d, client, message, out, &outcome.forward))
             return 0;
         n->metrics.dns_forward_failures++;
         len = dns_zone_merge_recursor_reply(&d->settings, message, SPAN_NONE, udp, out, out_size,
-                                            &asked);
+                                            &outcome);
     }
-    dns_server_record_response_metrics(d, &asked);
+    dns_server_record_response_metrics(d, &outcome);
     return len;
 }
 
@@ -139,7 +139,7 @@ static bool open(struct node *n)
     if (!p->listen_dns[0])
         return true;
     struct dns_server *d = mem_alloc(&n->alloc, sizeof(*d));
-    memset(d, 0, offsetof(struct dns_server, room));
+    memset(d, 0, offsetof(struct dns_server, buffer));
     n->state.dns = d;
     d->node = n;
     arena_open(&d->arena, &n->alloc);
@@ -225,12 +225,12 @@ static void tick(struct node *n)
     if (!d)
         return;
     dns_tcp_tick(d);
-    if (!d->dropped || (d->told_ms && now_ms - d->told_ms < DNS_LOG_INTERVAL_MS))
+    if (!d->dropped || (d->reported_ms && now_ms - d->reported_ms < DNS_LOG_INTERVAL_MS))
         return;
     slog(SLOG_WARN, "dropped DNS queries from outside the networks in dns-allow",
          "count=%lld last_from=%s", (long long)d->dropped, slog_quote(d->dropped_from));
     d->dropped = 0;
-    d->told_ms = now_ms;
+    d->reported_ms = now_ms;
 }
 
 const struct subsystem dns_subsystem = {

@@ -71,9 +71,9 @@ struct dns_server {
     size_t n_streams;
     bool full; /* out of descriptors; accepting resumes at the next tick */
     /* Number of queries dropped since the last log message, and the time of that message. */
-    int64_t dropped, told_ms;
+    int64_t dropped, reported_ms;
     char dropped_from[TCP_ADDRESS_MAX];
-    uint8_t room[2 + DNS_TCP_BYTES]; /* a TCP response with its length prefix */
+    uint8_t buffer[2 + DNS_TCP_BYTES]; /* a TCP response with its length prefix */
 };
 
 /* Writes the response to `out` and returns its length, or 0 if there is none to send now. */
@@ -90,7 +90,7 @@ void dns_tcp_accept(void *context, int listener, int events);
 void dns_tcp_tick(struct dns_server *d);
 void dns_tcp_close_all(struct dns_server *d);
 /* Sends the response to a forwarded query on TCP connection `s`, and then handles the connection's
- * next queries. The `len` bytes of the response must be at offset 2 of the server's buffer `room`,
+ * next queries. The `len` bytes of the response must be at offset 2 of the server's `buffer`,
  * which leaves space for the length prefix. May close the connection. */
 void dns_tcp_send_forwarded_response(struct dns_stream *s, size_t len);
 

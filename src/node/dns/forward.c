@@ -78,15 +78,15 @@ static void end_attempt(struct dns_exchange *x)
 static void respond(struct dns_server *d, const struct dns_waiter *w, struct span reply)
 {
     struct dns_zone_outcome outcome = { .forward = w->forward };
-    uint8_t *room = d->room + 2;
-    memcpy(room, w->bytes + w->query_len, w->forward.len);
+    uint8_t *buffer = d->buffer + 2;
+    memcpy(buffer, w->bytes + w->query_len, w->forward.len);
     size_t len = dns_zone_merge_recursor_reply(&d->settings, span_of(w->bytes, w->query_len), reply,
-                                               w->udp != NULL, room,
+                                               w->udp != NULL, buffer,
                                                w->udp ? UDP_OUT_BYTES : DNS_TCP_BYTES, &outcome);
     dns_server_record_response_metrics(d, &outcome);
     d->node->metrics.dns_forward_failures += !reply.len;
     if (w->udp)
-        d->node->metrics.dns_unsent += !udp_send_to(w->udp, &w->sender, span_of(room, len));
+        d->node->metrics.dns_unsent += !udp_send_to(w->udp, &w->sender, span_of(buffer, len));
     else if (w->stream)
         dns_tcp_send_forwarded_response(w->stream, len);
 }
@@ -163,7 +163,7 @@ static bool begin_attempt(struct dns_exchange *x, bool tcp)
 
 /* Sends the question to the first usable recursor at or after index `first`. Returns false if there
  * is none. */
-static bool ask_from(struct dns_exchange *x, size_t first)
+static bool query_upstreams_from(struct dns_exchange *x, size_t first)
 {
     for (x->recursor = first; x->recursor < x->server->n_recursors; x->recursor++)
         if (begin_attempt(x, false))
@@ -171,10 +171,10 @@ static bool ask_from(struct dns_exchange *x, size_t first)
     return false;
 }
 
-static void ask_next(void *context)
+static void query_next(void *context)
 {
     struct dns_exchange *x = context;
-    if (!ask_from(x, x->recursor + 1))
+    if (!query_upstreams_from(x, x->recursor + 1))
         finish(x, SPAN_NONE);
 }
 
@@ -188,7 +188,7 @@ static void on_reply(struct dns_exchange *x, struct span reply)
     else if (kind == DNS_REPLY_UNRELATED && !x->tcp)
         buf_reset(&x->in);
     else if (kind != DNS_REPLY_TRUNCATED || x->tcp || !begin_attempt(x, true))
-        ask_next(x);
+        query_next(x);
 }
 
 /* Writes the query to the TCP connection. A failed connect shows up here as a write error. */
@@ -198,7 +198,7 @@ static void send_over_tcp(struct dns_exchange *x)
     long n = tcp_write(x->fd, span_of(x->framed + x->sent, len - x->sent));
     x->sent += n > 0 ? (size_t)n : 0;
     if (n == TCP_GONE)
-        ask_next(x);
+        query_next(x);
     else if (x->sent == len)
         loop_change(x->server->node->loop, x->fd, LOOP_READ);
 }
@@ -215,7 +215,7 @@ static void on_socket(void *context, int fd, int events)
     if (n == TCP_AGAIN)
         return;
     if (n < 0 || (n == 0 && x->tcp)) {
-        ask_next(x);
+        query_next(x);
         return;
     }
     x->in.len += (size_t)n;
@@ -242,7 +242,7 @@ static struct dns_exchange *exchange_for(struct dns_server *d, struct span query
                                 .next = d->exchanges,
                                 .place = &d->exchanges,
                                 .fd = -1,
-                                .timer = { .callback = ask_next, .context = x },
+                                .timer = { .callback = query_next, .context = x },
                                 .query_len = query.len,
                                 .framed = { (uint8_t)(query.len >> 8), (uint8_t)query.len } };
     memcpy(x->framed + 2, query.data, query.len);
@@ -251,7 +251,7 @@ static struct dns_exchange *exchange_for(struct dns_server *d, struct span query
         x->next->place = &x->next;
     d->exchanges = x;
     d->n_exchanges++;
-    if (ask_from(x, 0))
+    if (query_upstreams_from(x, 0))
         return x;
     finish(x, SPAN_NONE);
     return NULL;

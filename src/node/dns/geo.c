@@ -72,7 +72,7 @@ static bool add_network(void *map, const uint8_t address[16], unsigned bits, con
     return geo_add_network_from_geoip_database(map, &n, country, continent);
 }
 
-static bool compile(struct geo_files *g, struct buf *bytes, struct buf *room)
+static bool compile(struct geo_files *g, struct buf *bytes, struct buf *converted)
 {
     const struct params *p = &g->node->params;
     struct span text;
@@ -80,7 +80,7 @@ static bool compile(struct geo_files *g, struct buf *bytes, struct buf *room)
     size_t line;
     if (!read_file(g, p->geo_map, bytes))
         return false;
-    if (text_normalize_to_utf8_and_lf(buf_all(bytes), room, &text, &why, &line) != ERR_OK) {
+    if (text_normalize_to_utf8_and_lf(buf_all(bytes), converted, &text, &why, &line) != ERR_OK) {
         snprintf(g->why, sizeof(g->why), "line %zu: %s", line, why);
         return false;
     }
@@ -107,13 +107,13 @@ static void unload(struct loaded *l)
 static void load(struct job *job)
 {
     struct geo_files *g = (struct geo_files *)job;
-    struct buf bytes, room;
+    struct buf bytes, converted;
     buf_open(&bytes, &g->next->heap);
-    buf_open(&room, &g->next->heap);
-    if (!compile(g, &bytes, &room))
+    buf_open(&converted, &g->next->heap);
+    if (!compile(g, &bytes, &converted))
         unload(g->next);
     buf_close(&bytes);
-    buf_close(&room);
+    buf_close(&converted);
 }
 
 static void on_loaded(struct job *job)

@@ -37,14 +37,14 @@ static bool flush(struct dns_stream *s)
     return true;
 }
 
-/* Sends the `len` bytes of response at offset 2 of the server's buffer `room`, after writing the
+/* Sends the `len` bytes of response at offset 2 of the server's `buffer`, after writing the
  * length prefix in front of them. Returns false if the connection is broken. */
 static bool respond(struct dns_stream *s, size_t len)
 {
-    uint8_t *room = s->server->room;
-    room[0] = (uint8_t)(len >> 8);
-    room[1] = (uint8_t)len;
-    buf_put(&s->out, room, len + 2);
+    uint8_t *buffer = s->server->buffer;
+    buffer[0] = (uint8_t)(len >> 8);
+    buffer[1] = (uint8_t)len;
+    buf_put(&s->out, buffer, len + 2);
     return flush(s);
 }
 
@@ -66,7 +66,7 @@ static bool answer_queries(struct dns_stream *s)
         if (s->paused)
             break;
         size_t n = dns_server_answer_query(s->server, &client, span_of(s->in + at + 2, len),
-                                           s->server->room + 2, DNS_TCP_BYTES);
+                                           s->server->buffer + 2, DNS_TCP_BYTES);
         if (!s->waiter && (!n || !respond(s, n)))
             return false;
         at += 2 + len;
@@ -90,7 +90,7 @@ static bool receive(struct dns_stream *s)
 }
 
 /* Closes the stream if it has failed or finished. Otherwise waits for its next event. */
-static void settle(struct dns_stream *s, bool good)
+static void close_or_wait(struct dns_stream *s, bool good)
 {
     int events = s->waiter ? 0 : LOOP_READ;
     bool writes = s->out.len || s->paused;
@@ -107,13 +107,13 @@ static void on_stream(void *context, int fd, int events)
     bool good = flush(s);
     if (good && !s->out.len && !s->paused && !s->over && !s->waiter && events & LOOP_READ)
         good = receive(s);
-    settle(s, good && answer_queries(s) && !(events & LOOP_BROKEN));
+    close_or_wait(s, good && answer_queries(s) && !(events & LOOP_BROKEN));
 }
 
 void dns_tcp_send_forwarded_response(struct dns_stream *s, size_t len)
 {
     s->waiter = NULL;
-    settle(s, respond(s, len) && answer_queries(s));
+    close_or_wait(s, respond(s, len) && answer_queries(s));
 }
 
 static void drop_idlest(struct dns_server *d)

@@ -27,7 +27,7 @@ struct survey {
     struct call_request request;
     uint64_t id; /* 0 until the members have been asked */
     uint64_t barrier;
-    int64_t asked_us, asked_wall_ms;
+    int64_t requested_us, requested_wall_ms;
     size_t waiting; /* members that were asked and have not answered */
     bool finished;
     struct loop_timer timer;
@@ -115,8 +115,8 @@ static void add_facts(struct survey *s, uint64_t from, const struct peer_facts *
         m->facts.release = arena_copy(&s->request.call->arena, f->release);
         /* The member read its clock at an unknown moment of the round trip. Assume the midpoint, so
          * the error is at most half the round-trip time. */
-        m->clock_error_ms = (loop_clock_us() - s->asked_us) / 2000;
-        m->clock_offset_ms = f->wall_ms - (s->asked_wall_ms + m->clock_error_ms);
+        m->clock_error_ms = (loop_clock_us() - s->requested_us) / 2000;
+        m->clock_offset_ms = f->wall_ms - (s->requested_wall_ms + m->clock_error_ms);
         s->waiting--;
     }
 }
@@ -236,14 +236,14 @@ static void add_member(struct survey *s, const struct member *member)
     }
 }
 
-static void ask_members(struct survey *s)
+static void query_members(struct survey *s)
 {
     struct node *n = s->request.call->node;
     struct doctor *d = n->state.doctor;
     s->id = ++d->last_id;
     s->barrier = read_barrier_begin(n);
-    s->asked_us = loop_clock_us();
-    s->asked_wall_ms = loop_wall_now_ms();
+    s->requested_us = loop_clock_us();
+    s->requested_wall_ms = loop_wall_now_ms();
     s->timer = (struct loop_timer){ .callback = finish_waiting, .context = s };
     VEC_PUSH(&d->surveys, &n->alloc, s);
     for (size_t i = 0; i < replica_members(n)->n; i++)
@@ -411,7 +411,7 @@ static void run(struct call_request *request)
     else if (!s->id && request->call->node->state.doctor->surveys.n >= DOCTOR_REQUESTS_MAX)
         call_refuse(request, ERR_OVERLOADED);
     else if (!s->id)
-        ask_members(s);
+        query_members(s);
 }
 
 static void end_survey(struct call_request *request)

@@ -161,13 +161,13 @@ static void on_claim_withdrawn(struct call *call, enum err e)
 static void on_registered(struct call *call, enum err e)
 {
     struct eureka_query *q = eureka_of(call);
-    struct catalog_write ask = { .op = CATALOG_DEREGISTER,
-                                 .ns = SPAN(CATALOG_NS),
-                                 .agent = q->agent,
-                                 .id = q->id,
-                                 .service = q->call.app };
+    struct catalog_write request = { .op = CATALOG_DEREGISTER,
+                                     .ns = SPAN(CATALOG_NS),
+                                     .agent = q->agent,
+                                     .id = q->id,
+                                     .service = q->call.app };
     if (e == ERR_OK && !call->provisional && lost_claim(q))
-        registry_submit_catalog_write(call, &ask, on_claim_withdrawn);
+        registry_submit_catalog_write(call, &request, on_claim_withdrawn);
     else
         finish(call, e);
 }
@@ -178,15 +178,16 @@ static void on_registered(struct call *call, enum err e)
  * edit writes the whole record back, so a late merge could bring back outdated fields. */
 static void rewrite(struct eureka_query *q, struct span agent, bool anew, registry_revise *revise)
 {
-    struct catalog_write ask = { .op = CATALOG_REGISTER,
-                                 .ns = SPAN(CATALOG_NS),
-                                 .agent = agent,
-                                 .id = q->id,
-                                 .service = q->call.op == EUREKA_REGISTER ? SPAN_NONE : q->call.app,
-                                 .record = &q->record,
-                                 .strict = q->call.op != EUREKA_REGISTER,
-                                 .anew = anew };
-    registry_read_modify_write(q->owner, &ask, revise, on_registered);
+    struct catalog_write request = { .op = CATALOG_REGISTER,
+                                     .ns = SPAN(CATALOG_NS),
+                                     .agent = agent,
+                                     .id = q->id,
+                                     .service =
+                                         q->call.op == EUREKA_REGISTER ? SPAN_NONE : q->call.app,
+                                     .record = &q->record,
+                                     .strict = q->call.op != EUREKA_REGISTER,
+                                     .anew = anew };
+    registry_read_modify_write(q->owner, &request, revise, on_registered);
 }
 
 /* Converts Eureka's instance info to a catalog record and instance ID, in q->record and q->id. Sets
@@ -384,17 +385,17 @@ static void refuse_renewal(struct eureka_query *q, const char *why)
 
 static void renew(struct eureka_query *q, const struct catalog_instance *i)
 {
-    struct catalog_write ask = make_write(q, i);
-    ask.op = CATALOG_CHECK_UPDATE;
-    ask.status = CATALOG_PASSING;
+    struct catalog_write request = make_write(q, i);
+    request.op = CATALOG_CHECK_UPDATE;
+    request.status = CATALOG_PASSING;
     enum eureka_status status;
     if (eureka_get_effective_status(i, &q->owner->arena, &status) && status == EUREKA_UNKNOWN)
         refuse_renewal(q, "its status is UNKNOWN: register it again");
     else if (!eureka_registration_is_up_to_date(&q->record, q->call.dirty_ms, &q->owner->arena,
-                                                &ask.check_id))
+                                                &request.check_id))
         refuse_renewal(q, "the client has newer instance data: register it again");
-    else if (ask.check_id.len)
-        registry_submit_catalog_write(q->owner, &ask, finish);
+    else if (request.check_id.len)
+        registry_submit_catalog_write(q->owner, &request, finish);
     else if (call_pass_or_await_read_barrier(&q->request, CALL_AVAILABLE))
         finish(q->owner, ERR_OK); /* the instance has no TTL check */
 }
@@ -465,15 +466,15 @@ static void override_up(struct call *call, enum err e)
 
 static void override(struct eureka_query *q, const struct catalog_instance *i)
 {
-    struct catalog_write ask = make_write(q, i);
-    ask.op = CATALOG_MAINTAIN;
-    ask.on = q->call.op == EUREKA_OVERRIDE && q->call.status != EUREKA_UP;
-    if (ask.on)
-        ask.text = span_text(eureka_status_text(q->call.status));
+    struct catalog_write request = make_write(q, i);
+    request.op = CATALOG_MAINTAIN;
+    request.on = q->call.op == EUREKA_OVERRIDE && q->call.status != EUREKA_UP;
+    if (request.on)
+        request.text = span_text(eureka_status_text(q->call.status));
     /* Setting or clearing the status override UP takes a second write, which needs a quorum. If
      * that write will follow, require a quorum for this first write as well. */
-    ask.strict = !ask.on && changes_override_up(q, i);
-    registry_submit_catalog_write(q->owner, &ask, ask.on ? finish : override_up);
+    request.strict = !request.on && changes_override_up(q, i);
+    registry_submit_catalog_write(q->owner, &request, request.on ? finish : override_up);
 }
 
 static enum err merge_metadata(struct call *call, const struct catalog_instance *stored,
@@ -493,10 +494,10 @@ static enum err merge_metadata(struct call *call, const struct catalog_instance 
 static void change(struct eureka_query *q, const struct catalog_instance *i)
 {
     if (q->call.op == EUREKA_CANCEL || q->call.op == EUREKA_REGISTER) {
-        struct catalog_write ask = make_write(q, i);
-        ask.op = CATALOG_DEREGISTER;
-        ask.moved_to = q->call.op == EUREKA_REGISTER ? q->agent : SPAN_NONE;
-        registry_submit_catalog_write(q->owner, &ask, finish);
+        struct catalog_write request = make_write(q, i);
+        request.op = CATALOG_DEREGISTER;
+        request.moved_to = q->call.op == EUREKA_REGISTER ? q->agent : SPAN_NONE;
+        registry_submit_catalog_write(q->owner, &request, finish);
     } else if (q->call.op == EUREKA_METADATA) {
         modify(q, i, false, merge_metadata);
     } else {

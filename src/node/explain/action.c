@@ -101,11 +101,11 @@ static enum err build_config(struct can_i_evaluation *x, const char **detail)
 static void build_secret(struct can_i_evaluation *x)
 {
     const struct can_i_query *q = x->query;
-    struct secret_ask ask = { .verb = span_is(q->verb, "admin") ? SECRET_ROTATE : SECRET_GET,
-                              .name_space = q->scope,
-                              .path = q->resource };
+    struct secret_ask request = { .verb = span_is(q->verb, "admin") ? SECRET_ROTATE : SECRET_GET,
+                                  .name_space = q->scope,
+                                  .path = q->resource };
     struct request *read = add_request(x, (struct request){ 0 });
-    rest_build_secret_request(&ask, x->arena, read);
+    rest_build_secret_request(&request, x->arena, read);
     if (!span_is(q->verb, "reveal"))
         add_resource(x, call_acl_resource_for_key(CALL_PUT, read->range.key));
 }

@@ -78,12 +78,12 @@ static void check_raw(struct can_i_evaluation *x, struct request r, struct arena
 static void check_change(struct can_i_evaluation *x, struct kv_op op, int64_t approvals)
 {
     struct config_write_options options = { .approvals = approvals };
-    struct config_errors faults = { 0 };
+    struct config_errors errors = { 0 };
     enum err e =
-        config_check_guards(x->caller, &options, x->node->machine.kv, op, x->arena, &faults);
+        config_check_guards(x->caller, &options, x->node->machine.kv, op, x->arena, &errors);
     if (e == ERR_OK)
         return;
-    const struct config_error *f = &faults.items[0];
+    const struct config_error *f = &errors.items[0];
     const char *why = arena_text(x->arena, f->message);
     if (e == ERR_GUARD_APPROVALS || e == ERR_GUARD_ROLLOUT)
         why = arena_format(x->arena, "changes to what environment %.*s reads need %s",

@@ -16,7 +16,7 @@ static bool is_allowed(const struct can_i_evaluation *x, const struct machine *m
 {
     const struct explain_action *a = &x->action;
     struct subject subject = { m, x->query->user };
-    struct config_callbacks world = *x->caller;
+    struct config_callbacks callbacks = *x->caller;
     struct arena scratch;
     CHECK(a->n_requests > 0);
     for (size_t i = 0; i < a->n_requests; i++) {
@@ -26,11 +26,12 @@ static bool is_allowed(const struct can_i_evaluation *x, const struct machine *m
     }
     if (!a->on_draft)
         return true;
-    world = (struct config_callbacks){
-        .links = world.links, .guards_11 = world.guards_11, .permits = permits, .context = &subject
-    };
+    callbacks = (struct config_callbacks){ .links = callbacks.links,
+                                           .guards_11 = callbacks.guards_11,
+                                           .permits = permits,
+                                           .context = &subject };
     arena_open(&scratch, x->arena->alloc);
-    enum err e = draft_authorize_action_on_key(&world, m->kv, a->draft, a->key, &scratch);
+    enum err e = draft_authorize_action_on_key(&callbacks, m->kv, a->draft, a->key, &scratch);
     arena_close(&scratch);
     return e == ERR_OK;
 }

@@ -14,7 +14,7 @@ struct heartbeat_member {
     int64_t seen_ms; /* when the member was last seen connected */
     /* Raft term in which the leader last asked this member for the time since each TTL check's last
      * heartbeat. */
-    uint64_t asked;
+    uint64_t queried_term;
     bool answered;
 };
 
@@ -28,7 +28,7 @@ struct heartbeats {
     uint64_t requester, question; /* the leader's ID (0 if none asked), and the request ID */
     /* This member tells a new leader how long ago it received each TTL check's last heartbeat. The
      * reply is sent in pages, and this is the catalog position at which the next page starts. */
-    struct buf told;
+    struct buf reply_cursor;
     /* The fields from `phase` to `known_ms` are used only while this member is the leader. */
     enum heartbeat_phase phase;
     uint64_t term;

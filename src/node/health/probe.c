@@ -145,13 +145,13 @@ static bool follow_registration(struct probe *p)
     return false;
 }
 
-void probe_finish(struct probe *p, enum catalog_status status, bool silent, struct span says)
+void probe_finish(struct probe *p, enum catalog_status status, bool silent, struct span output)
 {
     struct node *n = p->node;
     struct buf b;
     buf_open(&b, &n->alloc);
     write_output_prefix(p, &b);
-    buf_span(&b, says);
+    buf_span(&b, output);
     n->metrics.probes_failed += status == CATALOG_CRITICAL;
     p->found.status = status;
     p->found.silent = silent && status == CATALOG_CRITICAL;
@@ -188,7 +188,7 @@ static void on_timeout(void *context)
 
 /* ---- the network exchange ---- */
 
-static void on_dial_event(void *context, const struct dial_event *news);
+static void on_dial_event(void *context, const struct dial_event *event);
 
 static void dial(struct probe *p)
 {
@@ -237,10 +237,10 @@ static void evaluate_response(struct probe *p)
     static const enum catalog_status statuses[] = { CATALOG_PASSING, CATALOG_WARNING,
                                                     CATALOG_CRITICAL };
     struct probe_redirect redirect;
-    struct buf says;
-    buf_open(&says, &p->node->alloc);
-    enum probe_verdict v = probe_exchange_get_result(p->talk, &says, &redirect);
-    struct span text = arena_take(&p->arena, &says);
+    struct buf output;
+    buf_open(&output, &p->node->alloc);
+    enum probe_verdict v = probe_exchange_get_result(p->talk, &output, &redirect);
+    struct span text = arena_take(&p->arena, &output);
     if (!redirect.location.len || !catalog_http_check_follows_redirects(p->check)) {
         probe_finish(p, statuses[v], false, text);
     } else if (p->moves++ == PROBE_REDIRECTS_MAX) {
@@ -253,27 +253,27 @@ static void evaluate_response(struct probe *p)
     }
 }
 
-static void on_dial_event(void *context, const struct dial_event *news)
+static void on_dial_event(void *context, const struct dial_event *event)
 {
     struct probe *p = context;
     struct buf out;
-    if (news->state == DIAL_REFUSED || news->state == DIAL_FAILED) {
-        interrupt(p, news->state == DIAL_FAILED && !news->reached, news->why);
+    if (event->state == DIAL_REFUSED || event->state == DIAL_FAILED) {
+        interrupt(p, event->state == DIAL_FAILED && !event->reached, event->why);
         return;
     }
     buf_open(&out, &p->node->alloc);
-    if (news->state == DIAL_OPEN) {
+    if (event->state == DIAL_OPEN) {
         p->talk = probe_exchange_open(&p->node->alloc, &p->target, &p->words, &out);
         dial_send(p->dial, buf_all(&out));
         buf_reset(&out);
     }
-    bool said = news->in.len || news->state != DIAL_OPEN || p->target.kind == PROBE_TCP;
-    bool judged = said && p->talk &&
-                  probe_exchange_receive(p->talk, news->in, news->state == DIAL_ENDED, &out);
-    if (out.len && news->state != DIAL_ENDED)
+    bool has_response = event->in.len || event->state != DIAL_OPEN || p->target.kind == PROBE_TCP;
+    bool decided = has_response && p->talk &&
+                   probe_exchange_receive(p->talk, event->in, event->state == DIAL_ENDED, &out);
+    if (out.len && event->state != DIAL_ENDED)
         dial_send(p->dial, buf_all(&out));
     buf_close(&out);
-    if (judged)
+    if (decided)
         evaluate_response(p);
 }
 

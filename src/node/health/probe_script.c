@@ -78,12 +78,12 @@ static void on_ended(void *context, int fd, int events)
     s->id = 0;
     while (s->says.len && s->says.data[s->says.len - 1] == '\n')
         s->says.len--;
-    struct span says = arena_copy(&p->arena, buf_all(&s->says));
+    struct span output = arena_copy(&p->arena, buf_all(&s->says));
     probe_finish(p,
                  status == 0   ? CATALOG_PASSING
                  : status == 1 ? CATALOG_WARNING
                                : CATALOG_CRITICAL,
-                 false, says);
+                 false, output);
 }
 
 const char *probe_start_health_check_script(struct probe *p, const struct catalog_instance *i)

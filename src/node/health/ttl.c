@@ -77,8 +77,8 @@ static void encode_ages(void *context, const struct catalog_instance *i)
     struct page *p = context;
     int64_t now = registry_clock_excluding_stalls_ms(p->node);
     for (const struct catalog_check_timer *t = i->ttl; t; t = t->next)
-        if (t->heard_ms && !t->active)
-            catalog_encode_heartbeat(i, t->at, now - t->heard_ms, p->out);
+        if (t->last_seen_ms && !t->active)
+            catalog_encode_heartbeat(i, t->at, now - t->last_seen_ms, p->out);
 }
 
 static bool send_ages_page(struct node *n)
@@ -91,8 +91,9 @@ static bool send_ages_page(struct node *n)
     if (!h->requester || peers_queued_bytes(n, h->requester) > HEARTBEAT_QUEUE)
         return false;
     buf_open(&out, &n->alloc);
-    bool more = registry_get_catalog_if_ready(n) &&
-                catalog_visit_instances(d->catalog, &h->told, HEARTBEAT_PAGE, encode_ages, &page);
+    bool more =
+        registry_get_catalog_if_ready(n) &&
+        catalog_visit_instances(d->catalog, &h->reply_cursor, HEARTBEAT_PAGE, encode_ages, &page);
     f.aged.id = h->question;
     f.aged.running_ms = registry_get_catalog_if_ready(n)
                             ? (uint64_t)(registry_clock_excluding_stalls_ms(n) - h->began_ms)
@@ -116,7 +117,7 @@ static void request_ages(struct node *n, uint64_t id)
     struct peer_frame f = { .type = PEER_AGES };
     f.ages.id = h->term;
     CHECK(h->phase != HEARTBEAT_IDLE);
-    m->asked = h->term;
+    m->queried_term = h->term;
     m->answered = !supports_heartbeats(n, id) || !peers_send(n, id, &f);
 }
 
@@ -129,7 +130,7 @@ static void request_all_ages(struct node *n)
     for (size_t i = 0; i < replica_members(n)->n; i++) {
         uint64_t id = replica_members(n)->members[i].id;
         if (id != n->header.member_id && supports_heartbeats(n, id) &&
-            member_of(h, id)->asked != h->term)
+            member_of(h, id)->queried_term != h->term)
             request_ages(n, id);
     }
 }
@@ -186,7 +187,7 @@ bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_fr
     if (f->type == PEER_AGES) {
         h->requester = from;
         h->question = f->ages.id;
-        buf_reset(&h->told);
+        buf_reset(&h->reply_cursor);
         node_request_loop_iteration(n);
     } else if (f->type == PEER_AGED) {
         if (registry_get_catalog_if_ready(n))
@@ -315,7 +316,7 @@ void heartbeat_extend_or_expire_ttl_after_probe(struct node *n, struct catalog_c
     struct health_checks *d = n->state.health;
     const struct catalog_instance *i = t ? t->instance : NULL;
     if (d->heartbeats.phase != HEARTBEAT_EXPIRING || !t || t->active ||
-        t->heard_ms + t->ttl_ms > registry_clock_excluding_stalls_ms(n) ||
+        t->last_seen_ms + t->ttl_ms > registry_clock_excluding_stalls_ms(n) ||
         catalog_get_check_status(i, t->at) == CATALOG_CRITICAL)
         return;
     if (status != CATALOG_PASSING) {
@@ -429,12 +430,12 @@ void heartbeat_init_ttl_tracking(struct node *n)
 {
     struct heartbeats *h = &n->state.health->heartbeats;
     h->timer = (struct loop_timer){ .callback = health_wake_event_loop };
-    buf_open(&h->told, &n->alloc);
+    buf_open(&h->reply_cursor, &n->alloc);
 }
 
 void heartbeat_free_ttl_tracking(struct node *n)
 {
     struct heartbeats *h = &n->state.health->heartbeats;
     loop_timer_clear(n->loop, &h->timer);
-    buf_close(&h->told);
+    buf_close(&h->reply_cursor);
 }

@@ -62,10 +62,10 @@ void subsystems_close(struct node *n)
 
 void subsystems_on_keys_changed(struct node *n, const struct machine_done *d)
 {
-    void (*const *hear)(struct node *, const struct machine_done *) =
+    void (*const *callback)(struct node *, const struct machine_done *) =
         d->n_own ? n->subsystems.changed : n->subsystems.foreign;
-    for (; *hear; hear++)
-        (*hear)(n, d);
+    for (; *callback; callback++)
+        (*callback)(n, d);
 }
 
 void subsystems_on_auth_command_applied(struct node *n, const struct reply *reply)

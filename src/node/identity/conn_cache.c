@@ -6,7 +6,7 @@ void login_clear_conn_cache(struct origin *from)
 {
     struct proven *p = &from->proven;
     principal_unref(p->who);
-    buf_close(&p->said);
+    buf_close(&p->credential);
     *p = (struct proven){ .who = NULL };
 }
 
@@ -19,8 +19,8 @@ void login_cache_credential_on_conn(struct call *call, struct span credential, i
     int64_t quarter = n->state.identity->logins.ttl_ms / 4;
     int64_t trust = loop_now_ms(n->loop) + (quarter < LOGIN_TRUST_MS ? quarter : LOGIN_TRUST_MS);
     login_clear_conn_cache(call->from);
-    buf_open(&p->said, &n->alloc);
-    buf_span(&p->said, credential);
+    buf_open(&p->credential, &n->alloc);
+    buf_span(&p->credential, credential);
     p->who = principal_ref(call->caller.who);
     p->basic = call->caller.basic;
     p->revision = call->caller.revision;
@@ -35,7 +35,7 @@ bool login_authenticate_from_conn_cache(struct call *call, struct span credentia
     struct node *n = call->node;
     if (!p->who || p->basic != call->caller.basic ||
         p->generation != n->state.identity->logins.generation ||
-        p->until_ms <= loop_now_ms(n->loop) || !span_equal(buf_all(&p->said), credential))
+        p->until_ms <= loop_now_ms(n->loop) || !span_equal(buf_all(&p->credential), credential))
         return false;
     call->caller.who = principal_ref(p->who);
     call->caller.revision = p->revision;

@@ -52,7 +52,7 @@ enum {
 
 /* The last valid credential that a connection presented. */
 struct proven {
-    struct buf said;
+    struct buf credential;
     struct principal *who;
     uint64_t revision, generation, signing_key;
     int64_t until_ms;

@@ -83,16 +83,16 @@ static void post_as_client(struct oidc_exchange *x, struct span url, void (*done
 static void fail(struct oidc_exchange *x, const char *what)
 {
     const struct oidc_job *j = &x->job;
-    struct span told = SPAN_NONE;
+    struct span description = SPAN_NONE;
     bool answered = j->fetch.status >= 300;
-    x->code = answered ? oidc_error_read(buf_all(&j->body), &x->arena, &told) : SPAN_NONE;
+    x->code = answered ? oidc_error_read(buf_all(&j->body), &x->arena, &description) : SPAN_NONE;
     bool client = span_is(x->code, "invalid_client") || span_is(x->code, "unauthorized_client");
     x->fault = client ? OIDC_CLIENT : OIDC_CODE;
     if (client)
         what = "the issuer rejected oidc-client-id or its secret";
-    if (!told.len)
-        told = span_text(j->fetch.why);
-    x->why = arena_format(&x->arena, "%s: %.*s", what, SPAN_ARG(told));
+    if (!description.len)
+        description = span_text(j->fetch.why);
+    x->why = arena_format(&x->arena, "%s: %.*s", what, SPAN_ARG(description));
 }
 
 /* The client's authentication method (header or form) is registered at the issuer and may differ

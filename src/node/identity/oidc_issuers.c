@@ -99,23 +99,24 @@ static const char *add_entry(struct node *n, size_t place, const char *name, jso
 static json_t *read_file(struct node *n, char *why)
 {
     char syntax[JSONR_WHY_MAX] = "it must hold one JSON object";
-    const char *fault = "it cannot be read, or has more than 256 KiB";
+    const char *error = "it cannot be read, or has more than 256 KiB";
     uint8_t *bytes = mem_alloc(&n->alloc, FILE_BYTES_MAX);
     FILE *f = fopen(n->params.oidc_issuers_file, "re");
     struct span text = span_of(bytes, f ? fread(bytes, 1, FILE_BYTES_MAX, f) : 0);
     json_t *all = NULL;
-    struct buf room;
+    struct buf converted;
     size_t line;
-    buf_open(&room, &n->alloc);
-    if (f && feof(f) && text_normalize_to_utf8_and_lf(text, &room, &text, &fault, &line) == ERR_OK)
-        fault = jsonr_read(text, &all, syntax) == ERR_OK && json_is_object(all) ? NULL : syntax;
+    buf_open(&converted, &n->alloc);
+    if (f && feof(f) &&
+        text_normalize_to_utf8_and_lf(text, &converted, &text, &error, &line) == ERR_OK)
+        error = jsonr_read(text, &all, syntax) == ERR_OK && json_is_object(all) ? NULL : syntax;
     if (f)
         fclose(f);
-    buf_close(&room);
+    buf_close(&converted);
     mem_free(&n->alloc, bytes, FILE_BYTES_MAX);
-    if (!fault)
+    if (!error)
         return all;
-    snprintf(why, KEY_WHY_MAX, "oidc-issuers-file: %s", fault);
+    snprintf(why, KEY_WHY_MAX, "oidc-issuers-file: %s", error);
     json_decref(all);
     return NULL;
 }
@@ -127,23 +128,23 @@ bool oidc_open(struct node *n, char *why)
         "",          p->oidc_issuer,  p->oidc_audience, p->oidc_client_id, p->oidc_user_claim,
         p->oidc_map, p->oidc_tenants, p->oidc_ca_file
     };
-    const char *fault = p->oidc_issuer[0] ? add_issuer(n, 0, own) : NULL, *name;
+    const char *error = p->oidc_issuer[0] ? add_issuer(n, 0, own) : NULL, *name;
     size_t place = 1;
     n->state.identity->oidc = n->state.identity->issuers[0];
-    if (fault)
-        snprintf(why, KEY_WHY_MAX, "%s", fault);
-    if (fault || !p->oidc_issuers_file[0])
-        return !fault;
+    if (error)
+        snprintf(why, KEY_WHY_MAX, "%s", error);
+    if (error || !p->oidc_issuers_file[0])
+        return !error;
     json_t *all = read_file(n, why), *entry;
     if (!all)
         return false;
     json_object_foreach(all, name, entry)
     {
-        if (!fault && (fault = add_entry(n, place++, name, entry)))
-            snprintf(why, KEY_WHY_MAX, "oidc-issuers-file: \"%.100s\": %s", name, fault);
+        if (!error && (error = add_entry(n, place++, name, entry)))
+            snprintf(why, KEY_WHY_MAX, "oidc-issuers-file: \"%.100s\": %s", name, error);
     }
     json_decref(all);
-    return !fault;
+    return !error;
 }
 
 static void close_issuer(struct node *n, struct oidc *o)

@@ -41,29 +41,29 @@ static void start_fetch(struct oidc *o, enum oidc_stage stage, struct span url, 
 
 /* Logs a failure to fetch the issuer's keys. Fetches are retried every few seconds, so only the
  * first failure and then one per minute are logged as warnings. */
-static void log_fetch_error(struct oidc *o, const char *fault)
+static void log_fetch_error(struct oidc *o, const char *error)
 {
     struct node *n = o->node;
-    bool tell = !o->fault_ms || o->tried_ms - o->fault_ms >= ERROR_LOG_INTERVAL_MS;
+    bool should_log = !o->fault_ms || o->tried_ms - o->fault_ms >= ERROR_LOG_INTERVAL_MS;
     n->metrics.oidc_fetch_errors++;
-    slog(tell ? SLOG_WARN : SLOG_DEBUG, "cannot fetch the issuer's keys", "issuer=%s error=%s",
-         slog_quote(o->is.issuer), slog_quote(fault));
-    if (tell)
+    slog(should_log ? SLOG_WARN : SLOG_DEBUG, "cannot fetch the issuer's keys",
+         "issuer=%s error=%s", slog_quote(o->is.issuer), slog_quote(error));
+    if (should_log)
         o->fault_ms = o->tried_ms;
     /* Save the error message, so that it can be shown to users who try to log in. */
-    if (fault != o->why)
-        snprintf(o->why, sizeof(o->why), "%s", fault);
+    if (error != o->why)
+        snprintf(o->why, sizeof(o->why), "%s", error);
 }
 
 /* Ends a fetch and resumes all waiting calls, whether or not there are new keys. */
-static void finish_fetch(struct oidc *o, const char *fault)
+static void finish_fetch(struct oidc *o, const char *error)
 {
     struct node *n = o->node;
     CHECK(o->stage != OIDC_IDLE);
     o->stage = OIDC_IDLE;
     o->tried_ms = loop_now_ms(n->loop);
-    if (fault)
-        log_fetch_error(o, fault);
+    if (error)
+        log_fetch_error(o, error);
     else
         o->fault_ms = 0, o->why[0] = 0;
     if (login_resume_waiting_calls(n))
@@ -193,17 +193,17 @@ static const char *parse_keys(struct oidc *o)
 static void on_fetched(struct job *job)
 {
     struct oidc *o = (struct oidc *)((char *)job - offsetof(struct oidc, job));
-    const char *fault = o->job.err != ERR_OK ? o->job.fetch.why : NULL;
-    if (!fault && o->stage == OIDC_DISCOVERY) {
-        fault = parse_discovery(o);
-        if (!fault) {
+    const char *error = o->job.err != ERR_OK ? o->job.fetch.why : NULL;
+    if (!error && o->stage == OIDC_DISCOVERY) {
+        error = parse_discovery(o);
+        if (!error) {
             start_fetch(o, OIDC_KEYS, o->discovery.keys_url, "");
             return;
         }
-    } else if (!fault) {
-        fault = parse_keys(o);
+    } else if (!error) {
+        error = parse_keys(o);
     }
-    finish_fetch(o, fault);
+    finish_fetch(o, error);
 }
 
 static void start_fetch(struct oidc *o, enum oidc_stage stage, struct span url, const char *more)

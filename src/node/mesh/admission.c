@@ -63,7 +63,7 @@ static void on_user_written(struct call *call, enum err e)
  * writes are forwarded there. */
 static enum err make_user(struct mesh_call *c)
 {
-    const struct mesh_rest_request *a = c->ask;
+    const struct mesh_rest_request *a = c->req;
     enum err e = ERR_OK;
     if (c->stage++)
         return ERR_OK;
@@ -83,7 +83,7 @@ static enum err make_user(struct mesh_call *c)
 enum err mesh_create_service_join_token(struct mesh_call *c)
 {
     struct node *n = c->node;
-    const struct mesh_rest_request *a = c->ask;
+    const struct mesh_rest_request *a = c->req;
     struct txn t = { .arena = &n->turn };
     if (kv_count(n->machine.kv, keys_prefix(KEYS_MESH_JOIN), keys_prefix_end(KEYS_MESH_JOIN)) >=
         AUTHORITY_JOINS_MAX)
@@ -112,7 +112,7 @@ enum err mesh_create_service_join_token(struct mesh_call *c)
 enum err mesh_delete_service_user(struct mesh_call *c)
 {
     struct request r = { .type = REQUEST_USER_DELETE };
-    r.auth.user = mesh_format_name(MESH_USER, c->ask->name, &c->call->arena);
+    r.auth.user = mesh_format_name(MESH_USER, c->req->name, &c->call->arena);
     if (c->stage++)
         return ERR_OK;
     if (!auth_who(c->node->machine.auth, r.auth.user))
@@ -132,13 +132,13 @@ bool mesh_is_join_token(struct span token)
 const char *mesh_check_and_consume_join_token(struct mesh_call *c, struct txn *t)
 {
     struct node *n = c->node;
-    struct span key = hashed(keys_prefix(KEYS_MESH_JOIN), c->ask->token, &n->turn);
-    struct span request = hashed(SPAN_NONE, c->ask->csr, &n->turn);
+    struct span key = hashed(keys_prefix(KEYS_MESH_JOIN), c->req->token, &n->turn);
+    struct span request = hashed(SPAN_NONE, c->req->csr, &n->turn);
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
     struct ca_join_token join;
     if (!v || !ca_decode_join_token(kv_value(v), &join))
         return "the join token is unknown, or expired over an hour ago";
-    if (!span_equal(join.service, mesh_format_name("", c->ask->name, &c->arena)))
+    if (!span_equal(join.service, mesh_format_name("", c->req->name, &c->arena)))
         return "the join token is for another service";
     if (mesh_now_s(n) >= join.until_s)
         return "the join token has expired";
@@ -206,12 +206,12 @@ static bool is_text(const struct jdoc *v, struct span text)
 const char *mesh_check_kubernetes_token(struct mesh_call *c)
 {
     struct span domain = c->node->state.mesh->authority.domain;
-    struct mesh_name name = c->ask->name;
+    struct mesh_name name = c->req->name;
     struct jwt_parts parts;
     struct jdoc *claims;
-    struct jdoc_fault fault;
-    if (jwt_split(c->ask->token, &c->arena, &parts) != ERR_OK ||
-        jdoc_read(parts.claims, &c->arena, &claims, &fault) != ERR_OK ||
+    struct jdoc_fault error;
+    if (jwt_split(c->req->token, &c->arena, &parts) != ERR_OK ||
+        jdoc_read(parts.claims, &c->arena, &claims, &error) != ERR_OK ||
         claims->type != JDOC_OBJECT)
         return "the token is neither a join token (cmj_...) nor a Kubernetes token";
     if (!signed_by_kubernetes(c, &parts))

@@ -179,46 +179,46 @@ enum err mesh_create_ca(struct mesh_call *c)
     if (c->waits || e != ERR_OK)
         return e;
     change_begin(&x, n, &c->arena);
-    x.authority.domain = c->ask->domain.len
-                             ? c->ask->domain
+    x.authority.domain = c->req->domain.len
+                             ? c->req->domain
                              : arena_format_span(&c->arena, "%012llx.confman",
                                                  (unsigned long long)n->header.cluster_id >> 16);
-    x.authority.ttl_s = c->ask->ttl_s ? c->ask->ttl_s : AUTHORITY_DAY_S;
-    return commit(c, &x, new_root(&x, x.authority.signers, c->ask->export_root ? &c->w : NULL));
+    x.authority.ttl_s = c->req->ttl_s ? c->req->ttl_s : AUTHORITY_DAY_S;
+    return commit(c, &x, new_root(&x, x.authority.signers, c->req->export_root ? &c->w : NULL));
 }
 
-static const char *cannot_rotate(const struct ca_state *a, const struct mesh_rest_request *ask)
+static const char *cannot_rotate(const struct ca_state *a, const struct mesh_rest_request *request)
 {
-    if (ask->force)
+    if (request->force)
         return a->step == AUTHORITY_STEADY ? "no rotation is under way: begin one without force"
                                            : NULL;
     if (a->step != AUTHORITY_STEADY)
         return "a rotation is under way: see `confman mesh status`";
-    if (!a->signers[0].root_key.len && !ask->root_key.len && !ask->export_root)
+    if (!a->signers[0].root_key.len && !request->root_key.len && !request->export_root)
         return "the root's key is kept outside: renew needs --root-key, rotate --root-key-out";
     return NULL;
 }
 
 enum err mesh_rotate_ca(struct mesh_call *c)
 {
-    const struct mesh_rest_request *ask = c->ask;
+    const struct mesh_rest_request *request = c->req;
     struct ca_change x;
     struct ca_state *a = &x.authority;
     enum err e = ERR_OK;
     change_begin(&x, c->node, &c->arena);
-    c->detail = cannot_rotate(a, ask);
+    c->detail = cannot_rotate(a, request);
     if (c->detail)
         return ERR_MESH_STATE;
-    if (ask->verb == MESH_RENEW) {
+    if (request->verb == MESH_RENEW) {
         a->signers[1] = a->signers[0];
-        e = new_issuer(&x, &a->signers[1], ask->root_key);
-    } else if (!ask->force) {
-        e = new_root(&x, &a->signers[1], ask->export_root ? &c->w : NULL);
+        e = new_issuer(&x, &a->signers[1], request->root_key);
+    } else if (!request->force) {
+        e = new_root(&x, &a->signers[1], request->export_root ? &c->w : NULL);
     }
     if (e == ERR_BAD_REQUEST)
         c->detail = "this is not the private key of the mesh's root, as unencrypted PEM";
-    ca_advance_rotation(a, mesh_now_s(c->node), ask->force);
-    a->ttl_s = ask->ttl_s ? ask->ttl_s : a->ttl_s;
+    ca_advance_rotation(a, mesh_now_s(c->node), request->force);
+    a->ttl_s = request->ttl_s ? request->ttl_s : a->ttl_s;
     return commit(c, &x, e);
 }
 
@@ -234,12 +234,12 @@ enum err mesh_revoke_certificate(struct mesh_call *c)
 {
     struct ca_change x;
     change_begin(&x, c->node, &c->arena);
-    if (!ca_revoke_serial(&x.authority, c->ask->serial, mesh_now_s(c->node),
+    if (!ca_revoke_serial(&x.authority, c->req->serial, mesh_now_s(c->node),
                           replica_clock_is_trusted(c->node)))
         return http_refuse(
             &c->detail, ERR_MESH_STATE,
             "1000 certificates are revoked already: remove the service, or replace the issuer");
-    mesh_denylist_add_cert(c->node, c->ask->serial, &x.txn);
+    mesh_denylist_add_cert(c->node, c->req->serial, &x.txn);
     return commit(c, &x, sign_all_revocations(&x));
 }
 

@@ -44,7 +44,7 @@ int64_t mesh_authenticate_certificate(struct node *n, struct span certificate, s
 
 static const char *check_renewal(struct mesh_call *c)
 {
-    const struct mesh_rest_request *a = c->ask;
+    const struct mesh_rest_request *a = c->req;
     struct x509_cert_info facts;
     struct mesh_name name;
     const char *why = validate_certificate(c->node, a->chain, true, &facts, &name);
@@ -58,7 +58,7 @@ static const char *check_renewal(struct mesh_call *c)
 static const char *check_permission(struct mesh_call *c)
 {
     struct span key = mesh_format_name(arena_text(&c->arena, keys_prefix(KEYS_IDENTITY)),
-                                       c->ask->name, &c->arena);
+                                       c->req->name, &c->arena);
     if (mesh_may_write_store_key(&c->request, key))
         return NULL;
     return arena_format(&c->arena,
@@ -68,7 +68,7 @@ static const char *check_permission(struct mesh_call *c)
 
 static enum err authorize_issue(struct mesh_call *c, struct txn *t)
 {
-    const struct mesh_rest_request *a = c->ask;
+    const struct mesh_rest_request *a = c->req;
     enum err anonymous = c->request.credential_error;
     if (anonymous == ERR_OK)
         anonymous =
@@ -97,7 +97,7 @@ enum err mesh_get_trust_bundle(struct mesh_call *c)
     jsonw_put_number(&c->w, "version", m->trust.version);
     jsonw_put_number(&c->w, "epoch", m->authority.epoch);
     jsonw_put_number(&c->w, "now_s", mesh_now_s(c->node));
-    if (m->trust.version > c->ask->version) {
+    if (m->trust.version > c->req->version) {
         jsonw_put_text(&c->w, "roots", m->trust.roots);
         jsonw_put_text(&c->w, "crl", mesh_get_current_crls(c->node, &c->arena));
     }
@@ -121,13 +121,13 @@ static enum err issue(struct mesh_call *c)
 {
     const struct ca_state *a = &c->node->state.mesh->authority;
     struct ca_signer s = signer_now(c->node);
-    struct mesh_name name = c->ask->name;
+    struct mesh_name name = c->req->name;
     struct x509_cert_info facts;
     int64_t now_s = mesh_now_s(c->node), left_s = s.issuer_until_s - now_s;
     int64_t ttl_s = a->ttl_s < left_s ? a->ttl_s : left_s;
     struct x509_cert_spec order = {
         .kind = X509_KIND_SERVICE,
-        .request = c->ask->csr,
+        .request = c->req->csr,
         .uri = (const char *)mesh_format_spiffe_id(a->domain, name, &c->arena).data,
         .signer = s.issuer,
         .from_s = now_s - AUTHORITY_SKEW_S,

@@ -80,23 +80,23 @@ struct span mesh_stored_config_validation_error(const struct kv_version *v, stru
     struct mesh_config_parser r = { .arena = &scratch };
     arena_open(&scratch, arena->alloc);
     mesh_validate_config(&r, span_from(kv_key(v), strlen(MESH_CONFIGS)), kv_value(v), false);
-    struct span fault = arena_copy(arena, r.first);
+    struct span error = arena_copy(arena, r.first);
     arena_close(&scratch);
-    return fault;
+    return error;
 }
 
 static void config_changed(struct node *n, const struct kv_version *v)
 {
     struct mesh *m = n->state.mesh;
     struct span key = span_from(kv_key(v), strlen(MESH_CONFIGS));
-    struct span fault = v->tombstone ? SPAN_NONE : mesh_stored_config_validation_error(v, &n->turn);
+    struct span error = v->tombstone ? SPAN_NONE : mesh_stored_config_validation_error(v, &n->turn);
     struct mesh_name name;
     enum mesh_kind kind = mesh_parse_config_key(key, &name);
     map_remove(&m->invalid, hash_bytes(key, 0));
-    if (fault.len) {
+    if (error.len) {
         map_set(&m->invalid, hash_bytes(key, 0), m);
         slog(SLOG_ERROR, "a mesh config is invalid and not in force", "key=%s error=%s",
-             slog_quote(arena_text(&n->turn, key)), slog_quote(arena_text(&n->turn, fault)));
+             slog_quote(arena_text(&n->turn, key)), slog_quote(arena_text(&n->turn, error)));
     }
     if (kind != MESH_IS_TRAFFIC && kind != MESH_IS_CALLERS)
         return;

@@ -99,7 +99,7 @@ struct mesh_call {
     struct call_resource resource;
     struct call *call;
     struct node *node;
-    const struct mesh_rest_request *ask;
+    const struct mesh_rest_request *req;
     struct alloc wiping;
     struct arena arena; /* wiped at the end, because it holds keys and tokens */
     struct buf answer;

@@ -54,12 +54,12 @@ static void write_config(struct mesh_call *c, struct map *counts, const struct k
     enum mesh_kind kind = mesh_parse_config_key(key, &name);
     if (kind == MESH_IS_OTHER || !mesh_may_read_config(&c->request, key))
         return;
-    struct span fault = mesh_stored_config_validation_error(v, &c->arena);
+    struct span error = mesh_stored_config_validation_error(v, &c->arena);
     jsonw_object(&c->w);
     jsonw_put_text(&c->w, "config", key);
     jsonw_put_text(&c->w, "service", mesh_format_name("", name, &c->arena));
     jsonw_put_number(&c->w, "version", kv_version_counted_across_deletes(v));
-    jsonw_put_text_if_set(&c->w, "invalid", fault);
+    jsonw_put_text_if_set(&c->w, "invalid", error);
     if (kind == MESH_IS_TRAFFIC) {
         xds_load_traffic_config(c->node->machine.kv, name, &c->arena, &t, &source);
         jsonw_put_number(&c->w, "version_in_force", source.version);
@@ -91,7 +91,7 @@ enum err mesh_write_overview_json(struct mesh_call *c)
 
 enum err mesh_explain_service_to_service_access(struct mesh_call *c)
 {
-    const struct mesh_rest_request *a = c->ask;
+    const struct mesh_rest_request *a = c->req;
     const struct kv *kv = c->node->machine.kv;
     struct mesh_caller_rules callers;
     struct mesh_traffic traffic;

@@ -236,7 +236,7 @@ void mesh_ensure_regional_issuer(struct node *n)
 static enum err renew(struct mesh_call *c, struct region_update *u)
 {
     size_t made = 0;
-    enum err e = make_issuers(u, c->ask->root_key, &made);
+    enum err e = make_issuers(u, c->req->root_key, &made);
     if (e != ERR_OK || made)
         return e;
     return http_refuse(
@@ -255,16 +255,16 @@ enum err mesh_handle_regional_ca_revoke_or_renew(struct mesh_call *c)
         return http_refuse(&c->detail, ERR_MESH_STATE,
                            "this cluster is not a region: leave out --local");
     struct ca_region_record *own = update_begin(&u, n, &c->arena);
-    if (c->ask->verb == MESH_RENEW)
+    if (c->req->verb == MESH_RENEW)
         e = renew(c, &u);
     else if (regions_local_region_is_drained(n->machine.regions))
         e = ERR_REGION_DRAINED;
-    else if (!ca_revoke_serial_in_region(own, c->ask->serial))
+    else if (!ca_revoke_serial_in_region(own, c->req->serial))
         e = http_refuse(&c->detail, ERR_MESH_STATE,
                         "100 revocations are already waiting for the home region: bring it back, "
                         "or move the home");
     else
-        mesh_denylist_add_cert(n, c->ask->serial, &u.txn);
+        mesh_denylist_add_cert(n, c->req->serial, &u.txn);
     if (e == ERR_OK)
         e = update_end(&u);
     jsonw_put_text(&c->w, "region", own->name);

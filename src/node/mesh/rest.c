@@ -8,9 +8,9 @@ static void finish(struct mesh_call *c, enum err e)
 {
     struct call *call = c->call;
     struct http_answer a = { 0 };
-    if (c->ask->verb == MESH_CERTIFICATE) {
+    if (c->req->verb == MESH_CERTIFICATE) {
         static const char *const names[] = { "service", "serial" };
-        struct span values[] = { mesh_format_name("", c->ask->name, &c->arena), c->serial };
+        struct span values[] = { mesh_format_name("", c->req->name, &c->arena), c->serial };
         c->node->metrics.mesh_issued += e == ERR_OK;
         c->node->metrics.mesh_refused += e != ERR_OK;
         audit_log_sensitive_read(call, "certificate", names, values, e == ERR_OK ? 2 : 1, e);
@@ -59,7 +59,7 @@ static void run(struct call_request *request)
         [MESH_RENEW] = mesh_rotate_ca,
     };
     struct mesh_call *c = request->context;
-    enum mesh_verb verb = c->ask->verb;
+    enum mesh_verb verb = c->req->verb;
     c->waits = c->committing = false;
     buf_reset(&c->answer);
     jsonw_open(&c->w, &c->answer);
@@ -68,7 +68,7 @@ static void run(struct call_request *request)
     if (dates_the_ca(verb) && !replica_clock_is_trusted(c->node))
         e = ERR_CLOCK_UNTRUSTED;
     else if (verb < MESH_TRUST || verb == MESH_INIT || c->node->state.mesh->has_authority)
-        e = c->ask->local ? mesh_handle_regional_ca_revoke_or_renew(c) : verbs[verb](c);
+        e = c->req->local ? mesh_handle_regional_ca_revoke_or_renew(c) : verbs[verb](c);
     else if (awaits_first_copy(c->node))
         e = ERR_REGION_JOINING;
     if (!c->waits && !c->call->ended)
@@ -133,13 +133,14 @@ static const struct call_ops ops = {
 void mesh_handle_rest(struct call *call)
 {
     struct mesh_call *c = ARENA_NEW(&call->arena, struct mesh_call);
-    const struct mesh_rest_request *ask = call->rest->mesh;
-    bool is_public = ask->verb == MESH_TRUST || ask->verb == MESH_CERTIFICATE;
-    bool administers = ask->verb >= MESH_INIT;
-    bool commits = administers || mesh_is_join_token(ask->token);
+    const struct mesh_rest_request *request = call->rest->mesh;
+    bool is_public = request->verb == MESH_TRUST || request->verb == MESH_CERTIFICATE;
+    bool administers = request->verb >= MESH_INIT;
+    bool commits = administers || mesh_is_join_token(request->token);
     bool strict = commits || call->rest->consistency == CONSISTENCY_HOME;
-    enum call_consistency otherwise = ask->verb == MESH_CERTIFICATE ? CALL_AVAILABLE : CALL_LOCAL;
-    *c = (struct mesh_call){ .call = call, .node = call->node, .ask = ask };
+    enum call_consistency otherwise =
+        request->verb == MESH_CERTIFICATE ? CALL_AVAILABLE : CALL_LOCAL;
+    *c = (struct mesh_call){ .call = call, .node = call->node, .req = request };
     alloc_heap(&c->wiping);
     c->wiping.wipes = true;
     arena_open(&c->arena, &c->wiping);

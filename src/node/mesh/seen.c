@@ -169,10 +169,10 @@ static void write_line(const struct call_request *request, const struct seen_lin
     struct span json = l->text, service = span_cut(&json, ' ');
     struct mesh_name name;
     struct jdoc *object;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     if (!mesh_parse_service_name(service, SPAN_NONE, &n->turn, &name) ||
         !mesh_may_read_service(request, name) ||
-        jdoc_read(json, &n->turn, &object, &fault) != ERR_OK || object->type != JDOC_OBJECT)
+        jdoc_read(json, &n->turn, &object, &error) != ERR_OK || object->type != JDOC_OBJECT)
         return;
     if (l->kind == XDS_CALLED &&
         !mesh_may_read_config(request, mesh_build_allowed_callers_key(name, 0, &n->turn)))

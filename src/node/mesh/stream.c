@@ -96,12 +96,12 @@ static void push(void *context)
 {
     struct node *n = context;
     struct mesh *m = n->state.mesh;
-    struct xds_view world = { .kv = n->machine.kv,
-                              .catalog = registry_get_catalog_if_ready(n),
-                              .domain = m->authority.domain,
-                              .regions = registry_remote_catalogs(n),
-                              .resolve = find_host,
-                              .context = n };
+    struct xds_view view = { .kv = n->machine.kv,
+                             .catalog = registry_get_catalog_if_ready(n),
+                             .domain = m->authority.domain,
+                             .regions = registry_remote_catalogs(n),
+                             .resolve = find_host,
+                             .context = n };
     int64_t began_us = loop_clock_us();
     if (!cluster_can_serve_reads(n) || end_streams_without_configs(n) ||
         !mesh_are_all_region_catalogs_loaded(n))
@@ -116,7 +116,7 @@ static void push(void *context)
         m->cursor = s->next;
         if (!s->call->ended && admit_stream_has_space(s->call) &&
             !login_stream_must_pause(s->call, s->request.user) &&
-            !xds_session_send_updates(s->session, &world))
+            !xds_session_send_updates(s->session, &view))
             end_with_error(s, GRPC_RESOURCE_EXHAUSTED,
                            "a stream can use at most 8192 services, 8192 clusters and 300000 route "
                            "targets; subscribe to fewer");

@@ -164,7 +164,7 @@ static void dispatch_event(struct net_thread *t, struct net_batch *b, const stru
     struct net_conn *c = r->conn;
     struct net_preparsed *preparsed = r->has_preparsed ? pop_preparsed(t, b) : NULL;
     if (c)
-        c->far = r->far;
+        c->thread_conn = r->thread_conn;
     if (preparsed && c->dropped)
         net_release_preparsed_request(preparsed);
     switch ((enum event_kind)r->kind) {
@@ -242,7 +242,7 @@ static void post_commands(struct net_thread *t)
     t->batches.open->preparsed = t->spent;
     t->credit = 0;
     t->spent = (struct preparsed_list){ 0 };
-    atomic_fetch_add(&t->far->unobeyed, batch_bytes(t->batches.open));
+    atomic_fetch_add(&t->io_thread->unobeyed, batch_bytes(t->batches.open));
     net_batch_post_to_mailbox(&t->batches, runner_get_mailbox_to_thread(t->runner));
 }
 
@@ -260,12 +260,12 @@ void net_thread_flush_commands(struct net_thread *t)
 
 static void on_open(void *context, struct runner *runner, struct loop *loop)
 {
-    io_thread_open(((struct net_thread *)context)->far, runner, loop);
+    io_thread_open(((struct net_thread *)context)->io_thread, runner, loop);
 }
 
 static enum runner_next on_iteration(void *context)
 {
-    return io_thread_run_loop_iteration(((struct net_thread *)context)->far);
+    return io_thread_run_loop_iteration(((struct net_thread *)context)->io_thread);
 }
 
 void net_thread_start(struct net_thread *t, struct net *net, int handshakers)
@@ -274,9 +274,9 @@ void net_thread_start(struct net_thread *t, struct net *net, int handshakers)
     const struct net_options *o = &net->options;
     t->net = net;
     t->batches.like = o->alloc;
-    t->far = mem_zero(o->alloc, sizeof(*t->far));
-    t->far->net = net;
-    t->far->on.handshakers_wanted = handshakers;
+    t->io_thread = mem_zero(o->alloc, sizeof(*t->io_thread));
+    t->io_thread->net = net;
+    t->io_thread->on.handshakers_wanted = handshakers;
     t->runner = runner_start_thread(o->alloc, o->loop, "confman-net", &ops, t);
 }
 
@@ -304,5 +304,5 @@ void net_thread_join(struct net_thread *t)
 
 void net_thread_free(struct net_thread *t)
 {
-    mem_free(t->net->options.alloc, t->far, sizeof(*t->far));
+    mem_free(t->net->options.alloc, t->io_thread, sizeof(*t->io_thread));
 }

@@ -24,7 +24,9 @@ void io_thread_open(struct io_thread *thread, struct runner *runner, struct loop
 static void adopt_conn(struct io_thread *f, const struct record *r)
 {
     struct io_thread_conn *c = mem_alloc(&f->heap, sizeof(*c));
-    *c = (struct io_thread_conn){ .core = r->conn, .far = f, .next = f->conns, .link = &f->conns };
+    *c = (struct io_thread_conn){
+        .core = r->conn, .io_thread = f, .next = f->conns, .link = &f->conns
+    };
     if (c->next)
         c->next->link = &c->next;
     f->conns = c;
@@ -38,7 +40,7 @@ static void release_conn(struct io_thread_conn *c)
     if (c->next)
         c->next->link = c->link;
     net_release_closed_conn(&c->local);
-    mem_free(&c->far->heap, c, sizeof(*c));
+    mem_free(&c->io_thread->heap, c, sizeof(*c));
 }
 
 static struct span bytes_of(const struct net_batch *b, const struct record *r)
@@ -55,7 +57,7 @@ static void write_deferred(struct io_thread *f, const struct deferred *d, struct
 static void send_deferred(struct net_stream *s, const struct record *r)
 {
     if (r->kind == ORDER_WRITE_DEFERRED) {
-        write_deferred(r->far->far, r->deferred, h2_write_begin(s->h2));
+        write_deferred(r->thread_conn->io_thread, r->deferred, h2_write_begin(s->h2));
         h2_write_end(s->h2, r->flag);
         transport_mark_dirty(s->conn->transport);
         s->finished = s->finished || r->flag;
@@ -63,7 +65,7 @@ static void send_deferred(struct net_stream *s, const struct record *r)
     }
     if (r->second_flag)
         net_grpc_send_headers(s);
-    write_deferred(r->far->far, r->deferred, net_grpc_begin_message(s));
+    write_deferred(r->thread_conn->io_thread, r->deferred, net_grpc_begin_message(s));
     net_grpc_end_message(s);
     if (r->flag)
         net_grpc_finish(s, &(struct net_status){ .begun = true, .text = "" });
@@ -72,15 +74,15 @@ static void send_deferred(struct net_stream *s, const struct record *r)
 static void answer_deferred(struct net_conn *c, const struct record *r)
 {
     struct buf body;
-    buf_open(&body, &r->far->far->pool.alloc);
-    write_deferred(r->far->far, r->deferred, &body);
+    buf_open(&body, &r->thread_conn->io_thread->pool.alloc);
+    write_deferred(r->thread_conn->io_thread, r->deferred, &body);
     net_send_http1_response(c, (int)r->number, r->headers, r->n_headers, buf_all(&body), r->flag);
     buf_close(&body);
 }
 
 static void run_stream_command(const struct net_batch *b, const struct record *r)
 {
-    struct h2_stream *h2 = h2_stream_find(r->far->local.transport->h2, r->stream);
+    struct h2_stream *h2 = h2_stream_find(r->thread_conn->local.transport->h2, r->stream);
     if (!h2)
         return; /* the peer has reset the stream */
     struct io_thread_stream *s = h2_stream_user(h2);
@@ -109,7 +111,7 @@ static void run_stream_command(const struct net_batch *b, const struct record *r
 
 static void run_conn_command(const struct net_batch *b, const struct record *r)
 {
-    struct net_conn *c = &r->far->local;
+    struct net_conn *c = &r->thread_conn->local;
     if (r->kind == ORDER_ANSWER && r->second_flag) {
         answer_deferred(c, r);
     } else if (r->kind == ORDER_ANSWER) {
@@ -160,10 +162,10 @@ static void run_command(struct io_thread *f, const struct net_batch *b, const st
     else if (r->kind == ORDER_RECALL)
         batch_add_record(net_batches_get_or_create_current(&f->batches), EVENT_RECALLED);
     else if (r->kind == ORDER_RELEASE)
-        release_conn(r->far);
+        release_conn(r->thread_conn);
     else if (r->kind == ORDER_SECRET)
-        net_conn_enable_buffer_wiping(&r->far->local);
-    else if (r->far->gone)
+        net_conn_enable_buffer_wiping(&r->thread_conn->local);
+    else if (r->thread_conn->gone)
         /* The core thread sent this command before it learned that the connection is closed. */
         return;
     else if (r->stream)
@@ -188,8 +190,8 @@ static void run_commands(struct io_thread *f)
         for (size_t i = 0; i < b->records.n && !f->ending; i++)
             run_command(f, b, &b->records.items[i]);
         preparsed_request_list_recycle(&f->spares, &b->preparsed);
-        CHECK(f->unheard >= b->credit);
-        f->unheard -= b->credit;
+        CHECK(f->unprocessed_bytes >= b->credit);
+        f->unprocessed_bytes -= b->credit;
         /* Publish this thread's memory use before subtracting the batch from `unobeyed`, the size
          * of the pending commands. The core thread adds the two numbers, and the opposite order
          * would briefly make the sum too low. */
@@ -206,9 +208,9 @@ static void post_events(struct io_thread *f)
 {
     if (!f->batches.open)
         return;
-    bool read_on = f->unheard <= NET_BACKLOG_BYTES_MAX;
-    f->unheard += batch_flow_control_cost(f->batches.open);
-    if (read_on && f->unheard > NET_BACKLOG_BYTES_MAX)
+    bool read_on = f->unprocessed_bytes <= NET_BACKLOG_BYTES_MAX;
+    f->unprocessed_bytes += batch_flow_control_cost(f->batches.open);
+    if (read_on && f->unprocessed_bytes > NET_BACKLOG_BYTES_MAX)
         atomic_fetch_add(&f->pauses, 1);
     net_batch_post_to_mailbox(&f->batches, runner_get_mailbox_from_thread(f->runner));
 }
@@ -241,7 +243,7 @@ static bool exchange(struct io_thread *f)
 enum runner_next io_thread_run_loop_iteration(struct io_thread *thread)
 {
     bool more = exchange(thread);
-    while (!thread->ending && thread->unheard > NET_BACKLOG_BYTES_MAX &&
+    while (!thread->ending && thread->unprocessed_bytes > NET_BACKLOG_BYTES_MAX &&
            runner_wait_for_message(thread->runner))
         more = exchange(thread);
     if (thread->ending) {

@@ -4,7 +4,7 @@
 
 static struct net_batch *batch_of(struct net_conn *local)
 {
-    return net_batches_get_or_create_current(&((struct io_thread_conn *)local)->far->batches);
+    return net_batches_get_or_create_current(&((struct io_thread_conn *)local)->io_thread->batches);
 }
 
 /* Parses a REST request on this network thread, and adds it to the batch of events for the core
@@ -13,7 +13,7 @@ static struct net_batch *batch_of(struct net_conn *local)
 static bool add_preparsed(struct net_conn *local, const struct http_request *r, bool copy)
 {
     struct net_batch *b = batch_of(local);
-    struct preparsed_list *spares = &((struct io_thread_conn *)local)->far->spares;
+    struct preparsed_list *spares = &((struct io_thread_conn *)local)->io_thread->spares;
     struct net_preparsed *p =
         b->copied < NET_BACKLOG_BYTES_MAX ? preparse_request(spares, r, copy, b->heap.wipes) : NULL;
     if (!p)
@@ -26,8 +26,8 @@ static bool add_preparsed(struct net_conn *local, const struct http_request *r, 
 static struct record *add_event(struct net_conn *local, enum event_kind kind)
 {
     struct record *r = batch_add_record(batch_of(local), kind);
-    r->far = (struct io_thread_conn *)local;
-    r->conn = r->far->core;
+    r->thread_conn = (struct io_thread_conn *)local;
+    r->conn = r->thread_conn->core;
     return r;
 }
 
@@ -144,7 +144,7 @@ static void on_broken(struct net_stream *s, enum err e)
 static bool is_stream_event(const struct record *r, const struct net_stream *s,
                             enum event_kind kind)
 {
-    return r->kind == kind && r->stream == s->id && &r->far->local == s->conn;
+    return r->kind == kind && r->stream == s->id && &r->thread_conn->local == s->conn;
 }
 
 /* Replaces a stream's EVENT_HEAD and EVENT_DATA with one pre-parsed request. This works if they are

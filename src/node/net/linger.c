@@ -16,7 +16,7 @@ struct lingering {
     struct net_loop *on;
     struct lingering *next, *prev;
     int fd;
-    int64_t began_ms, heard_ms, bytes;
+    int64_t began_ms, last_seen_ms, bytes;
 };
 
 void socket_close(struct net_loop *on, int fd)
@@ -43,7 +43,7 @@ static void on_ready(void *context, int fd, int events)
     struct lingering *l = context;
     CHECK(l->fd == fd && events != 0);
     long got = tcp_read(fd, l->on->read_buffer, READ_BYTES);
-    l->heard_ms = loop_now_ms(l->on->loop);
+    l->last_seen_ms = loop_now_ms(l->on->loop);
     l->bytes += got > 0 ? got : 0;
     if ((got != TCP_AGAIN && got <= 0) || l->bytes > TOTAL_BYTES)
         finish_linger(l);
@@ -58,7 +58,7 @@ void socket_start_lingering_close(struct net_loop *on, int fd)
     struct lingering *l = mem_alloc(on->alloc, sizeof(*l));
     int64_t now = loop_now_ms(on->loop);
     *l = (struct lingering){
-        .on = on, .next = on->lingering, .fd = fd, .began_ms = now, .heard_ms = now
+        .on = on, .next = on->lingering, .fd = fd, .began_ms = now, .last_seen_ms = now
     };
     if (l->next)
         l->next->prev = l;
@@ -71,7 +71,7 @@ void lingering_sockets_check_timeouts(struct net_loop *on)
     int64_t now = loop_now_ms(on->loop);
     for (struct lingering *l = on->lingering, *next; l; l = next) {
         next = l->next;
-        if (now - l->heard_ms > QUIET_MS || now - l->began_ms > TOTAL_MS)
+        if (now - l->last_seen_ms > QUIET_MS || now - l->began_ms > TOTAL_MS)
             finish_linger(l);
     }
 }

@@ -71,8 +71,8 @@ bool net_flush(struct net *net)
     net->threads_used = 0;
     for (int i = 0; i < net->n_threads; i++) {
         net_thread_flush_commands(&net->threads[i]);
-        net->threads_used += atomic_load(&net->threads[i].far->unobeyed);
-        net->threads_used += atomic_load(&net->threads[i].far->used);
+        net->threads_used += atomic_load(&net->threads[i].io_thread->unobeyed);
+        net->threads_used += atomic_load(&net->threads[i].io_thread->used);
     }
     /* Request another flush if commands are still queued. Flushing one network thread can close a
      * stream, which can queue a response for a thread that was flushed earlier in the loop
@@ -127,7 +127,7 @@ static uint64_t sum(const struct net *net, enum net_counter which)
 {
     uint64_t all = net_counter_get(&net->own, which);
     for (int i = 0; i < net->n_threads; i++)
-        all += net_counter_get(&net->threads[i].far->on, which);
+        all += net_counter_get(&net->threads[i].io_thread->on, which);
     return all;
 }
 
@@ -155,7 +155,7 @@ void net_collect_metrics(const struct net *net, struct metrics *m, struct gauges
     m->network_encoded = net->deferreds;
     m->network_pauses = 0;
     for (int i = 0; i < net->n_threads; i++)
-        m->network_pauses += atomic_load(&net->threads[i].far->pauses);
+        m->network_pauses += atomic_load(&net->threads[i].io_thread->pauses);
     g->network_threads = net->n_threads;
     g->memory_bytes = (double)net_memory_used_bytes(net);
 }

@@ -34,7 +34,7 @@ struct net_conn {
     /* The network thread that owns the socket, or NULL. If `transport` is NULL too, the connection
      * has no socket. */
     struct net_thread *thread;
-    struct io_thread_conn *far; /* the network thread's handle for the connection */
+    struct io_thread_conn *thread_conn; /* the network thread's handle for the connection */
     struct map streams;         /* the HTTP/2 streams by id; only with a network thread */
     /* Bytes passed to the network thread, and bytes that it has sent; only with a network
      * thread. */

@@ -81,8 +81,8 @@ struct transport {
     bool local;       /* a unix socket */
     bool maybe_plain; /* true until the first input, if the listener accepts TLS and plaintext */
     bool busy;        /* HTTP/1.1: a request is being served */
-    bool heard_all;   /* HTTP/1.1: the peer has half-closed and awaits its responses */
-    bool said_all;    /* true if the server, not the peer, started the close */
+    bool peer_half_closed; /* HTTP/1.1: the peer has half-closed and awaits its responses */
+    bool closed_by_server; /* true if the server, not the peer, started the close */
     bool secured, said_goodbye;
     bool secret; /* carried a secret, so its output buffers are wiped */
     bool large;  /* true if the output is too large to send in one loop iteration */

@@ -88,7 +88,7 @@ struct record {
     /* True if the next request in the batch's `preparsed` list belongs to this record. */
     bool has_preparsed;
     uint32_t stream;
-    struct io_thread_conn *far;
+    struct io_thread_conn *thread_conn;
     union {
         struct net_conn *conn; /* the core thread's struct for the connection */
         const struct deferred *deferred;
@@ -180,7 +180,7 @@ struct io_thread {
     struct preparsed_list spares;
     struct io_thread_conn *conns; /* connections that are not released yet */
     /* Size (batch_flow_control_cost) of the events that the core has yet to process. */
-    size_t unheard;
+    size_t unprocessed_bytes;
     size_t all_used; /* the node's total memory use as of the last iteration */
     bool ending;
     _Atomic size_t used;
@@ -191,7 +191,7 @@ struct io_thread {
 /* The core thread's state for one network thread. */
 struct net_thread {
     struct net *net;
-    struct io_thread *far;
+    struct io_thread *io_thread;
     struct runner *runner;
     struct net_batches batches;
     struct net_conn *conns;
@@ -243,7 +243,7 @@ static inline struct record *net_thread_add_command(struct net_conn *c, enum ord
 {
     struct record *r =
         batch_add_record(net_batches_get_or_create_current(&c->thread->batches), kind);
-    r->far = c->far;
+    r->thread_conn = c->thread_conn;
     return r;
 }
 
@@ -254,7 +254,9 @@ static inline struct record *net_thread_match_last_command(struct net_stream *s,
 {
     struct net_batch *b = net_batches_get_or_create_current(&s->conn->thread->batches);
     struct record *r = b->records.n ? &b->records.items[b->records.n - 1] : NULL;
-    return r && r->kind == kind && r->stream == s->id && r->far == s->conn->far ? r : NULL;
+    return r && r->kind == kind && r->stream == s->id && r->thread_conn == s->conn->thread_conn
+               ? r
+               : NULL;
 }
 
 /* ---- io_thread.c, io_thread_event.c ---- */
@@ -270,7 +272,7 @@ struct io_thread_stream {
 struct io_thread_conn {
     struct net_conn local; /* must be first, so that a cast recovers this struct */
     struct net_conn *core;
-    struct io_thread *far;
+    struct io_thread *io_thread;
     struct io_thread_conn *next, **link;
     struct io_thread_stream *unreported;
     bool gone;

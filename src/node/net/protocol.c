@@ -90,7 +90,7 @@ void transport_begin_websocket(struct transport *t, const struct ws_limits *limi
     t->since_ms = loop_now_ms(t->on->loop);
     /* Close the WebSocket if the client had already shut down its sending side while the upgrade
      * request was being handled. */
-    t->closing = t->closing || t->heard_all;
+    t->closing = t->closing || t->peer_half_closed;
 }
 
 static void feed_ws(struct transport *t, struct span *in)

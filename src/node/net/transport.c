@@ -64,7 +64,7 @@ void transport_free(struct transport *t)
 {
     struct net_loop *l = t->on;
     CHECK(t->gone && !t->h2);
-    if (t->said_all && !t->heard_all)
+    if (t->closed_by_server && !t->peer_half_closed)
         socket_start_lingering_close(l, t->fd);
     else
         socket_close(l, t->fd);
@@ -109,7 +109,7 @@ static void on_end_of_input(struct transport *t)
 {
     transport_mark_dirty(t);
     if (t->protocol == PROTOCOL_HTTP1) {
-        t->heard_all = true;
+        t->peer_half_closed = true;
         if (t->busy)
             t->on->events->input_over(t->conn);
     } else if (t->tls) {
@@ -170,7 +170,7 @@ static void feed_tls(struct transport *t, struct span in)
 static bool may_read(const struct transport *t)
 {
     return transport_unsent_bytes(t) < OUTPUT_BYTES && t->in.len < INPUT_BYTES && !t->closing &&
-           !t->heard_all && !t->handshake;
+           !t->peer_half_closed && !t->handshake;
 }
 
 static void read_input(struct transport *t)
@@ -327,7 +327,7 @@ static void finish_close(struct transport *t)
         tls_goodbye(t->tls, &t->out);
         send_output(t, OUTPUT_BYTES);
     }
-    t->said_all = !t->gone;
+    t->closed_by_server = !t->gone;
     t->gone = true;
 }
 
@@ -350,7 +350,7 @@ static void flush(struct transport *t)
     t->large = more || t->out.len;
     if (t->on->flushed)
         t->on->flushed(t->conn);
-    if ((t->h2 && h2_done(t->h2)) || (t->heard_all && !t->busy && !t->in.len))
+    if ((t->h2 && h2_done(t->h2)) || (t->peer_half_closed && !t->busy && !t->in.len))
         t->closing = true;
     if (t->closing && !t->out.len)
         finish_close(t);

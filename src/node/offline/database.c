@@ -71,13 +71,13 @@ static enum err check_missing_hash(const struct database *d, const struct machin
 
 static enum err load_all(struct etcdfile *f)
 {
-    int64_t told = 0;
+    int64_t reported = 0;
     enum err e;
     while ((e = etcdfile_load(f, STEP_VERSIONS)) == ERR_OK) {
-        if (f->info.versions - told < PROGRESS_VERSIONS)
+        if (f->info.versions - reported < PROGRESS_VERSIONS)
             continue;
-        told = f->info.versions;
-        fprintf(stderr, "loaded %lld versions, up to revision %lld\n", (long long)told,
+        reported = f->info.versions;
+        fprintf(stderr, "loaded %lld versions, up to revision %lld\n", (long long)reported,
                 (long long)f->revision);
     }
     if (e == ERR_END && f->info.leases_missing)

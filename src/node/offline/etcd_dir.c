@@ -39,8 +39,8 @@ static void add_member(void *context, uint64_t id, struct span json)
 {
     struct reader *r = context;
     struct jdoc *member = NULL;
-    struct jdoc_fault fault;
-    const struct jdoc *urls = jdoc_read(json, &r->arena, &member, &fault) == ERR_OK
+    struct jdoc_fault error;
+    const struct jdoc *urls = jdoc_read(json, &r->arena, &member, &error) == ERR_OK
                                   ? jdoc_get_typed(member, "peerURLs", JDOC_ARRAY)
                                   : NULL;
     if (!urls || !urls->n) {

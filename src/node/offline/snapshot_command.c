@@ -204,12 +204,12 @@ static enum err apply_advertised_url(struct params *p, const char *urls, char *w
  * ids. */
 static void derive_token(struct params *p, const struct machine *m, uint64_t cluster, int64_t bump)
 {
-    size_t n = strlen(p->initial_cluster_token), room = sizeof(p->initial_cluster_token);
-    snprintf(p->initial_cluster_token + n, room - n, " from %llx at %llu, %08x",
+    size_t n = strlen(p->initial_cluster_token), capacity = sizeof(p->initial_cluster_token);
+    snprintf(p->initial_cluster_token + n, capacity - n, " from %llx at %llu, %08x",
              (unsigned long long)cluster, (unsigned long long)m->applied_index, m->digest);
     n = strlen(p->initial_cluster_token);
     if (bump)
-        snprintf(p->initial_cluster_token + n, room - n, " and %lld", (long long)bump);
+        snprintf(p->initial_cluster_token + n, capacity - n, " and %lld", (long long)bump);
 }
 
 static enum err bump(struct machine *m, int64_t revisions, char *why)

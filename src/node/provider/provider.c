@@ -109,9 +109,9 @@ static const char *validate_params(const struct params *p)
 
 static bool open_subsystem(struct node *n)
 {
-    const char *fault = validate_params(&n->params);
-    if (fault) {
-        slog(SLOG_ERROR, "the Vault of references", "error=%s", slog_quote(fault));
+    const char *error = validate_params(&n->params);
+    if (error) {
+        slog(SLOG_ERROR, "the Vault of references", "error=%s", slog_quote(error));
         return false;
     }
     if (n->params.reference_vault_address[0])

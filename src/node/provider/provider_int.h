@@ -20,7 +20,7 @@ struct vault_request {
     struct alloc heap;
     struct arena arena;
     const char *url, *body; /* body is NULL for a GET */
-    int64_t asked_ms;
+    int64_t requested_ms;
     int status;      /* HTTP status; 0 if there was no response */
     const char *why; /* error text; NULL on success */
     struct provider_response answer;

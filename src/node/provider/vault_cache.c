@@ -164,9 +164,9 @@ static void store_lease(struct entry *e, const struct vault_request *r)
 {
     int64_t third_ms = e->lease_s * 1000 / 3;
     bool renews = r->answer.renewable && r->answer.lease_s >= e->lease_s;
-    e->ends_ms = r->asked_ms + r->answer.lease_s * 1000;
+    e->ends_ms = r->requested_ms + r->answer.lease_s * 1000;
     e->until_ms = e->ends_ms - third_ms;
-    e->renew_ms = renews ? r->asked_ms + third_ms : NEVER;
+    e->renew_ms = renews ? r->requested_ms + third_ms : NEVER;
 }
 
 static void store_response(struct entry *e, const struct vault_request *r)
@@ -291,7 +291,7 @@ static void token_renewed(struct job *job)
         p->token_ms = loop_lasting_ms() + TOKEN_RETRY_MS;
     else
         p->token_ms =
-            r->asked_ms + (r->answer.lease_s ? r->answer.lease_s * 333 : TOKEN_REFUSED_MS);
+            r->requested_ms + (r->answer.lease_s ? r->answer.lease_s * 333 : TOKEN_REFUSED_MS);
     p->token_request = NULL;
     vault_request_close(p->node, r);
 }

@@ -53,7 +53,7 @@ static void request_run(struct job *job)
 {
     struct vault_request *r = (struct vault_request *)job;
     struct buf answer;
-    bool late = atomic_load(r->stop) || loop_lasting_ms() - r->asked_ms > PROVIDER_WAIT_MS;
+    bool late = atomic_load(r->stop) || loop_lasting_ms() - r->requested_ms > PROVIDER_WAIT_MS;
     buf_open(&answer, &r->heap);
     r->why = late ? "it does not answer in time" : send_request(r, &answer);
     buf_close(&answer);
@@ -65,7 +65,7 @@ struct vault_request *vault_request_open(struct node *n, struct span path, struc
     struct buf url;
     r->job.run = request_run;
     r->params = &n->params;
-    r->asked_ms = loop_lasting_ms();
+    r->requested_ms = loop_lasting_ms();
     alloc_heap(&r->heap);
     r->heap.wipes = true;
     arena_open(&r->arena, &r->heap);

@@ -170,11 +170,11 @@ static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_fr
         return false;
     const struct partition_peer *p = registry_find_peer_partition_recovery_state(n, from);
     struct span ages = f->arrivals.ages, question = buf_all(&state(n)->merging.question);
-    uint64_t version, asked;
+    uint64_t version, known_version;
     if (!p || !may_be_delayed(n, p->answered_ms) || !span_u64(&ages, &version))
         return false;
-    while (span_u64(&question, &asked))
-        if (asked == version)
+    while (span_u64(&question, &known_version))
+        if (known_version == version)
             return true;
     return may_be_delayed(n, state(n)->merging.since_ms);
 }

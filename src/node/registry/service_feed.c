@@ -44,13 +44,13 @@ struct feed {
     struct service_topic topic;
     /* `memory` holds the copy of the service that was last sent to subscribers. */
     struct arena names, memory;
-    struct service_sent_state told;
+    struct service_sent_state sent;
     struct push_feed *first;
     size_t n;
     bool due, retell;
-    /* True once the service's full state has been encoded for a subscriber. Only then is `told`,
+    /* True once the service's full state has been encoded for a subscriber. Only then is `sent`,
      * the state last sent, valid. */
-    bool has_told;
+    bool has_sent;
 };
 
 static struct service_feeds *feeds_of(struct node *n)
@@ -143,13 +143,13 @@ static void refresh_feed(struct node *n, struct feed *f)
      *
      * A joining region does send updates before it has received those catalogs. Joining can take
      * long, and subscribers must learn when local instances are gone. */
-    if (!f->has_told || (!registry_remote_catalogs(n) && awaits_remote_catalogs(n, f)))
+    if (!f->has_sent || (!registry_remote_catalogs(n) && awaits_remote_catalogs(n, f)))
         return;
     buf_open(&b, &n->alloc);
     arena_open(&scratch, &n->mem.pool.alloc);
     arena_open_small(&memory, &n->alloc);
     bool changed = push_encode_service_update_json(registry_get_catalog_if_ready(n), topic_of(n, f),
-                                                   kv_revision(n->machine.kv), &f->told, &scratch,
+                                                   kv_revision(n->machine.kv), &f->sent, &scratch,
                                                    &memory, &now, &b);
     for (struct push_feed *u = f->first; u && (changed || f->retell); u = u->next) {
         if (changed && !u->behind)
@@ -162,7 +162,7 @@ static void refresh_feed(struct node *n, struct feed *f)
     f->retell = false;
     arena_close(&f->memory);
     f->memory = memory;
-    f->told = now;
+    f->sent = now;
     arena_close(&scratch);
     buf_close(&b);
 }
@@ -184,10 +184,10 @@ static struct span encode_full_state(struct node *n, struct feed *f)
     buf_reset(&all->full_state);
     arena_open(&scratch, &n->mem.pool.alloc);
     push_encode_service_update_json(registry_get_catalog_if_ready(n), topic_of(n, f), all->revision,
-                                    NULL, &scratch, f->has_told ? &scratch : &f->memory,
-                                    f->has_told ? &now : &f->told, &all->full_state);
-    f->retell = f->retell && f->has_told;
-    f->has_told = true;
+                                    NULL, &scratch, f->has_sent ? &scratch : &f->memory,
+                                    f->has_sent ? &now : &f->sent, &all->full_state);
+    f->retell = f->retell && f->has_sent;
+    f->has_sent = true;
     arena_close(&scratch);
     return buf_all(&all->full_state);
 }
@@ -399,7 +399,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     s->n++;
     push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
     fall_behind(n, u);
-    if (f->told.n >= FEED_LARGE_INSTANCES || call_event_loop_budget_is_spent(n))
+    if (f->sent.n >= FEED_LARGE_INSTANCES || call_event_loop_budget_is_spent(n))
         begin_pass(n);
     else
         try_to_catch_up(n, u);

@@ -111,7 +111,7 @@ static void respond_from_catalog(struct call_request *request)
         return;
     }
     rest_respond_services(call->rest, &view, &call->arena, a);
-    call->tells_age = request->consistency != CALL_STRICT;
+    call->reports_age = request->consistency != CALL_STRICT;
     if (a->encoder)
         call_run_response_encoder(call, a->encoder, on_encoded, a);
     else
@@ -165,17 +165,17 @@ static void on_registered(struct call *call, enum err e)
 static void reset_ttl_check(struct call *call, enum err e)
 {
     const struct service_request *s = call->rest->service;
-    struct catalog_write ask = { .op =
-                                     s->check.ttl_ms ? CATALOG_CHECK_UPDATE : CATALOG_CHECK_REMOVE,
-                                 .ns = s->ns,
-                                 .agent = s->agent,
-                                 .service = s->name,
-                                 .check_id = s->check.id,
-                                 .status = CATALOG_PASSING };
+    struct catalog_write request = { .op = s->check.ttl_ms ? CATALOG_CHECK_UPDATE
+                                                           : CATALOG_CHECK_REMOVE,
+                                     .ns = s->ns,
+                                     .agent = s->agent,
+                                     .service = s->name,
+                                     .check_id = s->check.id,
+                                     .status = CATALOG_PASSING };
     if (e != ERR_OK)
         refuse_write(call, e);
     else
-        registry_submit_catalog_write(call, &ask, on_registered);
+        registry_submit_catalog_write(call, &request, on_registered);
 }
 
 static const struct catalog_instance *find_instance_with_ttl(struct call *call)
@@ -212,29 +212,30 @@ static void write_begin(struct call_request *request)
                                            [SERVICE_DEREGISTER] = CATALOG_DEREGISTER,
                                            [SERVICE_MAINTAIN] = CATALOG_MAINTAIN };
     const struct service_request *s = call->rest->service;
-    struct catalog_write ask = { .op = ops[s->verb],
-                                 .ns = s->ns,
-                                 .agent = s->agent,
-                                 .id = s->id,
-                                 .service = s->verb == SERVICE_REGISTER ? SPAN_NONE : s->name,
-                                 .record = &s->record,
-                                 .replace = s->verb == SERVICE_REGISTER,
-                                 .on = s->on && s->verb != SERVICE_REGISTER,
-                                 .status = s->status,
-                                 .text = s->text };
+    struct catalog_write write_request = { .op = ops[s->verb],
+                                           .ns = s->ns,
+                                           .agent = s->agent,
+                                           .id = s->id,
+                                           .service =
+                                               s->verb == SERVICE_REGISTER ? SPAN_NONE : s->name,
+                                           .record = &s->record,
+                                           .replace = s->verb == SERVICE_REGISTER,
+                                           .on = s->on && s->verb != SERVICE_REGISTER,
+                                           .status = s->status,
+                                           .text = s->text };
     if (s->verb == SERVICE_HEARTBEAT) {
         const struct catalog_instance *i = find_instance_with_ttl(call);
         /* If the instance is unknown, wait for a read index and look again. It may just have been
          * registered through another member. */
         if (!i && !call_pass_or_await_read_barrier(request, CALL_AVAILABLE))
             return;
-        ask.check_id = heartbeat_of(call, i);
+        write_request.check_id = heartbeat_of(call, i);
     }
     registry_record_who_registered_checks(call, s->record.checks, s->record.n_checks);
     if (s->verb == SERVICE_REGISTER)
-        registry_submit_catalog_write(call, &ask, reset_ttl_check);
+        registry_submit_catalog_write(call, &write_request, reset_ttl_check);
     else
-        registry_submit_catalog_write(call, &ask, on_written);
+        registry_submit_catalog_write(call, &write_request, on_written);
 }
 
 /* ---- calls ---- */

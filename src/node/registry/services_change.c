@@ -125,7 +125,7 @@ void services_add_registrations_to_change_set(struct call *call)
     struct txn t;
     p.compares = ARENA_ARRAY(&call->arena, struct kv_compare, KV_OPS_MAX + TXN_MAX);
     p.ops = ARENA_ARRAY(&call->arena, struct kv_op, KV_OPS_MAX + TXN_MAX);
-    for (size_t i = 0; i < c->n && !c->n_faults; i++) {
+    for (size_t i = 0; i < c->n && !c->n_errors; i++) {
         struct service_change *x = &c->items[i];
         const char *why = complete_registration(call, x->ask);
         enum err e = why ? ERR_BAD_REQUEST : permitted(call, x->ask);

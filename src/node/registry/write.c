@@ -14,7 +14,7 @@ struct registry_work {
     /* Points to whichever of `commit` and `provisional` is running. */
     struct call_request *request;
     struct call_resource instance;
-    struct catalog_write ask;
+    struct catalog_write write;
     struct catalog_key_parts place; /* the instance's key, as of the last attempt */
     registry_revise *revise;        /* NULL if the write does not depend on the stored instance */
     registry_done *done;
@@ -61,7 +61,7 @@ static enum err describe(struct call_request *request)
     if (w->phase != WRITING)
         return ERR_OK;
     const struct catalog_key_parts *p = &w->place;
-    w->place = catalog_get_store_key_parts_for_write(c, &w->ask, arena);
+    w->place = catalog_get_store_key_parts_for_write(c, &w->write, arena);
     w->instance = call_acl_resource_for_key(
         CALL_ANYONE, catalog_build_instance_store_key(CATALOG_SERVICES, p->ns, p->service, p->agent,
                                                       p->id, arena));
@@ -79,10 +79,10 @@ static enum err revise_write(struct registry_work *w)
     struct node *n = w->call->node;
     size_t at;
     const struct catalog_instance *i = catalog_find_instance_targeted_by_write(
-        registry_get_catalog_if_ready(n), &w->ask, &at, &n->turn);
+        registry_get_catalog_if_ready(n), &w->write, &at, &n->turn);
     /* Treat the instance as missing if its ID now belongs to a different service. */
     bool named = i && i->record && (!i->service || span_equal(i->service->key, w->place.service));
-    return w->revise(w->call, named ? i : NULL, &w->ask);
+    return w->revise(w->call, named ? i : NULL, &w->write);
 }
 
 static struct catalog_write_context scope_of(const struct registry_work *w)
@@ -90,8 +90,8 @@ static struct catalog_write_context scope_of(const struct registry_work *w)
     struct node *n = w->call->node;
     return (struct catalog_write_context){ .catalog = registry_get_catalog_if_ready(n),
                                            .kv = n->machine.kv,
-                                           .ns = catalog_escape_name(w->ask.ns, &w->call->arena),
-                                           .agent = w->ask.agent,
+                                           .ns = catalog_escape_name(w->write.ns, &w->call->arena),
+                                           .agent = w->write.agent,
                                            .now_ms = loop_wall_ms(n->loop),
                                            .arena = &w->call->arena };
 }
@@ -102,7 +102,7 @@ static enum err plan(struct registry_work *w, struct txn *out)
     if (e != ERR_OK)
         return e;
     struct catalog_write_context x = scope_of(w);
-    return catalog_build_write_txn(&x, &w->ask, out);
+    return catalog_build_write_txn(&x, &w->write, out);
 }
 
 /* Records a heartbeat for the TTL checks that the write `a` concerns. A registration or a status
@@ -135,10 +135,10 @@ static void finish(struct registry_work *w, enum err e)
     call_detach_request_without_response(w->request);
     if (e == ERR_OK && !w->call->waiter.dry_run) {
         struct node *n = w->call->node;
-        record_heartbeat(n, &w->ask);
-        if (w->ask.op == CATALOG_CHECK_UPDATE && !w->stored.stored &&
+        record_heartbeat(n, &w->write);
+        if (w->write.op == CATALOG_CHECK_UPDATE && !w->stored.stored &&
             registry_supports_writes_without_quorum(n))
-            registry_record_ttl_check_update_time(n, &w->ask, &w->place, w->accepted_ms);
+            registry_record_ttl_check_update_time(n, &w->write, &w->place, w->accepted_ms);
     }
     if (e != ERR_OK && e != ERR_LEADER_FAILED && w->may_take_effect)
         e = ERR_TIMEOUT;
@@ -186,11 +186,11 @@ static void add_to_journal(struct registry_work *w)
     /* Remember that there was no quorum at this time. After a short partition, this member may have
      * no other sign of it, because it never lost its leader. Skip this if the write is provisional
      * only to keep it behind the instance's earlier provisional writes. */
-    if (!provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask) ||
+    if (!provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->write) ||
         !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
-    enum err e =
-        provisional_writes_add_write(registry_get_mutable_provisional_writes(n), &w->ask, &origin);
+    enum err e = provisional_writes_add_write(registry_get_mutable_provisional_writes(n), &w->write,
+                                              &origin);
     if (e == ERR_JOURNAL_FULL && !registry_is_accepting_writes_without_quorum(n)) {
         await_merge(w);
         return;
@@ -253,12 +253,12 @@ static bool journals_repeat(const struct registry_work *w)
         provisional_writes_get_stats(registry_get_provisional_writes(n));
     size_t at = 0;
     const struct catalog_instance *i = catalog_find_instance_targeted_by_write(
-        registry_get_catalog_if_ready(n), &w->ask, &at, &n->turn);
+        registry_get_catalog_if_ready(n), &w->write, &at, &n->turn);
     const struct catalog_check_timer *t = catalog_find_check_timer(i, at);
     if (used->entries >= PROVISIONAL_ENTRIES_MAX / SHARE ||
         used->bytes >= PROVISIONAL_BYTES_MAX / SHARE)
         return false;
-    return w->ask.status != CATALOG_PASSING || (t && t->ttl_ms > LONG_TTL_MS);
+    return w->write.status != CATALOG_PASSING || (t && t->ttl_ms > LONG_TTL_MS);
 }
 
 /* Validates and authorizes a write without a quorum, and adds it to this member's journal. A write
@@ -269,17 +269,17 @@ static void run_provisional(struct call_request *request)
     struct registry_work *w = request->context;
     struct txn t = { 0 };
     enum err e = plan(w, &t);
-    if (e == ERR_INSTANCE_NOT_FOUND && w->ask.op == CATALOG_DEREGISTER && w->ask.service.len &&
-        !w->ask.moved_to.len &&
+    if (e == ERR_INSTANCE_NOT_FOUND && w->write.op == CATALOG_DEREGISTER && w->write.service.len &&
+        !w->write.moved_to.len &&
         !catalog_instance_id_is_used_by_other_service(registry_get_catalog_if_ready(w->call->node),
-                                                      &w->ask, &w->call->arena))
+                                                      &w->write, &w->call->arena))
         e = ERR_OK;
     if (e != ERR_OK) {
         finish(w, e);
         return;
     }
     w->repeats_passing =
-        !t.n_ops && w->ask.op == CATALOG_CHECK_UPDATE && w->ask.status == CATALOG_PASSING;
+        !t.n_ops && w->write.op == CATALOG_CHECK_UPDATE && w->write.status == CATALOG_PASSING;
     e = t.n_ops ? check_provisional(w, &t) : ERR_OK;
     if (e == ERR_OK)
         e = authorize_instance(w);
@@ -287,7 +287,7 @@ static void run_provisional(struct call_request *request)
         e = ERR_NO_LEADER;
     if (e != ERR_OK)
         call_refuse(request, e);
-    else if (t.n_ops || w->ask.op != CATALOG_CHECK_UPDATE || journals_repeat(w))
+    else if (t.n_ops || w->write.op != CATALOG_CHECK_UPDATE || journals_repeat(w))
         add_to_journal(w);
     else
         finish(w, ERR_OK);
@@ -307,7 +307,7 @@ static void submit(struct registry_work *w, struct call_request *request,
                                       .n_resources = 1,
                                       .consistency = consistency,
                                       .writes = true,
-                                      .unmetered = w->ask.op == CATALOG_CHECK_UPDATE };
+                                      .unmetered = w->write.op == CATALOG_CHECK_UPDATE };
     w->request = request;
     call_submit(w->call, request);
 }
@@ -340,7 +340,7 @@ static void on_commit_timeout(void *context)
 
 static bool may_be_provisional(const struct registry_work *w)
 {
-    return !w->ask.strict && registry_supports_writes_without_quorum(w->call->node);
+    return !w->write.strict && registry_supports_writes_without_quorum(w->call->node);
 }
 
 /* True if the write must be provisional: there is no quorum, or its instance has earlier
@@ -352,7 +352,7 @@ static bool must_be_provisional(const struct registry_work *w)
            (w->call->provisional || w->commit.barrier_skipped ||
             registry_is_accepting_writes_without_quorum(n) ||
             (!registry_provisional_write_queue_is_empty(n) &&
-             provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask)));
+             provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->write)));
 }
 
 /* True if the error `e` means that there is no quorum, so that the write can be accepted
@@ -400,18 +400,19 @@ static void succeed(struct registry_work *w)
      * needs what the client sent, and this record may contain other health checks. The record may
      * also point into the stored value that this write has just replaced. */
     if (w->revise)
-        w->ask.record = NULL;
-    if (w->ask.op != CATALOG_CHECK_UPDATE && registry_supports_writes_without_quorum(n) &&
+        w->write.record = NULL;
+    if (w->write.op != CATALOG_CHECK_UPDATE && registry_supports_writes_without_quorum(n) &&
         registry_get_catalog_if_ready(n) && !w->call->waiter.dry_run)
-        registry_record_write_time_for_conflict_check(n, &w->ask, &w->place, w->accepted_ms,
+        registry_record_write_time_for_conflict_check(n, &w->write, &w->place, w->accepted_ms,
                                                       !w->revision);
     finish(w, ERR_OK);
 }
 
 static bool claims_ids(const struct registry_work *w)
 {
-    return !w->call->waiter.dry_run && (w->ask.op == CATALOG_REGISTER || w->ask.op == CATALOG_PUT ||
-                                        w->ask.op == CATALOG_CHECK_ADD);
+    return !w->call->waiter.dry_run &&
+           (w->write.op == CATALOG_REGISTER || w->write.op == CATALOG_PUT ||
+            w->write.op == CATALOG_CHECK_ADD);
 }
 
 static bool plan_duplicate_removal(const struct registry_work *w, struct txn *out)
@@ -544,14 +545,15 @@ static void complete_unchanged(struct registry_work *w)
 static bool heartbeat_is_current(struct registry_work *w)
 {
     struct node *n = w->call->node;
-    if (w->call->current || (w->ask.status == CATALOG_PASSING && read_barrier_is_unnecessary(n)))
+    if (w->call->current || (w->write.status == CATALOG_PASSING && read_barrier_is_unnecessary(n)))
         return true;
     /* A stalled member refuses heartbeats, but still extends the TTL for a "passing" one, because
      * the client may know no other member. A refused failure report must not extend the TTL,
      * because the check would then stay passing. */
-    bool extends_ttl = w->ask.status == CATALOG_PASSING || !replica_is_stalled_but_quorum_is_not(n);
+    bool extends_ttl =
+        w->write.status == CATALOG_PASSING || !replica_is_stalled_but_quorum_is_not(n);
     if (extends_ttl && authorize_instance(w) == ERR_OK && !w->call->waiter.dry_run)
-        record_heartbeat(n, &w->ask);
+        record_heartbeat(n, &w->write);
     return call_pass_or_await_read_barrier(&w->commit, CALL_AVAILABLE);
 }
 
@@ -563,11 +565,12 @@ static bool plan_output(struct registry_work *w, struct txn *out)
     struct catalog_write_context x = scope_of(w);
     size_t at = 0;
     const struct catalog_instance *i =
-        catalog_find_instance_targeted_by_write(x.catalog, &w->ask, &at, &n->turn);
+        catalog_find_instance_targeted_by_write(x.catalog, &w->write, &at, &n->turn);
     return !w->call->waiter.dry_run &&
-           catalog_should_store_check_output(x.catalog, i, at, w->ask.text) &&
+           catalog_should_store_check_output(x.catalog, i, at, w->write.text) &&
            !must_be_provisional(w) && authorize_instance(w) == ERR_OK &&
-           catalog_build_set_check_output_txn(&x, w->ask.check_id, w->ask.text, out) == ERR_OK &&
+           catalog_build_set_check_output_txn(&x, w->write.check_id, w->write.text, out) ==
+               ERR_OK &&
            out->n_ops;
 }
 
@@ -588,9 +591,9 @@ static bool needs_journal(const struct registry_work *w, bool repeats_status)
 static bool must_await_merge(const struct registry_work *w)
 {
     struct node *n = w->call->node;
-    return w->ask.strict && !w->call->waiter.dry_run &&
+    return w->write.strict && !w->call->waiter.dry_run &&
            !registry_provisional_write_queue_is_empty(n) &&
-           provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask);
+           provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->write);
 }
 
 /* Suspends a write until its instance's provisional writes are merged. The merge may itself be
@@ -611,7 +614,7 @@ static void await_merge_of_instance(struct registry_work *w)
 static void run(struct call_request *request)
 {
     struct registry_work *w = request->context;
-    bool heartbeat = w->ask.op == CATALOG_CHECK_UPDATE;
+    bool heartbeat = w->write.op == CATALOG_CHECK_UPDATE;
     struct txn t;
     if (w->phase != WRITING) {
         resolve_duplicates(w);
@@ -634,7 +637,7 @@ static void run(struct call_request *request)
     }
     w->output_only = repeats_status && plan_output(w, &t);
     if (w->output_only)
-        record_heartbeat(w->call->node, &w->ask);
+        record_heartbeat(w->call->node, &w->write);
     if (w->output_only || (e == ERR_OK && !repeats_status && t.n_ops)) {
         commit(w, &t);
         return;
@@ -654,7 +657,7 @@ static void run(struct call_request *request)
 
 static enum call_consistency consistency_of(const struct registry_work *w)
 {
-    if (w->ask.op == CATALOG_CHECK_UPDATE)
+    if (w->write.op == CATALOG_CHECK_UPDATE)
         return CALL_LOCAL;
     if (may_be_provisional(w) && replica_is_stalled_but_quorum_is_not(w->call->node))
         /* This member is stalled while the others have a quorum, so it must refuse the write.
@@ -666,7 +669,7 @@ static enum call_consistency consistency_of(const struct registry_work *w)
                                  : CALL_STRICT;
 }
 
-void registry_read_modify_write(struct call *call, const struct catalog_write *ask,
+void registry_read_modify_write(struct call *call, const struct catalog_write *request,
                                 registry_revise *revise, registry_done *done)
 {
     static const struct call_ops ops = { .describe = describe,
@@ -677,8 +680,8 @@ void registry_read_modify_write(struct call *call, const struct catalog_write *a
                                          .gone = cancel_waits };
     struct registry_work *w = ARENA_NEW(&call->arena, struct registry_work);
     w->call = call;
-    w->ask = *ask;
-    w->ask.strict |= call->waiter.dry_run;
+    w->write = *request;
+    w->write.strict |= call->waiter.dry_run;
     w->revise = revise;
     w->done = done;
     w->timer = (struct loop_timer){ .callback = on_commit_timeout, .context = w };
@@ -688,10 +691,10 @@ void registry_read_modify_write(struct call *call, const struct catalog_write *a
     submit(w, &w->commit, &ops, consistency_of(w));
 }
 
-void registry_submit_catalog_write(struct call *call, const struct catalog_write *ask,
+void registry_submit_catalog_write(struct call *call, const struct catalog_write *request,
                                    registry_done *done)
 {
-    registry_read_modify_write(call, ask, NULL, done);
+    registry_read_modify_write(call, request, NULL, done);
 }
 
 const char *registry_explain_write_error(const struct call *call, enum err e)

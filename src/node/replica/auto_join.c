@@ -13,7 +13,7 @@
 #include "base/crc.h"
 #include "node/replica/peers_int.h"
 
-enum { ASK_INTERVAL_MS = 500 };
+enum { QUERY_INTERVAL_MS = 500 };
 
 uint64_t auto_join_cluster_token_hash(const struct node *n)
 {
@@ -32,7 +32,7 @@ enum err auto_join_start(struct node *n, const struct raft_member *members, size
                                .incarnation = r->incarnation,
                                .peer_url = r->peer_url,
                                .events = &events,
-                               .again_max_ms = ASK_INTERVAL_MS,
+                               .again_max_ms = QUERY_INTERVAL_MS,
                                .auto_join = true,
                                .waits_for_name = r->listens_at_peer_url };
     CHECK(count > 1);

@@ -16,22 +16,22 @@ void cluster_record_member_change_event(struct node *n, const struct request *r,
                                         struct span name)
 {
     char id[20];
-    struct request told = { .author = r->author };
+    struct request event = { .author = r->author };
     snprintf(id, sizeof(id), "%llx", (unsigned long long)member);
-    told.tell.name = name.len ? name : span_text(id);
-    told.tell.more = name.len ? span_text(id) : SPAN_NONE;
+    event.tell.name = name.len ? name : span_text(id);
+    event.tell.more = name.len ? span_text(id) : SPAN_NONE;
     if (r->member.peer_url.len) /* a new member has no name yet, so record its URL */
-        told.tell.more = r->member.peer_url;
+        event.tell.more = r->member.peer_url;
     if (r->type == REQUEST_MEMBER_ADD)
-        told.tell.what = JOURNAL_MEMBER_ADD;
+        event.tell.what = JOURNAL_MEMBER_ADD;
     else if (r->type == REQUEST_MEMBER_REMOVE)
-        told.tell.what = JOURNAL_MEMBER_REMOVE;
+        event.tell.what = JOURNAL_MEMBER_REMOVE;
     else if (r->type == REQUEST_MEMBER_PROMOTE)
-        told.tell.what = JOURNAL_MEMBER_PROMOTE;
+        event.tell.what = JOURNAL_MEMBER_PROMOTE;
     else if (r->type == REQUEST_MEMBER_UPDATE)
-        told.tell.what = JOURNAL_MEMBER_UPDATE;
-    if (told.tell.what)
-        propose_event(n, &told);
+        event.tell.what = JOURNAL_MEMBER_UPDATE;
+    if (event.tell.what)
+        propose_event(n, &event);
 }
 
 /* On the leader, adds a "restore" event to the journal if the cluster was restored from a backup.
@@ -41,7 +41,7 @@ void cluster_record_restore_event(struct node *n)
 {
     char revision[48];
     uint64_t id = n->header.cluster_id;
-    struct request told = { .tell = { .what = JOURNAL_RESTORE, .cluster = id } };
+    struct request event = { .tell = { .what = JOURNAL_RESTORE, .cluster = id } };
     if (!replica_is_caught_up_leader(n) || n->machine.level < MACHINE_LEVEL_JOURNAL ||
         journal_get_cluster_id(n->machine.journal) == id)
         return;
@@ -49,6 +49,6 @@ void cluster_record_restore_event(struct node *n)
      * used --bump-revision. */
     snprintf(revision, sizeof(revision), "continues at revision %lld",
              (long long)kv_revision(n->machine.kv));
-    told.tell.more = span_text(revision);
-    propose_event(n, &told);
+    event.tell.more = span_text(revision);
+    propose_event(n, &event);
 }

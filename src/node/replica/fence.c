@@ -7,13 +7,13 @@
 static void on_read_index(struct waiter *t, enum err e)
 {
     struct fences *f = (struct fences *)t;
-    CHECK(f->passed < f->asked);
+    CHECK(f->passed < f->requested);
     if (e == ERR_OK)
-        f->passed = f->asked;
+        f->passed = f->requested;
     /* The read index request failed, so give up on the pending barriers. Two cases are retried
      * instead: the request timed out (streams are still waiting), or a newer barrier has been
      * requested meanwhile. */
-    else if (e != ERR_TIMEOUT && f->wanted <= f->asked)
+    else if (e != ERR_TIMEOUT && f->wanted <= f->requested)
         f->wanted = f->passed;
     node_request_loop_iteration(f->node);
 }
@@ -21,7 +21,7 @@ static void on_read_index(struct waiter *t, enum err e)
 uint64_t read_barrier_begin(struct node *n)
 {
     struct fences *f = &n->state.replica->fences;
-    f->wanted = f->asked + 1;
+    f->wanted = f->requested + 1;
     if (!f->waiter.waiting)
         n->state.replica->has_new_work = true;
     return f->wanted;
@@ -46,6 +46,6 @@ void read_barrier_send_read_index_request(struct node *n)
         return;
     f->waiter.ops = &ops;
     f->node = n;
-    f->asked++;
+    f->requested++;
     forward_await_read_index(n, &f->waiter, 0);
 }

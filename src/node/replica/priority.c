@@ -11,9 +11,10 @@ static void drop_stale_reports(struct node *n)
     int64_t before = loop_now_ms(n->loop) - PRIORITY_PAUSE_MS;
     size_t kept = 0;
     for (size_t i = 0; i < all->n; i++)
-        if (all->told[i].heard_ms >= before && cluster_find_member(n, all->told[i].id) &&
-            cluster_member_is_alive(n, all->told[i].id))
-            all->told[kept++] = all->told[i];
+        if (all->reported[i].last_seen_ms >= before &&
+            cluster_find_member(n, all->reported[i].id) &&
+            cluster_member_is_alive(n, all->reported[i].id))
+            all->reported[kept++] = all->reported[i];
     all->n = kept;
 }
 
@@ -23,14 +24,14 @@ void leader_priority_set_for_member(struct node *n, uint64_t id, uint64_t value)
     int64_t now = loop_now_ms(n->loop);
     size_t i = 0;
     drop_stale_reports(n);
-    while (i < all->n && all->told[i].id != id)
+    while (i < all->n && all->reported[i].id != id)
         i++;
     if (i == RAFT_MEMBERS_MAX || !cluster_find_member(n, id))
         return;
     if (i == all->n)
-        all->told[all->n++] = (struct priority){ .id = id, .since_ms = now };
-    all->told[i].value = value;
-    all->told[i].heard_ms = now;
+        all->reported[all->n++] = (struct priority){ .id = id, .since_ms = now };
+    all->reported[i].value = value;
+    all->reported[i].last_seen_ms = now;
 }
 
 static void send_priority(struct node *n)
@@ -51,8 +52,8 @@ static const struct priority *highest_report(struct node *n)
     const struct priority *best = NULL;
     drop_stale_reports(n);
     for (size_t i = 0; i < all->n; i++)
-        if (!best || all->told[i].value > best->value)
-            best = &all->told[i];
+        if (!best || all->reported[i].value > best->value)
+            best = &all->reported[i];
     return best;
 }
 

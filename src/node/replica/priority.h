@@ -21,11 +21,11 @@ struct node;
 /* The priority that a member has reported. */
 struct priority {
     uint64_t id, value;
-    int64_t since_ms, heard_ms;
+    int64_t since_ms, last_seen_ms;
 };
 
 struct priorities {
-    struct priority told[RAFT_MEMBERS_MAX];
+    struct priority reported[RAFT_MEMBERS_MAX];
     size_t n;
     int64_t not_before_ms;
 };

@@ -90,7 +90,7 @@ static bool is_login_without_revocation(const struct request *q)
 static void scan_auth_entries(struct recovered *r)
 {
     struct node *n = r->node;
-    n->state.replica->auth_asked = auth_enabled(n->machine.auth);
+    n->state.replica->auth_enabled_at_startup = auth_enabled(n->machine.auth);
     for (size_t i = 0; i < r->entries.n; i++) {
         const struct raft_entry *e = &r->entries.items[i];
         struct request q;
@@ -101,9 +101,9 @@ static void scan_auth_entries(struct recovered *r)
         if (!readable || !is_login_without_revocation(&q))
             n->state.replica->auth_change_index = e->index;
         if (readable)
-            n->state.replica->auth_asked =
+            n->state.replica->auth_enabled_at_startup =
                 q.type == REQUEST_AUTH_ENABLE ||
-                (n->state.replica->auth_asked && q.type != REQUEST_AUTH_DISABLE);
+                (n->state.replica->auth_enabled_at_startup && q.type != REQUEST_AUTH_DISABLE);
     }
 }
 

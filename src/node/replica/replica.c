@@ -60,10 +60,10 @@ bool replica_get_follower_progress(const struct node *n, uint64_t id, struct raf
 
 bool replica_store_is_nearly_full(const struct node *n)
 {
-    int64_t room = replica_store_bytes_max(n), quota = n->params.quota_backend_bytes;
+    int64_t limit = replica_store_bytes_max(n), quota = n->params.quota_backend_bytes;
     struct kv_stats stats;
     kv_stats(n->machine.kv, &stats);
-    return (int64_t)stats.used_bytes > (quota && quota < room ? quota : room) / 4 * 3;
+    return (int64_t)stats.used_bytes > (quota && quota < limit ? quota : limit) / 4 * 3;
 }
 
 uint64_t replica_last_index_at_startup(const struct node *n)
@@ -73,7 +73,7 @@ uint64_t replica_last_index_at_startup(const struct node *n)
 
 bool replica_auth_was_enabled_at_startup(const struct node *n)
 {
-    return n->state.replica->auth_asked;
+    return n->state.replica->auth_enabled_at_startup;
 }
 
 int64_t replica_store_bytes_max(const struct node *n)
@@ -139,11 +139,11 @@ bool replica_is_overloaded(struct node *n, bool urgent)
 {
     struct replica *r = n->state.replica;
     size_t pending = proposal_queue_count(&r->awaited) + r->submitted.n + r->turns.held.n;
-    size_t asks = r->forward.asks.n - r->forward.asks_head;
+    size_t forwarded = r->forward.asks.n - r->forward.asks_head;
     size_t bytes = r->commands.len + r->records.len + r->turns.held_bytes;
     size_t more = urgent ? PENDING_RESERVE : 0;
     bool is = pending >= (size_t)n->params.pending_max + more ||
-              asks >= FORWARD_PENDING_MAX + more ||
+              forwarded >= FORWARD_PENDING_MAX + more ||
               bytes >= RAFT_UNCOMMITTED_BYTES_MAX / (urgent ? 1 : 2) ||
               (!urgent && replica_has_overdue_proposal(n));
     n->metrics.requests_overloaded += is;

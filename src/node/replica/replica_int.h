@@ -144,14 +144,14 @@ struct vitals {
     enum clock_state logged;
     /* Consecutive ticks during which this member was the leader although it was unfit to lead. */
     unsigned unfit_ticks;
-    int64_t asked_ms;
+    int64_t requested_ms;
     int64_t hand_over_ms; /* earliest time for the next leadership transfer */
 };
 
 struct fences {
     struct waiter waiter; /* must be first, so that a cast recovers this struct */
     struct node *node;
-    uint64_t wanted, asked, passed;
+    uint64_t wanted, requested, passed;
 };
 
 /* Sends a read index request if a read barrier is waiting and none is in flight. */
@@ -232,7 +232,7 @@ struct replica {
      * startup. */
     uint64_t auth_change_index;
     /* True if authentication is enabled after applying the checkpoint and log found at startup. */
-    bool auth_asked;
+    bool auth_enabled_at_startup;
     uint64_t ready_index;    /* index of the last log entry that this member had at startup */
     uint64_t log_bytes_read; /* size of the entries after the checkpoint at startup */
     struct compactor compactor;

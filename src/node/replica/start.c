@@ -215,10 +215,10 @@ enum replica_start_result replica_load_or_join(struct node *n)
     size_t count;
     buf_open(&infos, &n->alloc);
     bool good = establish_identity(n, members, &count, &infos);
-    bool asks = good && !r->storage;
-    good = good && (asks || recovery_load_data_dir(n, members, count));
+    bool must_join = good && !r->storage;
+    good = good && (must_join || recovery_load_data_dir(n, members, count));
     buf_close(&infos);
-    if (!good || asks)
+    if (!good || must_join)
         return good ? REPLICA_JOINING : REPLICA_REFUSED;
     if (r->cluster.alone && strchr(n->params.initial_cluster, ','))
         slog(SLOG_WARN,

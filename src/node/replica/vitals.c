@@ -7,7 +7,7 @@
 enum {
     /* Maximum round trip for comparing clocks; a slower reply is too imprecise. */
     ROUND_TRIP_MS_MAX = 4000,
-    ASK_AGAIN_MS = 50,
+    QUERY_RETRY_MS = 50,
     FITNESS_VALID_MS = 3500,
     HAND_OVER_RETRY_MS = 5000,
 };
@@ -22,7 +22,7 @@ static struct vitals *vitals_of(const struct node *n)
     return &n->state.replica->vitals;
 }
 
-static bool can_be_asked(const struct node *n, uint64_t id)
+static bool can_be_queried(const struct node *n, uint64_t id)
 {
     return peers_protocol_version(n, id) >= peer_since(PEER_VITALS_ASK);
 }
@@ -44,7 +44,7 @@ static const struct member_vitals *answer_of(const struct node *n, uint64_t id, 
 
 bool replica_is_member_responsive(const struct node *n, uint64_t id)
 {
-    return peers_connected(n, id) && (!can_be_asked(n, id) || answer_of(n, id, FITNESS_VALID_MS));
+    return peers_connected(n, id) && (!can_be_queried(n, id) || answer_of(n, id, FITNESS_VALID_MS));
 }
 
 bool replica_is_follower_recently_active(const struct node *n, uint64_t id)
@@ -115,7 +115,8 @@ static void vote_on_clock(struct node *n)
         const struct member_vitals *v = answer_of(n, m->id, CLOCK_MEMORY_MS);
         if (v)
             bases_ms[poll.n_bases++] = v->clock_base_ms;
-        poll.electorate += v || can_be_asked(n, m->id) || n->machine.level >= MACHINE_LEVEL_VITALS;
+        poll.electorate +=
+            v || can_be_queried(n, m->id) || n->machine.level >= MACHINE_LEVEL_VITALS;
     }
     clock_compare_local_time_with_peer_majority(verdict, &poll);
     loop_anchor_wall(n->loop, verdict->majority_base_ms,
@@ -229,7 +230,7 @@ static unsigned fitness_of(const struct node *n, uint64_t id)
     const struct member_vitals *v = answer_of(n, id, FITNESS_VALID_MS);
     if (!cluster_member_is_alive(n, id))
         return UNFIT_STALLED;
-    if (!can_be_asked(n, id))
+    if (!can_be_queried(n, id))
         return UNFIT_DISK_LOW;
     return v ? v->fitness : UNFIT_STALLED;
 }
@@ -295,22 +296,22 @@ static void hand_over_if_unfit(struct node *n)
 
 /* ---- requests and replies ---- */
 
-static void ask(struct node *n, uint64_t id)
+static void query_member(struct node *n, uint64_t id)
 {
     struct peer_frame f = { .type = PEER_VITALS_ASK };
     f.vitals_ask.asked_ms = (uint64_t)loop_lasting_ms();
-    if (can_be_asked(n, id))
+    if (can_be_queried(n, id))
         peers_send(n, id, &f);
 }
 
-static void answer(struct node *n, uint64_t to, uint64_t asked_ms)
+static void answer(struct node *n, uint64_t to, uint64_t requested_ms)
 {
     struct peer_frame f = { .type = PEER_VITALS };
-    f.vitals = (struct peer_vitals){ .asked_ms = asked_ms,
+    f.vitals = (struct peer_vitals){ .asked_ms = requested_ms,
                                      .wall_ms = loop_wall_now_ms(),
                                      .fitness = (uint8_t)own_fitness(n),
                                      .disk_low = n->state.replica->space.disk_low };
-    if (can_be_asked(n, to))
+    if (can_be_queried(n, to))
         peers_send(n, to, &f);
 }
 
@@ -353,20 +354,20 @@ void member_health_handle_peer_message(struct node *n, uint64_t from, const stru
         record(n, from, &f->vitals);
 }
 
-static void ask_all(struct node *n)
+static void query_all_members(struct node *n)
 {
     const struct cluster *c = &n->state.replica->cluster;
-    vitals_of(n)->asked_ms = loop_now_ms(n->loop);
+    vitals_of(n)->requested_ms = loop_now_ms(n->loop);
     for (const struct member *m = c->members; m < c->members + c->n; m++)
         if (m->id != n->header.member_id)
-            ask(n, m->id);
+            query_member(n, m->id);
 }
 
 void member_health_poll_peers_and_check_self(struct node *n)
 {
     vote_on_clock(n);
     hand_over_if_unfit(n);
-    ask_all(n);
+    query_all_members(n);
 }
 
 /* Compares clocks with the other members at once, instead of at the next tick, if we do not yet
@@ -374,8 +375,8 @@ void member_health_poll_peers_and_check_self(struct node *n)
 void member_health_compare_clock_to_peers_if_unknown(struct node *n)
 {
     if (replica_clock_state(n) != CLOCK_UNKNOWN || !replica_leader_id(n) ||
-        loop_now_ms(n->loop) - vitals_of(n)->asked_ms < ASK_AGAIN_MS)
+        loop_now_ms(n->loop) - vitals_of(n)->requested_ms < QUERY_RETRY_MS)
         return;
     vote_on_clock(n);
-    ask_all(n);
+    query_all_members(n);
 }

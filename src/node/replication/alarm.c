@@ -148,7 +148,7 @@ static void raise_seal_alarm(struct replication *r, const struct remote_region *
 static void check_outbound(struct replication *r, const struct remote_region *x)
 {
     const struct region_channel *c = &x->channel;
-    if (remote_region_is_alive(r, x) && x->heard_ms - x->reached_ms > ONE_WAY_MS &&
+    if (remote_region_is_alive(r, x) && x->last_seen_ms - x->reached_ms > ONE_WAY_MS &&
         !(c->up && region_conn_has_partial_frame(c->line)))
         region_alarms_raise(
             r, TROUBLE_ONE_WAY, x->name,
@@ -162,7 +162,7 @@ static void check_remote(struct replication *r, struct remote_region *x)
 {
     struct region_peer_status s = region_sync_get_peer_status(r->sync, x->name);
     const char *name = x->channel.name;
-    int64_t silent_ms = region_now_ms(r) - x->heard_ms;
+    int64_t silent_ms = region_now_ms(r) - x->last_seen_ms;
     const struct remote_region *via = region_find_nearest_relay_region(r, x->name, 0);
     if (region_find_index_by_name(region_active_table(r), x->name) < 0)
         return;

@@ -110,7 +110,7 @@ static void channel_up(struct replication *r, struct region_channel *c)
     region_conn_finish_handshake(c->line);
     c->up = true;
     c->id = ++r->last_id;
-    c->up_ms = c->heard_ms = c->fresh_ms = region_now_ms(r);
+    c->up_ms = c->last_seen_ms = c->fresh_ms = region_now_ms(r);
     region_heartbeat_send(r, c);
     r->tick_ms = 0;
 }

@@ -73,7 +73,7 @@ void region_fallback_conn_receive_frame(struct replication *r, struct region_cha
 {
     CHECK(c->is_fallback);
     struct fallback *b = (struct fallback *)c;
-    c->heard_ms = region_now_ms(r);
+    c->last_seen_ms = region_now_ms(r);
     if (!c->up &&
         (f->type != REGION_FRAME_WELCOME || f->welcome.version < REGION_PROTOCOL_VERSION_MIN ||
          f->welcome.version > c->offered)) {
@@ -118,7 +118,7 @@ void region_fallback_conns_ping_or_close_idle(struct replication *r)
         struct region_channel *c = &b->channel;
         if (now - b->needed_ms > IDLE_MS || (c->up && c->federation != region_federation_id(r))) {
             close_at(r, i);
-        } else if (c->up && now - c->heard_ms > REGION_AWAY_MS &&
+        } else if (c->up && now - c->last_seen_ms > REGION_AWAY_MS &&
                    !region_conn_has_partial_frame(c->line)) {
             region_conn_disconnect(c->line, "the member is silent");
         } else if (c->up && now - b->sent_ms >= HEARTBEAT_MS) {

@@ -94,7 +94,7 @@ static struct region_health_status observe_health(const struct replication *r,
             missing += other->silences_s[place] >= REGION_AWAY_MS / 1000;
         }
     }
-    if (missing > voters / 2 || !x->ever_heard)
+    if (missing > voters / 2 || !x->had_contact)
         return (struct region_health_status){ REGION_IS_DOWN,
                                               "most reachable regions cannot reach it" };
     struct region_health_status s = reported_health(x->state, x->fault);
@@ -153,8 +153,8 @@ static void track_read_only(struct remote_region *x, int64_t now_ms)
     bool stopped = x->state == REGION_REPORTED_DRAINED && x->fault != REGION_FAULT_ONLY_DRAINED;
     if (is_new || stopped || x->fault == REGION_FAULT_WRONG_CLOCK)
         x->read_only_until_ms = now_ms + REPUBLISH_MS;
-    else if (x->ever_heard && now_ms >= x->read_only_until_ms)
-        x->writable_ms = x->heard_ms;
+    else if (x->had_contact && now_ms >= x->read_only_until_ms)
+        x->writable_ms = x->last_seen_ms;
 }
 
 /* Records when the remote region became able to publish its services under its current writer ID.
@@ -166,9 +166,9 @@ static void track_publishing(struct remote_region *x, int64_t now_ms)
 {
     const struct region_group_progress *p =
         remote_region_find_replication_progress(x, RESERVED_KEYS_GROUP);
-    bool relayed = p && p->told_ms > x->heard_ms + 2 * REGION_AWAY_MS;
-    bool unknown = relayed && p->told_ms > x->relayed_ms + REGION_AWAY_MS;
-    uint64_t origin = relayed ? p->told.origin : x->origin;
+    bool relayed = p && p->reported_ms > x->last_seen_ms + 2 * REGION_AWAY_MS;
+    bool unknown = relayed && p->reported_ms > x->relayed_ms + REGION_AWAY_MS;
+    uint64_t origin = relayed ? p->reported.origin : x->origin;
     bool publishes = x->state == REGION_REPORTED_UP ? x->fault != REGION_FAULT_WRONG_CLOCK
                                                     : x->fault == REGION_FAULT_ONLY_DRAINED;
     if ((publishes || unknown) && x->publishing_origin != origin) {

@@ -31,7 +31,7 @@ static bool is_behind(const struct replication *r)
 {
     for (size_t i = 0; !r->verdict.served && i < r->remotes.n; i++) {
         const struct remote_region *x = r->remotes.items[i];
-        if (!x->ever_heard && !x->error[0] && region_now_ms(r) - x->heard_ms <= REGION_AWAY_MS)
+        if (!x->had_contact && !x->error[0] && region_now_ms(r) - x->last_seen_ms <= REGION_AWAY_MS)
             return true;
         for (size_t k = 0; remote_region_is_alive(r, x) && k < x->groups.n; k++)
             if (!x->groups.items[k].complete_ms &&
@@ -93,12 +93,12 @@ static void send_progress_of_others(struct replication *r, struct region_channel
          regions_all_confirmed_min_cluster_version(r->n->machine.regions) && i < t->n_regions;
          i++) {
         const struct remote_region *x =
-            c->unheard >> i & 1 ? remote_region_find(r, t->regions[i].name) : NULL;
+            c->unreachable >> i & 1 ? remote_region_find(r, t->regions[i].name) : NULL;
         for (size_t k = 0; remote_region_is_alive(r, x) && k < x->groups.n; k++) {
             const struct region_group_progress *p = &x->groups.items[k];
             struct region_frame_progress f = { x->name, p->group,
-                                               (uint64_t)(region_now_ms(r) - p->told_ms),
-                                               p->told.origin, p->told.number };
+                                               (uint64_t)(region_now_ms(r) - p->reported_ms),
+                                               p->reported.origin, p->reported.number };
             if (region_is_in_replication_group(t, span_text(c->name), p->group))
                 region_channel_send_frame(
                     r, c, &(struct region_frame){ REGION_FRAME_PROGRESS, .progress = f });
@@ -139,7 +139,7 @@ void region_heartbeat_send(struct replication *r, struct region_channel *c)
     struct region_frame_heartbeat h = {
         .clock_ms = loop_wall_ms(n->loop),
         .sent_ms = (uint64_t)region_now_ms(r),
-        .echo_ms = c->sent_ms ? c->sent_ms + (uint64_t)(region_now_ms(r) - c->heard_ms) : 0,
+        .echo_ms = c->sent_ms ? c->sent_ms + (uint64_t)(region_now_ms(r) - c->last_seen_ms) : 0,
         .age_ms = region_get_local_member_staleness_ms(n),
         .epoch = t ? t->epoch : 0,
         .origin = regions_local_writer_id(n->machine.regions),
@@ -185,7 +185,7 @@ static struct remote_region *represented_region(const struct replication *r,
 {
     struct remote_region *x = c->member ? NULL : remote_region_find(r, span_text(c->name));
     if (x && !c->remote && x->channel.current &&
-        region_now_ms(r) - x->channel.heard_ms < PREFERRED_MS)
+        region_now_ms(r) - x->channel.last_seen_ms < PREFERRED_MS)
         return NULL;
     return x;
 }
@@ -197,7 +197,7 @@ static bool measure_clock(struct replication *r, struct region_channel *c,
     /* Add 1 ms to allow for rounding, because both ends measure in whole milliseconds. */
     uint64_t round_trip = (uint64_t)now + 1 - h->echo_ms;
     c->sent_ms = h->sent_ms;
-    c->heard_ms = region_now_ms(r);
+    c->last_seen_ms = region_now_ms(r);
     if (!h->echo_ms || round_trip > CLOCK_ROUND_TRIP_MS_MAX || h->clock_ms < 0 ||
         h->clock_ms > region_hlc_ms(UINT64_MAX))
         return false;
@@ -217,7 +217,7 @@ static bool is_empty_cluster(const struct replication *r, struct region_channel 
         region_find_index_by_name(t, c->remote->name) < 0)
         return false;
     c->current = false;
-    if (region_now_ms(r) - c->remote->heard_ms > REGION_AWAY_MS)
+    if (region_now_ms(r) - c->remote->last_seen_ms > REGION_AWAY_MS)
         snprintf(c->remote->error, sizeof(c->remote->error),
                  "%s: the cluster there has no data; remove the region and add it again",
                  c->remote->url);
@@ -249,8 +249,8 @@ static void on_region_heartbeat(struct replication *r, const struct region_chann
         return;
     if (c->remote || !remote_region_is_alive(r, x))
         x->reached_ms = region_now_ms(r);
-    x->ever_heard = true;
-    x->heard_ms = region_now_ms(r);
+    x->had_contact = true;
+    x->last_seen_ms = region_now_ms(r);
     x->origin = h->origin;
     x->fault = h->fault;
     if (c->remote)
@@ -264,8 +264,8 @@ static void on_region_heartbeat(struct replication *r, const struct region_chann
         region_sync_set_rtt(r->sync, x->name, round_trip_us / 1000);
 }
 
-static uint32_t unheard_regions(const struct region_table *t,
-                                const struct region_frame_heartbeat *h)
+static uint32_t unreachable_regions(const struct region_table *t,
+                                    const struct region_frame_heartbeat *h)
 {
     struct span silences = h->silences;
     uint32_t mask = 0;
@@ -289,7 +289,7 @@ void region_heartbeat_on_frame(struct replication *r, struct region_channel *c,
     c->fault = h->fault;
     c->recovering = h->state == REGION_REPORTED_RECOVERING;
     standby_detect_rival_cluster_from_heartbeat(r, c, h);
-    c->unheard = unheard_regions(t, h);
+    c->unreachable = unreachable_regions(t, h);
     c->delay_ms = delay < REGION_NEVER_MS ? (int64_t)delay : 0;
     c->current =
         h->age_ms <= REGION_AWAY_MS && !(t && region_find_retired_writer_id(t, 0, h->origin));
@@ -314,16 +314,16 @@ void region_heartbeat_on_frame(struct replication *r, struct region_channel *c,
 static void update_staleness(const struct replication *r, struct region_group_progress *p)
 {
     const struct region_state *s = r->n->machine.region;
-    struct region_record_id last = p->told;
+    struct region_record_id last = p->reported;
     if (region_last_applied(r, p->group, last.origin) >= last.number)
-        p->complete_ms = p->told_ms;
+        p->complete_ms = p->reported_ms;
     else if (region_last_applied(r, p->group, p->awaited.origin) >=
              region_get_sequence_number_of_causal_dependency(s, p->group, p->awaited))
         p->complete_ms = p->awaited_ms;
     else
         return;
     p->awaited = last;
-    p->awaited_ms = p->told_ms;
+    p->awaited_ms = p->reported_ms;
 }
 
 static struct region_group_progress *find_or_add_progress(struct replication *r,
@@ -346,10 +346,10 @@ void region_on_replication_progress_frame(struct replication *r, const struct re
         return;
     struct region_group_progress *p = find_or_add_progress(r, x, (uint32_t)f->group);
     int64_t at_ms = region_now_ms(r) - (int64_t)f->age_ms - c->delay_ms;
-    if (p->told_ms && at_ms <= p->told_ms)
+    if (p->reported_ms && at_ms <= p->reported_ms)
         return;
-    p->told = (struct region_record_id){ f->origin, f->number };
-    p->told_ms = at_ms;
+    p->reported = (struct region_record_id){ f->origin, f->number };
+    p->reported_ms = at_ms;
     update_staleness(r, p);
 }
 
@@ -372,8 +372,8 @@ void region_on_version_vector_frame(struct replication *r, struct region_channel
     p->has.n = 0;
     for (size_t i = 0; i < has.n; i++)
         version_vector_set(&p->has, &r->n->alloc, has.items[i].origin, has.items[i].number);
-    p->told_ms = region_now_ms(r) - (int64_t)v->age_ms - c->delay_ms;
-    p->told = (struct region_record_id){ x->origin, version_vector_get(&p->has, x->origin) };
+    p->reported_ms = region_now_ms(r) - (int64_t)v->age_ms - c->delay_ms;
+    p->reported = (struct region_record_id){ x->origin, version_vector_get(&p->has, x->origin) };
     update_staleness(r, p);
 }
 
@@ -386,13 +386,13 @@ void region_on_version_vector_frame(struct replication *r, struct region_channel
 static void evaluate_gossip(struct replication *r, struct region_channel *c)
 {
     const struct remote_region *x = remote_region_find(r, span_text(c->name));
-    bool news = false;
+    bool is_new = false;
     c->word_due = false;
     if (!c->word.len)
         return;
     c->word_err =
-        regions_gossip_validate(r->n->machine.regions, buf_all(&c->word), &r->n->turn, &news);
-    if (c->word_err != ERR_OK || !news)
+        regions_gossip_validate(r->n->machine.regions, buf_all(&c->word), &r->n->turn, &is_new);
+    if (c->word_err != ERR_OK || !is_new)
         return;
     standby_detect_if_this_cluster_was_replaced(r, c);
     if (!replica_leader_id(r->n))

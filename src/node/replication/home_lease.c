@@ -110,10 +110,10 @@ static bool awaits_rollback_check(struct replication *r)
         struct remote_region *x = r->remotes.items[i];
         if (x->saw_no_rollback || region_find_index_by_name(region_active_table(r), x->name) < 0)
             continue;
-        x->saw_no_rollback = x->ever_heard && !region_sync_peer_is_ahead(r->sync, x->name) &&
+        x->saw_no_rollback = x->had_contact && !region_sync_peer_is_ahead(r->sync, x->name) &&
                              !standby_cluster_may_have_been_replaced(r);
         awaits = awaits ||
-                 (x->ever_heard ? !x->saw_no_rollback && remote_region_is_alive(r, x) : starting);
+                 (x->had_contact ? !x->saw_no_rollback && remote_region_is_alive(r, x) : starting);
     }
     /* Delay writes until the other regions confirm that our disk was not rolled back. Skip the
      * delay on standby and while the writer ID is changing. In both states, writes are refused
@@ -197,10 +197,10 @@ bool home_region_needs_lease_to_accept_writes(const struct replication *r)
 bool home_lease_lacks_majority_of_regions(const struct replication *r)
 {
     const struct region_table *t = region_active_table(r);
-    size_t heard = 1;
+    size_t in_contact = 1;
     for (size_t i = 0; i < t->n_regions; i++)
-        heard += remote_region_is_alive(r, remote_region_find(r, t->regions[i].name));
-    return heard <= t->n_regions / 2 && home_region_needs_lease_to_accept_writes(r);
+        in_contact += remote_region_is_alive(r, remote_region_find(r, t->regions[i].name));
+    return in_contact <= t->n_regions / 2 && home_region_needs_lease_to_accept_writes(r);
 }
 
 void home_lease_check_if_held_and_wake_writes(struct replication *r)
@@ -244,7 +244,7 @@ void home_lease_record_grant_from_region(struct replication *r, const struct reg
     struct remote_region *x = c->member ? NULL : remote_region_find(r, span_text(c->name));
     int64_t now = loop_lasting_ms();
     follow_homes(r);
-    if (!x || !x->ever_heard || !l->homes || !region_channel_is_trusted(r, c) ||
+    if (!x || !x->had_contact || !l->homes || !region_channel_is_trusted(r, c) ||
         g->age_ms >= HOME_LEASE_MS || g->sent_ms <= (uint64_t)l->since_ms ||
         g->sent_ms > (uint64_t)now)
         return;

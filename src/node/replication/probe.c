@@ -12,7 +12,7 @@ struct region_ping {
     struct region_conn *line;
     char url[REGION_URL_MAX + 1];
     char error[REGION_FRAME_TEXT_MAX + 1]; /* the last error that was logged */
-    int64_t asked_ms, answered_until_ms;
+    int64_t requested_ms, answered_until_ms;
     bool answered; /* the peer has answered on the current connection */
 };
 
@@ -32,7 +32,7 @@ bool region_ping_address(struct node *n, struct span url)
         VEC_PUSH(&r->probes, &n->alloc, p);
         region_schedule_replication_timer(r, TICK_MS);
     }
-    p->asked_ms = region_now_ms(r);
+    p->requested_ms = region_now_ms(r);
     return region_now_ms(r) < p->answered_until_ms;
 }
 
@@ -79,7 +79,7 @@ void region_ping_close_idle_conns(struct replication *r)
 {
     for (size_t i = r->probes.n; i-- > 0;) {
         struct region_ping *p = r->probes.items[i];
-        if (r->running && region_now_ms(r) - p->asked_ms < UNUSED_MS)
+        if (r->running && region_now_ms(r) - p->requested_ms < UNUSED_MS)
             continue;
         r->probes.items[i] = r->probes.items[--r->probes.n];
         if (p->line)

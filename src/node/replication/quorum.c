@@ -108,7 +108,7 @@ static void on_read_index(struct waiter *t, enum err e)
     struct poll *p = (struct poll *)t;
     if (e != ERR_OK)
         p->deadline_ms = 0;
-    region_schedule_replication_timer(p->reader.room, 0);
+    region_schedule_replication_timer(p->reader.replication, 0);
 }
 
 /* Queues another region's request for our vote in a global quorum (core/region/quorum.h). A
@@ -139,10 +139,10 @@ static bool try_finish_vote_request(struct replication *r, const struct poll *p)
     struct region_channel *c = region_channel_find_by_id(r, p->channel);
     if (!c || region_now_ms(r) >= p->deadline_ms)
         return true;
-    struct region_vote_request asked = { p->id, p->epoch, p->group, buf_all(&p->heads) };
+    struct region_vote_request request = { p->id, p->epoch, p->group, buf_all(&p->heads) };
     buf_reset(&r->scratch);
-    if (!region_channel_is_trusted(r, c) ||
-        !region_global_quorum_answer_vote_request(r->sync, span_text(c->name), &asked, &r->scratch))
+    if (!region_channel_is_trusted(r, c) || !region_global_quorum_answer_vote_request(
+                                                r->sync, span_text(c->name), &request, &r->scratch))
         return false;
     region_channel_send_frame(
         r, c, &(struct region_frame){ REGION_FRAME_VOTE, .vote = { p->id, buf_all(&r->scratch) } });

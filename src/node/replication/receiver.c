@@ -251,7 +251,7 @@ static void schedule_restart(struct replication *r)
 
 static void on_record_applied(struct waiter *t, const struct reply *reply)
 {
-    struct replication *r = ((struct proposer *)t)->room;
+    struct replication *r = ((struct proposer *)t)->replication;
     /* Remove this record from the count of proposed bytes. Individual sizes are not tracked, so use
      * the mean size of the records in flight. */
     r->intakes.logged_bytes -= r->intakes.logged_bytes / (t->waiting + 1);
@@ -408,7 +408,7 @@ static bool propose_next(struct replication *r, struct replication_receiver *in)
     return true;
 }
 
-static bool log_has_room(const struct replication *r)
+static bool log_has_space(const struct replication *r)
 {
     unsigned logged = r->intakes.proposer.waiter.waiting;
     return !r->intakes.stale && logged < LOGGED_MAX && logged <= r->n->params.pending_max / 4 &&
@@ -436,7 +436,7 @@ static void give_credit(struct replication *r, struct replication_receiver *in)
 static bool propose_queued(struct replication *r, struct replication_receiver *in)
 {
     uint64_t before = in->logged;
-    while (queued(in).len && log_has_room(r) && propose_next(r, in))
+    while (queued(in).len && log_has_space(r) && propose_next(r, in))
         continue;
     if (in->logged > before)
         give_credit(r, in);
@@ -453,7 +453,7 @@ void replication_receivers_propose_records(struct replication *r)
         all->reserve_used_bytes = 0;
     for (size_t i = 0; full && i < all->all.n; i++)
         find_emergencies(r, all->all.items[i]);
-    for (bool moved = true; moved && log_has_room(r); all->first++) {
+    for (bool moved = true; moved && log_has_space(r); all->first++) {
         moved = false;
         for (size_t i = 0; i < all->all.n; i++)
             moved |= propose_queued(r, all->all.items[(all->first + i) % all->all.n]);

@@ -63,7 +63,7 @@ void region_set_hooks(struct node *n, const struct region_hooks *hooks)
 
 static void sync_replied(struct waiter *t, const struct reply *reply)
 {
-    struct replication *r = ((struct proposer *)t)->room;
+    struct replication *r = ((struct proposer *)t)->replication;
     if (!r->term)
         return;
     region_sync_on_proposal_finished(r->sync);

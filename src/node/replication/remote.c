@@ -27,7 +27,8 @@ struct remote_region *remote_region_find(const struct replication *r, struct spa
 
 bool remote_region_is_alive(const struct replication *r, const struct remote_region *remote)
 {
-    return remote && remote->ever_heard && region_now_ms(r) - remote->heard_ms <= REGION_AWAY_MS;
+    return remote && remote->had_contact &&
+           region_now_ms(r) - remote->last_seen_ms <= REGION_AWAY_MS;
 }
 
 struct region_group_progress *
@@ -157,7 +158,7 @@ static struct remote_region *remote_open(struct replication *r, struct span name
     x->channel.remote = x;
     region_channel_init_and_register(r, &x->channel, name);
     x->name = span_text(x->channel.name);
-    x->heard_ms = region_now_ms(r);
+    x->last_seen_ms = region_now_ms(r);
     /* Start at an address that depends on the member id, to spread our members over the region's
      * addresses. */
     x->next_url = (size_t)(r->n->header.member_id % REGION_URLS_MAX);
@@ -217,7 +218,7 @@ static void check_connection(struct replication *r, struct region_channel *c)
 {
     const struct region_info *info = c->remote && !c->member ? info_of(r, c->remote->name) : NULL;
     bool listed = !info;
-    int64_t patience_ms = c->origin && c->heard_ms > c->fresh_ms ? STALE_MS : REGION_AWAY_MS;
+    int64_t patience_ms = c->origin && c->last_seen_ms > c->fresh_ms ? STALE_MS : REGION_AWAY_MS;
     region_channel_drop_if_protocol_outdated(r, c);
     for (size_t i = 0; info && i < info->n_urls; i++)
         listed |= span_is(info->urls[i], c->remote->url);
@@ -226,7 +227,8 @@ static void check_connection(struct replication *r, struct region_channel *c)
     else if (info && info->n_urls > 1 && region_now_ms(r) - c->fresh_ms > patience_ms &&
              !region_conn_has_partial_frame(c->line))
         region_conn_disconnect(c->line, "the member is silent, or has lost touch with its leader");
-    else if (region_now_ms(r) - c->heard_ms > SILENCE_MS && !region_conn_has_partial_frame(c->line))
+    else if (region_now_ms(r) - c->last_seen_ms > SILENCE_MS &&
+             !region_conn_has_partial_frame(c->line))
         region_conn_disconnect(c->line, "the member is silent");
 }
 
@@ -264,7 +266,7 @@ int64_t region_ms_since_heartbeat(const struct node *n, struct span name)
 {
     const struct replication *r = n->state.region;
     const struct remote_region *x = remote_region_find(r, name);
-    return x ? region_now_ms(r) - x->heard_ms : 0;
+    return x ? region_now_ms(r) - x->last_seen_ms : 0;
 }
 
 int64_t region_staleness_ms(const struct node *n, struct span source_region, uint32_t group)

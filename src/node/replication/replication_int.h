@@ -53,11 +53,11 @@ struct region_channel {
     bool current;
     bool drills;
     /* The regions that the peer has no contact with, as a bit mask of region table indexes. */
-    uint32_t unheard;
+    uint32_t unreachable;
     uint64_t refused;
     uint8_t fault; /* enum region_fault */
     uint64_t origin, sent_ms;
-    int64_t up_ms, heard_ms, fresh_ms;
+    int64_t up_ms, last_seen_ms, fresh_ms;
     /* True if the peer reports that it has not heard from an active cluster of our region for
      * REGION_AWAY_MS. Only used while this cluster is on standby. */
     bool misses_us;
@@ -87,8 +87,9 @@ enum { WRITTEN_SAMPLES = 3, WRITTEN_SAMPLE_MS = 5000 };
 struct region_group_progress {
     uint32_t group;
     struct version_vector has;
-    struct region_record_id told; /* the last record that the region had written at told_ms */
-    int64_t told_ms;
+    struct region_record_id
+        reported; /* the last record that the region had written at reported_ms */
+    int64_t reported_ms;
     /* `awaited` was the remote region's newest record at the time `awaited_ms`. When this member
      * applies that record, `complete_ms` advances to `awaited_ms`. */
     struct region_record_id awaited;
@@ -114,10 +115,10 @@ struct remote_region {
     struct region_channel channel;
     char url[REGION_URL_MAX + 1];
     size_t next_url;
-    int64_t heard_ms; /* last heartbeat; initially when we began connecting */
+    int64_t last_seen_ms; /* last heartbeat; initially when we began connecting */
     /* Time of the last heartbeat on our outbound connection. It is also set when the region comes
      * back after an outage. If it is much older than the last heartbeat on any connection
-     * (`heard_ms`), the link works in only one direction. */
+     * (`last_seen_ms`), the link works in only one direction. */
     int64_t reached_ms;
     int64_t listed_ms;  /* When the region table last listed the remote region. */
     int64_t relayed_ms; /* when a third region last relayed the remote region's gossip, or 0 */
@@ -134,7 +135,7 @@ struct remote_region {
      * records reached no other region. `left_behind` records were still unreplicated when the
      * region was removed. */
     uint64_t lost, left_behind;
-    bool ever_heard, takes_homes;
+    bool had_contact, takes_homes;
     /* True once we know that the remote region has no replication record from our region that this
      * member lacks. Such a record would mean that our disk was rolled back. */
     bool saw_no_rollback;
@@ -155,7 +156,7 @@ struct remote_region {
 /* Tracks the commands that one component has proposed until they are applied. */
 struct proposer {
     struct waiter waiter;
-    struct replication *room;
+    struct replication *replication;
 };
 
 struct intakes {

@@ -329,10 +329,10 @@ static bool read_head(const struct spool *s, struct file *f, uint64_t size, stru
     uint32_t crc;
     if (size - b->offset < HEAD_BYTES || file_read(f, b->offset, head, HEAD_BYTES) != ERR_OK)
         return false;
-    bool whole = span_u64(&in, &b->first) && span_u64(&in, &wall) && span_u32(&in, &b->count) &&
-                 span_u32(&in, &b->size) && span_u32(&in, &b->crc) && span_u32(&in, &crc);
+    bool complete = span_u64(&in, &b->first) && span_u64(&in, &wall) && span_u32(&in, &b->count) &&
+                    span_u32(&in, &b->size) && span_u32(&in, &b->crc) && span_u32(&in, &crc);
     b->wall_ms = (int64_t)wall;
-    return whole && crc == crc32c(0, head, HEAD_BYTES - sizeof(crc)) && b->first &&
+    return complete && crc == crc32c(0, head, HEAD_BYTES - sizeof(crc)) && b->first &&
            b->size <= size - b->offset - HEAD_BYTES && b->count * s->width <= b->size;
 }
 

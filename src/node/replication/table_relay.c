@@ -48,19 +48,19 @@ static void receive(struct replication *r, const struct region_frame_table_relay
     const struct regions *regions = r->n->machine.regions;
     struct remote_region *x = remote_region_find(r, f->from);
     struct region_table now, next;
-    bool news;
+    bool is_new;
     if (!x || remote_region_is_alive(r, x) ||
         !regions_gossip_decode_tables(f->gossip, &r->n->turn, &now, &next) ||
         now.epoch != region_active_table(r)->epoch ||
         region_find_index_by_writer_id(&now, regions_local_writer_id(regions)) < 0 ||
-        regions_gossip_validate(regions, f->gossip, &r->n->turn, &news) != ERR_OK ||
+        regions_gossip_validate(regions, f->gossip, &r->n->turn, &is_new) != ERR_OK ||
         region_sync_on_relayed_heartbeat(r->sync, x->name, f->beat, region_now_ms(r)) != ERR_OK)
         return;
     x->relayed_ms = region_now_ms(r);
     x->epoch = now.epoch;
     x->state = f->state;
     struct region_command gossip = { .kind = REGION_DO_GOSSIP, .bytes = f->gossip };
-    if (news) /* If the proposal fails, the next frame brings the same gossip again. */
+    if (is_new) /* If the proposal fails, the next frame brings the same gossip again. */
         region_propose_command_with_seal_fingerprint(r, gossip, region_federation_id(r), NULL);
 }
 

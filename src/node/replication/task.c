@@ -26,8 +26,8 @@ static void replied(struct waiter *waiter, const struct reply *reply)
     struct region_admin_task_run *t = (struct region_admin_task_run *)waiter;
     t->proposed = reply->err;
     if (reply->err != ERR_OK)
-        t->proposer.room->failed_task_index = replica_last_index(t->proposer.room->n);
-    region_schedule_replication_timer(t->proposer.room, 0);
+        t->proposer.replication->failed_task_index = replica_last_index(t->proposer.replication->n);
+    region_schedule_replication_timer(t->proposer.replication, 0);
 }
 
 void region_admin_task_propose_command(struct replication *r, struct region_admin_task_run *t,
@@ -153,16 +153,16 @@ static bool is_being_removed(struct replication *r)
 static bool may_be_removed(const struct replication *r)
 {
     const struct region_table *table = region_active_table(r);
-    bool heard = false;
+    bool in_contact = false;
     for (size_t i = 0; i < table->n_regions; i++) {
         const struct remote_region *x = remote_region_find(r, table->regions[i].name);
         if (!remote_region_is_alive(r, x))
             continue;
         if (x->epoch > table->epoch)
             return true;
-        heard = true;
+        in_contact = true;
     }
-    return !heard && table->n_regions > 1;
+    return !in_contact && table->n_regions > 1;
 }
 
 /* True if a command that a task has proposed may still be applied, even if its proposal has timed
@@ -354,7 +354,7 @@ static void restamp_begin(struct replication *r, struct region_admin_task_run *t
     /* Wait for a fresh heartbeat from each reachable region, to learn what it has applied. */
     for (size_t i = 0; i < r->remotes.n; i++)
         if (remote_region_is_alive(r, r->remotes.items[i]) &&
-            r->remotes.items[i]->heard_ms <= t->step_ms)
+            r->remotes.items[i]->last_seen_ms <= t->step_ms)
             return;
     t->origin = regions_local_writer_id(r->n->machine.regions);
     const struct remote_region *slower = find_slower_clock(r);

@@ -170,10 +170,10 @@ static const struct remote_region *find_absent_confirmer(const struct replicatio
 {
     for (size_t i = 0; table && i < table->n_regions; i++) {
         const struct remote_region *x = remote_region_find(r, table->regions[i].name);
-        bool heard = t->step == region_admin_task_begin_table_change
-                         ? region_is_reachable_for_table_change(r, x, &t->task.change)
-                         : region_is_reachable_directly_or_by_relay(r, x);
-        if (x && awaited >> i & 1 && !heard && !span_equal(x->name, t->task.change.name))
+        bool in_contact = t->step == region_admin_task_begin_table_change
+                              ? region_is_reachable_for_table_change(r, x, &t->task.change)
+                              : region_is_reachable_directly_or_by_relay(r, x);
+        if (x && awaited >> i & 1 && !in_contact && !span_equal(x->name, t->task.change.name))
             return x;
     }
     return NULL;

@@ -71,7 +71,7 @@ static bool is_successor(const struct replication *r, uint32_t group, uint64_t o
     for (size_t i = 0; i < t->n_regions; i++) {
         const struct remote_region *x = remote_region_find(r, t->regions[i].name);
         if (!x || !region_is_in_replication_group(t, x->name, group) ||
-            region_now_ms(r) - x->heard_ms > REGION_AWAY_MS)
+            region_now_ms(r) - x->last_seen_ms > REGION_AWAY_MS)
             continue;
         bool eligible = x->state == REGION_REPORTED_UP && (removed || x->takes_homes) &&
                         !region_peer_has_auth_disabled(r, x->name);

@@ -13,19 +13,19 @@
  * issued before it was written. Enabling a disabled account writes the marker, so that the
  * account's earlier tokens stay revoked. Returns false if the request does not affect the
  * marker. */
-static bool plan_marker(struct node *n, const struct access_request *ask, struct kv_op *op)
+static bool plan_marker(struct node *n, const struct access_request *request, struct kv_op *op)
 {
     struct account before;
     int64_t revision;
     struct span key =
         span_text(arena_format(&n->turn, BEARER_ACCOUNT_MARKERS ACCOUNT_USER_PREFIX "%s",
-                               arena_text(&n->turn, ask->name)));
-    if (ask->verb == ACCESS_ACCOUNT_DELETE) {
+                               arena_text(&n->turn, request->name)));
+    if (request->verb == ACCESS_ACCOUNT_DELETE) {
         *op = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = key } };
         return kv_get(n->machine.kv, key, 0) != NULL;
     }
-    if (ask->verb != ACCESS_ACCOUNT_SET || ask->disabled || ask->keeps_disabled ||
-        account_load(n, ask->name, &before, &revision) != ERR_OK || !before.disabled)
+    if (request->verb != ACCESS_ACCOUNT_SET || request->disabled || request->keeps_disabled ||
+        account_load(n, request->name, &before, &revision) != ERR_OK || !before.disabled)
         return false;
     *op = (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key } };
     op->put.value = span_text(arena_format(&n->turn, "%lld", (long long)revision));
@@ -36,26 +36,26 @@ static bool plan_marker(struct node *n, const struct access_request *ask, struct
  * not change that user. */
 static const struct auth_goal *user_goal(struct call *call)
 {
-    struct access_request *ask = call->rest->access;
-    if (ask->verb != ACCESS_ACCOUNT_SET && ask->verb != ACCESS_ACCOUNT_DELETE)
+    struct access_request *request = call->rest->access;
+    if (request->verb != ACCESS_ACCOUNT_SET && request->verb != ACCESS_ACCOUNT_DELETE)
         return NULL;
-    ask->goal.user = account_user(ask->name, &call->arena);
-    ask->goal.deletes_user = ask->verb == ACCESS_ACCOUNT_DELETE;
-    return &ask->goal;
+    request->goal.user = account_user(request->name, &call->arena);
+    request->goal.deletes_user = request->verb == ACCESS_ACCOUNT_DELETE;
+    return &request->goal;
 }
 
 static void commit(struct call_request *request, const struct account *a, int64_t revision)
 {
     struct call *call = request->call;
     struct node *n = call->node;
-    struct access_request *ask = call->rest->access;
+    struct access_request *write_request = call->rest->access;
     struct kv_compare *compare = ARENA_NEW(&n->turn, struct kv_compare);
     struct kv_op *write = ARENA_ARRAY(&n->turn, struct kv_op, 2);
-    struct span place = account_place(ask->name, &n->turn);
+    struct span place = account_place(write_request->name, &n->turn);
     *compare = (struct kv_compare){
         .key = place, .target = KV_IF_MOD, .result = KV_IF_EQUAL, .number = revision
     };
-    if (ask->verb == ACCESS_ACCOUNT_DELETE) {
+    if (write_request->verb == ACCESS_ACCOUNT_DELETE) {
         *write = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = place } };
     } else {
         struct buf b;
@@ -64,16 +64,16 @@ static void commit(struct call_request *request, const struct account *a, int64_
         *write = (struct kv_op){ .type = KV_OP_PUT, .put = { .key = place } };
         write->put.value = arena_take(&n->turn, &b);
     }
-    size_t n_writes = 1 + plan_marker(n, ask, &write[1]);
+    size_t n_writes = 1 + plan_marker(n, write_request, &write[1]);
     struct request r = { .type = REQUEST_TXN,
                          .txn = { compare, write, NULL, 1, n_writes, 0, NULL } };
-    ask->user_done = n->machine.level >= MACHINE_LEVEL_AUTH_UPDATE;
-    r.goal = ask->user_done ? user_goal(call) : NULL;
+    write_request->user_done = n->machine.level >= MACHINE_LEVEL_AUTH_UPDATE;
+    r.goal = write_request->user_done ? user_goal(call) : NULL;
     call_commit(request, &r);
 }
 
 /* Appends a new key and removes the expired ones. */
-static enum err add_key(struct node *n, struct access_request *ask, struct account *a)
+static enum err add_key(struct node *n, struct access_request *request, struct account *a)
 {
     uint8_t id[ACCOUNT_ID / 2], secret[32];
     int64_t now = loop_wall_ms(n->loop);
@@ -81,12 +81,12 @@ static enum err add_key(struct node *n, struct access_request *ask, struct accou
     size_t kept = 0;
     /* On a rotation without a grace period, delete the old keys. If they were only marked as
      * expired, setting the clock back would make them valid again. */
-    if (ask->rotates && !ask->grace_s)
+    if (request->rotates && !request->grace_s)
         a->n = 0;
     for (size_t i = 0; i < a->n; i++) {
         int64_t *until = &a->keys[i].expires_ms;
-        if (ask->rotates && (!*until || *until > now + ask->grace_s * 1000))
-            *until = now + ask->grace_s * 1000;
+        if (request->rotates && (!*until || *until > now + request->grace_s * 1000))
+            *until = now + request->grace_s * 1000;
         if (!*until || *until > now || !replica_clock_is_trusted(n))
             a->keys[kept++] = a->keys[i];
     }
@@ -95,7 +95,7 @@ static enum err add_key(struct node *n, struct access_request *ask, struct accou
         return ERR_ACCOUNT_KEYS;
     struct account_key *k = &a->keys[a->n++];
     *k = (struct account_key){ .created_ms = now,
-                               .expires_ms = ask->ttl_s ? now + ask->ttl_s * 1000 : 0 };
+                               .expires_ms = request->ttl_s ? now + request->ttl_s * 1000 : 0 };
     cipher_random(id, sizeof(id));
     cipher_random(secret, sizeof(secret));
     hex_encode(span_of(id, sizeof(id)), k->id);
@@ -103,8 +103,9 @@ static enum err add_key(struct node *n, struct access_request *ask, struct accou
     base64_encode(span_of(secret, sizeof(secret)), true, &b);
     CHECK(b.len == ACCOUNT_SECRET);
     login_hash_secret(buf_all(&b), k->hash);
-    snprintf(ask->key, sizeof(ask->key), ACCOUNT_TOKEN_PREFIX "%.*s_%.8s_%.*s", (int)ask->name.len,
-             (const char *)ask->name.data, (const char *)k->id, (int)b.len, (const char *)b.data);
+    snprintf(request->key, sizeof(request->key), ACCOUNT_TOKEN_PREFIX "%.*s_%.8s_%.*s",
+             (int)request->name.len, (const char *)request->name.data, (const char *)k->id,
+             (int)b.len, (const char *)b.data);
     cipher_wipe(b.data, b.len);
     cipher_wipe(secret, sizeof(secret));
     buf_close(&b);
@@ -125,18 +126,19 @@ static enum err drop_key(struct account *a, struct span id)
 static void change_account(struct call_request *request)
 {
     struct call *call = request->call;
-    struct access_request *ask = call->rest->access;
+    struct access_request *write_request = call->rest->access;
     struct account a;
     int64_t revision;
-    enum err e = account_load(call->node, ask->name, &a, &revision);
-    if (e == ERR_NOT_FOUND && ask->verb == ACCESS_ACCOUNT_SET && !ask->must_exist)
+    enum err e = account_load(call->node, write_request->name, &a, &revision);
+    if (e == ERR_NOT_FOUND && write_request->verb == ACCESS_ACCOUNT_SET &&
+        !write_request->must_exist)
         e = ERR_OK;
-    if (e == ERR_OK && ask->verb == ACCESS_ACCOUNT_SET)
-        a.disabled = ask->keeps_disabled ? a.disabled : ask->disabled;
-    else if (e == ERR_OK && ask->verb == ACCESS_ACCOUNT_KEY)
-        e = add_key(call->node, ask, &a);
-    else if (e == ERR_OK && ask->verb == ACCESS_ACCOUNT_DROP)
-        e = drop_key(&a, ask->key_id);
+    if (e == ERR_OK && write_request->verb == ACCESS_ACCOUNT_SET)
+        a.disabled = write_request->keeps_disabled ? a.disabled : write_request->disabled;
+    else if (e == ERR_OK && write_request->verb == ACCESS_ACCOUNT_KEY)
+        e = add_key(call->node, write_request, &a);
+    else if (e == ERR_OK && write_request->verb == ACCESS_ACCOUNT_DROP)
+        e = drop_key(&a, write_request->key_id);
     if (e == ERR_OK)
         commit(request, &a, revision);
     else
@@ -188,15 +190,15 @@ static void submit_change(struct call *call)
  * never changes keys and the client might believe that it has revoked the key. */
 static bool omits_a_key(struct call *call)
 {
-    const struct access_request *ask = call->rest->access;
+    const struct access_request *request = call->rest->access;
     struct account a;
     int64_t revision;
-    if (!ask->listed_keys || account_load(call->node, ask->name, &a, &revision) != ERR_OK)
+    if (!request->listed_keys || account_load(call->node, request->name, &a, &revision) != ERR_OK)
         return false;
     for (size_t i = 0; i < a.n; i++) {
         bool listed = false;
-        for (size_t k = 0; k < ask->n_listed_keys && !listed; k++)
-            listed = span_equal(ask->listed_keys[k], span_of(a.keys[i].id, ACCOUNT_ID));
+        for (size_t k = 0; k < request->n_listed_keys && !listed; k++)
+            listed = span_equal(request->listed_keys[k], span_of(a.keys[i].id, ACCOUNT_ID));
         if (!listed)
             return true;
     }

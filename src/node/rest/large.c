@@ -57,7 +57,7 @@ struct large {
     bool busy, gone;
     struct batch_planner *gather;
     struct batch_quota_check quotas;
-    struct config_errors faults;
+    struct config_errors errors;
     enum err err;
     const char *detail;
     int64_t awaited;          /* ID of the batch that a QUEUED request waits for */
@@ -68,7 +68,7 @@ struct large {
     size_t at;        /* number of changes stored or in flight */
     int stores;       /* proposals in flight */
     uint8_t lost_starts; /* how often the write that starts the batch has failed its compares */
-    bool told;        /* True once the write that starts the batch has been proposed. */
+    bool start_proposed; /* True once the write that starts the batch has been proposed. */
 };
 
 struct larges {
@@ -363,10 +363,10 @@ static void validate_some(struct large *x)
 {
     bool more;
     enum err e = batch_planner_validate(x->gather, x->node->machine.kv, BATCH_VALIDATED_KEYS,
-                                        &x->faults, &more);
-    if (e != ERR_OK && x->faults.n) {
+                                        &x->errors, &more);
+    if (e != ERR_OK && x->errors.n) {
         respond_with_outcome(x, &(struct change_outcome){
-                                    .kind = OUTCOME_RULE_VIOLATED, .err = e, .faults = x->faults });
+                                    .kind = OUTCOME_RULE_VIOLATED, .err = e, .faults = x->errors });
     } else if (e != ERR_OK) {
         refuse(x, e, NULL);
     } else if (!more) {
@@ -454,7 +454,7 @@ static bool store(struct large *x)
     struct node *n = x->node;
     const struct change_set *c = x->call->rest->change;
     struct kv_txn txn;
-    if (!x->revision || x->told || x->stores >= STORES_MAX)
+    if (!x->revision || x->start_proposed || x->stores >= STORES_MAX)
         return false;
     if (x->at < c->n) {
         x->at += batch_build_txn_to_store_next_step(&x->batch, x->revision, x->steps++,
@@ -474,7 +474,7 @@ static bool store(struct large *x)
         batch_build_txn_to_delete_batch(&now, &n->turn, &txn);
         return propose(x, &txn);
     }
-    x->told = true;
+    x->start_proposed = true;
     x->batch.state = BATCH_RUNNING;
     x->batch.head = now.head;
     batch_build_txn_to_start(&x->batch, n->machine.kv, &n->turn, &txn);
@@ -510,11 +510,11 @@ static void on_replied(struct call *call, const struct reply *reply)
         /* Mark the request as a retry, so that rate limits do not count it again. */
         ((struct call_request *)x->work.below)->conflicts++;
         start_over(x);
-    } else if (!reply->txn.succeeded && x->told) {
+    } else if (!reply->txn.succeeded && x->start_proposed) {
         /* The write that starts the batch lost to another import or batch, so check the planned
          * changes again. Do it at once, because the leader may be briefly delaying competing writes
          * for this retry (node/replica/write_turn.h). */
-        x->told = false;
+        x->start_proposed = false;
         if (++x->lost_starts < CALL_ATTEMPTS_MAX)
             (void)store(x);
         else
@@ -526,7 +526,7 @@ static void on_replied(struct call *call, const struct reply *reply)
         refuse(x, ERR_CONFLICT, NULL);
     } else if (!x->revision) {
         x->revision = reply->revision;
-    } else if (x->told) {
+    } else if (x->start_proposed) {
         x->phase = WAITING;
         x->node->state.larges->changed = true;
         if (call->rest->returns)

@@ -51,7 +51,7 @@ static void respond(struct timeline_scan *x)
     if (may_read_key(x, keys_prefix(KEYS_AUDIT)))
         timeline_add_journal_entries(x->timeline, call->node->machine.journal);
     rest_respond_timeline(call->rest->timeline, x->timeline, &call->arena, &a);
-    call->tells_age = true;
+    call->reports_age = true;
     call_detach_request_without_response(&x->request);
     call_answer_http(call, &a);
 }

@@ -15,11 +15,11 @@ enum { START_ATTEMPTS_MAX = 10 };
 struct request_state {
     struct call_request request;
     struct call *call;
-    struct rollout_rest_request *ask;
+    struct rollout_rest_request *req;
     struct client_census *census;
     bool admitted; /* the request is listed in rollouts.calls */
     /* The remaining fields are used only to start a rollout. */
-    struct span asked;           /* the requested plan, encoded without key versions */
+    struct span requested_plan;  /* the requested plan, encoded without key versions */
     struct rollout_plan settled; /* the plan with its waves expanded for the connected clients */
     struct rollout_gate_query gates[ROLLOUT_GATES_MAX];
     size_t gates_left, attempts;
@@ -70,9 +70,9 @@ static const struct rollout *load(struct request_state *a)
 {
     struct call *call = a->call;
     const struct rollout *r = rollout_find_active_by_id(
-        rollout_get_active_rollouts(config_get_rollout_index(call->node)), a->ask->id);
+        rollout_get_active_rollouts(config_get_rollout_index(call->node)), a->req->id);
     if (!r)
-        r = rollout_load(call->node->machine.kv, a->ask->id, 0, &call->arena);
+        r = rollout_load(call->node->machine.kv, a->req->id, 0, &call->arena);
     if (!r)
         reject(a, ERR_ROLLOUT_NOT_FOUND, NULL);
     /* A direct write to one of the rollout's keys ends the rollout. Report such a rollout as ended
@@ -80,7 +80,7 @@ static const struct rollout *load(struct request_state *a)
      * - An abort request needs the stored state, because it writes the final state itself.
      * - Outside the home region, a running repair can make a key look overwritten when it is
      *   not. */
-    bool aborts = a->ask->what == ROLLOUTS_COMMAND && a->ask->verb == ROLLOUT_ABORT;
+    bool aborts = a->req->what == ROLLOUTS_COMMAND && a->req->verb == ROLLOUT_ABORT;
     if (aborts || !replica_is_in_config_home_region(call->node))
         return r;
     return rollout_get_with_effective_state(r, loop_wall_ms(call->node->loop), &call->arena);
@@ -88,21 +88,21 @@ static const struct rollout *load(struct request_state *a)
 
 static void respond_rollout(struct request_state *a, const struct rollout *r, int status)
 {
-    static const struct rollout_census nobody;
+    static const struct rollout_census empty_census;
     struct call *call = a->call;
-    struct rollout_live_status told = { .status = status };
+    struct rollout_live_status live = { .status = status };
     struct http_answer out;
     if (a->census && r->state.phase < ROLLOUT_DONE) {
-        told.census = client_census_get_clients(a->census);
-        told.report = client_census_get_gate_status_json(a->census);
-        told.n_regions =
-            rollout_load_region_reports(call->node, r->id, &call->arena, &told.regions);
+        live.census = client_census_get_clients(a->census);
+        live.report = client_census_get_gate_status_json(a->census);
+        live.n_regions =
+            rollout_load_region_reports(call->node, r->id, &call->arena, &live.regions);
     }
-    if (a->ask->what == ROLLOUTS_CLIENTS)
-        rest_respond_rollout_clients(call->rest, r, told.census ? told.census : &nobody,
+    if (a->req->what == ROLLOUTS_CLIENTS)
+        rest_respond_rollout_clients(call->rest, r, live.census ? live.census : &empty_census,
                                      &call->arena, &out);
     else
-        rest_respond_rollout(call->rest, r, &told, call->node->machine.kv, &call->arena, &out);
+        rest_respond_rollout(call->rest, r, &live, call->node->machine.kv, &call->arena, &out);
     respond(a, &out);
 }
 
@@ -129,7 +129,7 @@ static bool may_use_gate(const struct request_state *a, const struct rollout_gat
  * permission. Returns false after responding with an error. */
 static bool authorize_gates(struct request_state *a)
 {
-    const struct rollout_start *s = &a->ask->start;
+    const struct rollout_start *s = &a->req->start;
     struct arena *arena = &a->call->arena;
     for (size_t i = s->n_guard_gates; i < s->rollout.plan.n_gates; i++) {
         const struct rollout_gate *g = &s->rollout.plan.gates[i];
@@ -149,7 +149,7 @@ static bool authorize_gates(struct request_state *a)
 static bool validate_start(struct request_state *a)
 {
     struct call *call = a->call;
-    struct rollout_start *s = &a->ask->start;
+    struct rollout_start *s = &a->req->start;
     struct http_answer out;
     struct change_outcome o;
     s->set->world = call->rest->world;
@@ -189,9 +189,9 @@ static void fix_waves(void *context);
 static void count_clients(struct request_state *a)
 {
     struct arena *arena = &a->call->arena;
-    const struct rollout_plan *plan = &a->ask->start.rollout.plan;
+    const struct rollout_plan *plan = &a->req->start.rollout.plan;
     struct span text = rollout_plan_encode(plan, arena);
-    a->asked = encode_without_versions(plan, arena);
+    a->requested_plan = encode_without_versions(plan, arena);
     a->gates_passed = false;
     client_census_close(&a->census);
     if (++a->attempts > START_ATTEMPTS_MAX)
@@ -206,11 +206,11 @@ static void write_start(struct request_state *a)
 {
     struct call *call = a->call;
     struct node *n = call->node;
-    struct rollout *r = &a->ask->start.rollout;
+    struct rollout *r = &a->req->start.rollout;
     struct request request = { .type = REQUEST_TXN, .author = a->request.user };
     if (!validate_start(a))
         return;
-    if (!span_equal(a->asked, encode_without_versions(&r->plan, &n->turn))) {
+    if (!span_equal(a->requested_plan, encode_without_versions(&r->plan, &n->turn))) {
         /* The plan has changed since the clients were counted, because a guard or the set of
          * changed keys is different. Count the clients again. */
         count_clients(a);
@@ -226,7 +226,7 @@ static void write_start(struct request_state *a)
                                 .by = a->request.user.len ? a->request.user : SPAN("anonymous"),
                                 .what = SPAN("started") });
     const char *why =
-        rollout_build_start_txn(&a->ask->start, n->machine.kv, &call->arena, &request.txn);
+        rollout_build_start_txn(&a->req->start, n->machine.kv, &call->arena, &request.txn);
     enum err e = why ? ERR_ROLLOUT_INVALID : request_check(&request, &n->turn);
     /* Charge the write to the per-prefix rate limits of the rollout's keys. The dummy request
      * `counted` stands for what this call has already been charged: the limit on the empty prefix.
@@ -235,7 +235,7 @@ static void write_start(struct request_state *a)
     if (e == ERR_OK)
         e = call_charge_write_to_rate_limits(&a->request, &counted, &request);
     request.auth_revision = REQUEST_BY_NODE;
-    a->ask->id = r->id;
+    a->req->id = r->id;
     if (e != ERR_OK)
         reject(a, e, why);
     else if (call->rest->dry_run)
@@ -253,20 +253,20 @@ static void pass_gates(struct request_state *a)
 /* Checks the result of testing a gate before the rollout starts. A hook only has to send a
  * well-formed response. A Prometheus query must already be within its thresholds, unless it refers
  * to hosts, which are not known yet. */
-static void on_gate_trial(struct rollout_gate_query *g, struct rollout_gate_result said)
+static void on_gate_trial(struct rollout_gate_query *g, struct rollout_gate_result result)
 {
     struct request_state *a = g->context;
     const struct rollout_gate *gate = &a->settled.gates[g - a->gates];
     bool lenient =
         gate->kind == ROLLOUT_HOOK || rollout_promql_uses_host_list_variables(gate->text);
-    if (said.understood && said.verdict == ROLLOUT_BREAKS && !may_use_gate(a, gate))
-        said = (struct rollout_gate_result){ .verdict = ROLLOUT_BREAKS,
-                                             .understood = true,
-                                             .why = "a sample is out of bounds" };
-    if (!said.understood || (!lenient && said.verdict != ROLLOUT_GOOD))
+    if (result.understood && result.verdict == ROLLOUT_BREAKS && !may_use_gate(a, gate))
+        result = (struct rollout_gate_result){ .verdict = ROLLOUT_BREAKS,
+                                               .understood = true,
+                                               .why = "a sample is out of bounds" };
+    if (!result.understood || (!lenient && result.verdict != ROLLOUT_GOOD))
         reject(a, ERR_ROLLOUT_GATE,
                arena_format(&a->call->arena, "%s %.*s: %s", rollout_gate_name(gate->kind),
-                            SPAN_ARG(gate->text), said.why));
+                            SPAN_ARG(gate->text), result.why));
     else if (--a->gates_left == 0)
         pass_gates(a);
 }
@@ -274,13 +274,13 @@ static void on_gate_trial(struct rollout_gate_query *g, struct rollout_gate_resu
 static void try_gates(void *context)
 {
     struct request_state *a = context;
-    const struct rollout *r = &a->ask->start.rollout;
+    const struct rollout *r = &a->req->start.rollout;
     for (size_t i = 0; i < r->plan.n_gates; i++) {
         struct rollout_gate_query *g = &a->gates[i];
         if (r->plan.gates[i].kind == ROLLOUT_PERSON)
             continue;
-        *g = (struct rollout_gate_query){ .heard = on_gate_trial, .context = a };
-        struct rollout_gate_result said =
+        *g = (struct rollout_gate_query){ .on_result = on_gate_trial, .context = a };
+        struct rollout_gate_result result =
             !rollout_plan_changes_any_key_of_kind(&r->plan, false) &&
                     rollout_promql_uses_host_list_variables(r->plan.gates[i].text)
                 ? rollout_make_gate_result(ROLLOUT_HOLDS,
@@ -288,7 +288,7 @@ static void try_gates(void *context)
                 : rollout_gate_start_metric_or_webhook_query(
                       a->call->node, g, r, i, client_census_get_clients(a->census), true);
         if (!g->job) {
-            on_gate_trial(g, said);
+            on_gate_trial(g, result);
             return;
         }
         a->gates_left++;
@@ -309,7 +309,7 @@ static void fix_waves(void *context)
         reject(a, e, why);
         return;
     }
-    if (a->ask->start.needs_small_first_wave &&
+    if (a->req->start.needs_small_first_wave &&
         rollout_first_wave_count_exceeds_half(&a->settled, client_census_get_clients(a->census))) {
         reject(a, ERR_GUARD_ROLLOUT,
                "a guard requires a rollout in stages, but the first wave's count is over 50% of "
@@ -342,11 +342,11 @@ static void start(struct request_state *a)
 static void run_command(struct request_state *a)
 {
     struct call *call = a->call;
-    struct rollout_rest_request *ask = a->ask;
+    struct rollout_rest_request *req = a->req;
     const struct rollout *r = load(a);
     struct rollout_event event = { .at_ms = loop_wall_ms(call->node->loop),
                                    .by = a->request.user,
-                                   .why = ask->why };
+                                   .why = req->why };
     struct rollout_state next;
     struct request request;
     if (!r)
@@ -357,12 +357,12 @@ static void run_command(struct request_state *a)
         r, config_make_validation_context_for_user(call->node, r->author, &call->arena), kv,
         &call->arena);
     enum err e =
-        rollout_authorize_command(r, ask->verb, call->rest->world, kv, &call->arena, &denial);
-    const char *why = e == ERR_OK ? rollout_apply_command(r, ask->verb, event, &next) : NULL;
-    if (e == ERR_OK && !why && ask->wave >= 0 && ask->wave != (int64_t)r->state.n_waves)
+        rollout_authorize_command(r, req->verb, call->rest->world, kv, &call->arena, &denial);
+    const char *why = e == ERR_OK ? rollout_apply_command(r, req->verb, event, &next) : NULL;
+    if (e == ERR_OK && !why && req->wave >= 0 && req->wave != (int64_t)r->state.n_waves)
         why = arena_format(&call->arena, "it is in wave %zu now", r->state.n_waves);
-    if (ask->verb == ROLLOUT_APPROVE || ask->verb == ROLLOUT_NEXT)
-        ask->wave = (int64_t)r->state.n_waves;
+    if (req->verb == ROLLOUT_APPROVE || req->verb == ROLLOUT_NEXT)
+        req->wave = (int64_t)r->state.n_waves;
     if (e == ERR_OK && !why)
         why = rollout_build_state_transition_request(call->node, r, &next, a->request.user,
                                                      &call->arena, &request);
@@ -394,7 +394,7 @@ static void committed(struct call_request *request, const struct reply *reply)
     const struct rollout *r = load(a);
     (void)reply;
     if (r)
-        respond_rollout(a, r, a->ask->what == ROLLOUTS_START ? 201 : 200);
+        respond_rollout(a, r, a->req->what == ROLLOUTS_START ? 201 : 200);
 }
 
 /* Counts the request against ROLLOUT_CALLS_MAX. Returns false if that limit, or the user's share of
@@ -403,7 +403,7 @@ static void committed(struct call_request *request, const struct reply *reply)
 static bool admit(struct request_state *a)
 {
     struct rollouts *s = a->call->node->state.rollouts;
-    if (a->admitted || a->ask->what == ROLLOUTS_COMMAND)
+    if (a->admitted || a->req->what == ROLLOUTS_COMMAND)
         return true;
     struct span user = user_name_for_fair_share_limit(a->call->rest->world);
     size_t own = 0;
@@ -425,11 +425,11 @@ static void run(struct call_request *request)
         reject(a, ERR_OVERLOADED, NULL);
     } else if (a->gates_passed) {
         write_start(a);
-    } else if (a->ask->what == ROLLOUTS_START) {
+    } else if (a->req->what == ROLLOUTS_START) {
         start(a);
-    } else if (a->ask->what == ROLLOUTS_COMMAND) {
+    } else if (a->req->what == ROLLOUTS_COMMAND) {
         run_command(a);
-    } else if (a->ask->what != ROLLOUTS_LIST) {
+    } else if (a->req->what != ROLLOUTS_LIST) {
         show_rollout(a);
     } else {
         rest_respond_rollout_list(call->rest, call->node->machine.kv,
@@ -444,11 +444,12 @@ static const struct call_ops ops = {
 
 /* True if the request needs a read index. A write always needs one. A read needs one only if it
  * names a rollout that this member does not know, so all other reads work without a quorum. */
-static bool needs_leader(struct node *n, const struct rollout_rest_request *ask)
+static bool needs_leader(struct node *n, const struct rollout_rest_request *request)
 {
-    return ask->what >= ROLLOUTS_START ||
-           (ask->id && !kv_get(n->machine.kv,
-                               rollout_build_store_key(KEYS_ROLLOUT, ask->id, "", &n->turn), 0));
+    return request->what >= ROLLOUTS_START ||
+           (request->id &&
+            !kv_get(n->machine.kv, rollout_build_store_key(KEYS_ROLLOUT, request->id, "", &n->turn),
+                    0));
 }
 
 /* Handles a request under /v1/rollouts. Permissions on the rollout's keys are checked later,
@@ -457,19 +458,19 @@ void rollout_handle_rest(struct call *call)
 {
     static const struct call_resource any_user = { .verb = CALL_USER };
     struct node *n = call->node;
-    struct rollout_rest_request *ask = call->rest->rollout;
+    struct rollout_rest_request *request = call->rest->rollout;
     struct request_state *a = ARENA_NEW(&call->arena, struct request_state);
     a->call = call;
-    a->ask = ask;
+    a->req = request;
     a->request =
         (struct call_request){ .ops = &ops,
                                .context = a,
                                .resources = &any_user,
                                .n_resources = 1,
-                               .consistency = needs_leader(n, ask) ? CALL_STRICT : CALL_LOCAL,
+                               .consistency = needs_leader(n, request) ? CALL_STRICT : CALL_LOCAL,
                                /* Commands are exempt from rate limits, so that a user can always
                                 * stop a rollout. */
-                               .unmetered = ask->what == ROLLOUTS_COMMAND,
-                               .writes = ask->what >= ROLLOUTS_START && !call->rest->dry_run };
+                               .unmetered = request->what == ROLLOUTS_COMMAND,
+                               .writes = request->what >= ROLLOUTS_START && !call->rest->dry_run };
     call_submit(call, &a->request);
 }

@@ -7,9 +7,9 @@ struct client_census {
     struct node *node;
     struct arena arena;
     uint64_t id;
-    int64_t rollout, heard_ms;
+    int64_t rollout, last_seen_ms;
     struct span plan, report;
-    struct asked {
+    struct queried_member {
         uint64_t id;
         struct span name;
         bool awaited, complete;
@@ -28,7 +28,7 @@ static bool has_state(struct node *n)
     return cluster_can_serve_reads(n) && !transfer_is_loading_snapshot(n);
 }
 
-static void request_page(struct client_census *c, struct asked *m, struct span after)
+static void request_page(struct client_census *c, struct queried_member *m, struct span after)
 {
     struct peer_frame f = { .type = PEER_CENSUS };
     f.census.id = c->id;
@@ -57,7 +57,7 @@ static void count_own(struct client_census *c)
 
 static void finish(struct client_census *c)
 {
-    for (struct asked *m = c->members; m < c->members + c->n_members; m++) {
+    for (struct queried_member *m = c->members; m < c->members + c->n_members; m++) {
         m->awaited = false;
         if (!m->complete)
             c->clients.silent = m->name;
@@ -80,8 +80,8 @@ static void on_timer(void *context)
         awaits = awaits || c->members[i].awaited;
     if (!c->own_done)
         loop_timer_set(loop, &c->timer, now + 1);
-    else if (awaits && now < c->heard_ms + CENSUS_WAIT_MS)
-        loop_timer_set(loop, &c->timer, c->heard_ms + CENSUS_WAIT_MS);
+    else if (awaits && now < c->last_seen_ms + CENSUS_WAIT_MS)
+        loop_timer_set(loop, &c->timer, c->last_seen_ms + CENSUS_WAIT_MS);
     else
         finish(c);
 }
@@ -96,7 +96,7 @@ struct client_census *client_census_open(struct node *n, int64_t rollout_id, str
                                  .node = n,
                                  .id = ++all->census_id,
                                  .rollout = rollout_id,
-                                 .heard_ms = loop_now_ms(n->loop),
+                                 .last_seen_ms = loop_now_ms(n->loop),
                                  .timer = { .callback = on_timer, .context = c },
                                  .done = done,
                                  .context = context };
@@ -108,14 +108,14 @@ struct client_census *client_census_open(struct node *n, int64_t rollout_id, str
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
         if (m->id == n->header.member_id)
             continue;
-        struct asked *a = &c->members[c->n_members++];
+        struct queried_member *a = &c->members[c->n_members++];
         a->id = m->id;
         a->name = m->info.name.len
                       ? arena_copy(&c->arena, m->info.name)
                       : span_text(arena_format(&c->arena, "%llx", (unsigned long long)m->id));
         request_page(c, a, SPAN_NONE);
     }
-    loop_timer_set(n->loop, &c->timer, c->heard_ms + 1);
+    loop_timer_set(n->loop, &c->timer, c->last_seen_ms + 1);
     return c;
 }
 
@@ -164,7 +164,8 @@ static void send_page(struct node *n, uint64_t to, const struct peer_census *q)
     buf_close(&cursor);
 }
 
-static void on_page(struct client_census *c, struct asked *m, const struct peer_counted *page)
+static void on_page(struct client_census *c, struct queried_member *m,
+                    const struct peer_counted *page)
 {
     bool good = rollout_census_add_encoded_clients(&c->clients, page->clients, &c->arena);
     m->awaited = false;
@@ -173,8 +174,8 @@ static void on_page(struct client_census *c, struct asked *m, const struct peer_
         c->report = arena_copy(&c->arena, page->report);
     if (good && page->next.len)
         request_page(c, m, page->next);
-    c->heard_ms = loop_now_ms(c->node->loop);
-    loop_timer_set(c->node->loop, &c->timer, c->heard_ms);
+    c->last_seen_ms = loop_now_ms(c->node->loop);
+    loop_timer_set(c->node->loop, &c->timer, c->last_seen_ms);
 }
 
 bool client_census_handle_peer_request_or_reply(struct node *n, uint64_t from,

@@ -22,7 +22,7 @@ struct driver {
      * next one. */
     struct client_census *census;
     struct loop_timer timer;
-    struct rollout_gate_query asks[ROLLOUT_GATES_MAX];
+    struct rollout_gate_query queries[ROLLOUT_GATES_MAX];
     /* The rollout's state_revision when we last proposed a step, and the time of that proposal. */
     int64_t proposed_on, proposed_ms;
     int64_t draft_checked_revision;
@@ -54,12 +54,12 @@ const char *rollout_build_state_transition_request(struct node *n, const struct 
                                                    struct span author, struct arena *arena,
                                                    struct request *out)
 {
-    const struct config_callbacks *world =
+    const struct config_callbacks *callbacks =
         config_make_validation_context_for_user(n, r->author, arena);
     *out =
         (struct request){ .type = REQUEST_TXN, .author = author, .auth_revision = REQUEST_BY_NODE };
     const char *why =
-        rollout_build_state_transition_txn(r, next, world, n->machine.kv, arena, &out->txn);
+        rollout_build_state_transition_txn(r, next, callbacks, n->machine.kv, arena, &out->txn);
     enum err e = why ? ERR_OK : request_check(out, arena);
     if (!why && e == ERR_OK)
         e = replica_dry_run(n, out);
@@ -154,7 +154,8 @@ static void on_gate_result(struct rollout_gate_query *a, struct rollout_gate_res
     struct driver *d = a->context;
     const struct rollout *r = rollout_of(d);
     if (r)
-        rollout_gate_record_result(r, &d->memory, (size_t)(a - d->asks), a->asked_ms, answer);
+        rollout_gate_record_result(r, &d->memory, (size_t)(a - d->queries), a->requested_ms,
+                                   answer);
     if (answer.verdict == ROLLOUT_BREAKS && !d->census)
         loop_timer_set(d->node->loop, &d->timer, loop_now_ms(d->node->loop));
 }
@@ -162,11 +163,11 @@ static void on_gate_result(struct rollout_gate_query *a, struct rollout_gate_res
 static void query_gates(struct driver *d, const struct rollout *r, const struct rollout_inputs *f)
 {
     for (size_t i = 0; i < r->plan.n_gates && !f->ahead && !r->overtaken.len; i++) {
-        struct rollout_gate_query *a = &d->asks[i];
+        struct rollout_gate_query *a = &d->queries[i];
         if (a->job || !rollout_gate_poll_is_due(r, &d->memory, i, f->now_ms,
                                                 d->node->params.rollout_gate_interval_ms))
             continue;
-        *a = (struct rollout_gate_query){ .heard = on_gate_result, .context = d };
+        *a = (struct rollout_gate_query){ .on_result = on_gate_result, .context = d };
         struct rollout_gate_result answer =
             rollout_gate_start_metric_or_webhook_query(d->node, a, r, i, f->census, false);
         if (!a->job)
@@ -248,7 +249,7 @@ static void drop(struct driver **at)
     *at = d->next;
     client_census_close(&d->census);
     for (size_t i = 0; i < ROLLOUT_GATES_MAX; i++)
-        rollout_gate_cancel_query(&d->asks[i]);
+        rollout_gate_cancel_query(&d->queries[i]);
     loop_timer_clear(d->node->loop, &d->timer);
     mem_free(&d->node->alloc, d, sizeof(*d));
 }

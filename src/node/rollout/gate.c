@@ -12,7 +12,7 @@
 struct gate_job {
     struct job job;
     struct node *node;
-    struct rollout_gate_query *ask; /* NULL if the query was canceled */
+    struct rollout_gate_query *query; /* NULL if the query was canceled */
     atomic_bool stop;
     /* The following fields belong to the worker thread while the job runs. */
     struct alloc alloc;
@@ -159,10 +159,10 @@ static void job_free(struct gate_job *j)
 static void on_job_done(struct job *job)
 {
     struct gate_job *j = (struct gate_job *)job;
-    if (j->ask) {
+    if (j->query) {
         j->node->metrics.rollout_gates_unanswered += !j->answer.understood;
-        j->ask->job = NULL;
-        j->ask->heard(j->ask, j->answer);
+        j->query->job = NULL;
+        j->query->on_result(j->query, j->answer);
     }
     job_free(j);
 }
@@ -222,7 +222,7 @@ rollout_gate_start_metric_or_webhook_query(struct node *n, struct rollout_gate_q
     const struct rollout_gate *g = &r->plan.gates[gate];
     struct span url = address_of(n, g);
     CHECK(!query->job);
-    query->asked_ms = loop_now_ms(n->loop);
+    query->requested_ms = loop_now_ms(n->loop);
     if (!url.len)
         return rollout_make_gate_result(ROLLOUT_HOLDS, "member %s has %s", n->params.name,
                                         g->kind == ROLLOUT_QUERY
@@ -248,7 +248,7 @@ rollout_gate_start_metric_or_webhook_query(struct node *n, struct rollout_gate_q
         return without_hosts(r, clients);
     }
     query->job = j;
-    j->ask = query;
+    j->query = query;
     n->metrics.rollout_gates_asked++;
     thread_submit(n->state.rollouts->gate_workers, &j->job);
     return (struct rollout_gate_result){ .verdict = ROLLOUT_PENDING };
@@ -257,7 +257,7 @@ rollout_gate_start_metric_or_webhook_query(struct node *n, struct rollout_gate_q
 void rollout_gate_cancel_query(struct rollout_gate_query *query)
 {
     if (query->job) {
-        query->job->ask = NULL;
+        query->job->query = NULL;
         atomic_store(&query->job->stop, true);
     }
     query->job = NULL;

@@ -58,12 +58,12 @@ bool client_census_handle_peer_request_or_reply(struct node *n, uint64_t from,
 
 /* ---- gate.c ---- */
 
-/* One query to Prometheus or a webhook. The caller fills in the callback `heard` and its
+/* One query to Prometheus or a webhook. The caller fills in the callback `on_result` and its
  * context. */
 struct rollout_gate_query {
-    void (*heard)(struct rollout_gate_query *a, struct rollout_gate_result answer);
+    void (*on_result)(struct rollout_gate_query *a, struct rollout_gate_result answer);
     void *context;
-    int64_t asked_ms;
+    int64_t requested_ms;
     struct gate_job *job; /* NULL if no query is running */
 };
 /* Returns false, and logs the reason, if a configured Prometheus or hook URL is invalid. */

@@ -192,28 +192,28 @@ static void write_conflict(struct call *call, struct jsonw *w, const struct conf
 
 static void list(struct call *call)
 {
-    const struct region_rest_request *ask = call->rest->regions;
+    const struct region_rest_request *request = call->rest->regions;
     const struct kv *kv = call->node->machine.kv;
     struct span prefix = keys_prefix(KEYS_CONFLICT), end = kv_prefix_end(prefix, &call->arena);
-    struct span from = name_of(call, ask->after);
+    struct span from = name_of(call, request->after);
     struct json_response a;
     struct kv_page page;
     size_t i = 0;
     CHECK(kv_page(kv, from, end, kv_revision(kv), SCAN_MAX, &call->arena, &page) == ERR_OK);
     struct jsonw *w = json_response_begin(call, &a);
     jsonw_put_array(w, "items");
-    for (int64_t told = 0; i < page.n; i++) {
+    for (int64_t n_listed = 0; i < page.n; i++) {
         struct conflict c = { .name = kv_key(page.items[i]) };
         if (region_conflict_decode(kv_value(page.items[i]), &call->arena, &c.of) != ERR_OK ||
-            !span_starts(c.of.key, ask->prefix) || authorize(call, &c.of, false) != ERR_OK)
+            !span_starts(c.of.key, request->prefix) || authorize(call, &c.of, false) != ERR_OK)
             continue;
         /* Stop at a readable conflict, because its ID becomes the page token. */
-        if (told >= ask->limit || a.body.len >= CONFLICTS_PAGE_BYTES_MAX)
+        if (n_listed >= request->limit || a.body.len >= CONFLICTS_PAGE_BYTES_MAX)
             break;
         jsonw_object(w);
         write_conflict(call, w, &c);
         jsonw_object_end(w);
-        told++;
+        n_listed++;
     }
     jsonw_array_end(w);
     struct span next = i < page.n ? kv_key(page.items[i]) : page.over ? SPAN_NONE : page.next;
@@ -337,8 +337,8 @@ static void on_restored_at_home(struct routing_call_state *x)
     }
     struct conflict *c = (struct conflict *)x->call->work;
     struct jdoc *body;
-    struct jdoc_fault fault;
-    if (jdoc_read(x->answer->body, &x->call->arena, &body, &fault) == ERR_OK)
+    struct jdoc_fault error;
+    if (jdoc_read(x->answer->body, &x->call->arena, &body, &error) == ERR_OK)
         c->stamp = arena_copy(&x->call->arena, jdoc_get_text(body, "stamp"));
     x->answerer = SPAN_NONE;
     discard(x->call, c);
@@ -457,9 +457,9 @@ static const char *mount_restore_objection(struct call *call, const struct regio
 {
     const struct kv_version *v = kv_get(call->node->machine.kv, c->key, 0);
     struct jdoc *now, *lost;
-    struct jdoc_fault fault;
-    if (!v || jdoc_read(kv_value(v), &call->arena, &now, &fault) != ERR_OK ||
-        jdoc_read(c->value, &call->arena, &lost, &fault) != ERR_OK ||
+    struct jdoc_fault error;
+    if (!v || jdoc_read(kv_value(v), &call->arena, &now, &error) != ERR_OK ||
+        jdoc_read(c->value, &call->arena, &lost, &error) != ERR_OK ||
         !span_equal(jdoc_get_text(now, "store"), jdoc_get_text(lost, "store")))
         return NULL;
     bool same = span_equal(jdoc_get_text(now, "uuid"), jdoc_get_text(lost, "uuid")) &&
@@ -668,18 +668,18 @@ static void restore(struct call *call, const struct region_conflict *c)
 
 void region_conflicts_handle_rest(struct call *call)
 {
-    const struct region_rest_request *ask = call->rest->regions;
+    const struct region_rest_request *request = call->rest->regions;
     struct conflict *c = ARENA_NEW(&call->arena, struct conflict);
     struct json_response a;
-    if (ask->verb == REGIONS_CONFLICTS) {
+    if (request->verb == REGIONS_CONFLICTS) {
         list(call);
         return;
     }
-    c->name = name_of(call, ask->name);
+    c->name = name_of(call, request->name);
     const struct kv_version *v = kv_get(call->node->machine.kv, c->name, 0);
     struct span sent = call->regional ? call->regional->conflict : SPAN_NONE;
     struct span bytes = v ? arena_copy(&call->arena, kv_value(v)) : sent;
-    if (!bytes.len && ask->scope != CONFLICTS_HERE) {
+    if (!bytes.len && request->scope != CONFLICTS_HERE) {
         if (call->waiter.dry_run && call->node->machine.regions)
             call_answer_dry_run(call, "whether another region has the conflict; this one has not",
                                 NULL);
@@ -691,13 +691,13 @@ void region_conflicts_handle_rest(struct call *call)
         call_refuse_http(call, ERR_NOT_FOUND, "this region has no conflict with that id");
         return;
     }
-    enum err e = authorize(call, &c->of, ask->verb != REGIONS_CONFLICT);
+    enum err e = authorize(call, &c->of, request->verb != REGIONS_CONFLICT);
     call_push_work_item(call, &c->work, &restoring);
     if (e != ERR_OK) {
         call_end(call, e);
     } else if (call->waiter.dry_run) {
         call_answer_dry_run(call, "the present value of the key, and the other regions", NULL);
-    } else if (ask->verb == REGIONS_RESTORE) {
+    } else if (request->verb == REGIONS_RESTORE) {
         /* Remove the "region" query parameter, in case the restore is forwarded to the home region.
          * That region only has to write the value, and an older release may not know the
          * parameter. */
@@ -705,7 +705,7 @@ void region_conflicts_handle_rest(struct call *call)
         routing_get_call_state(call)->conflict = bytes;
         call->regional->restoring = c;
         restore(call, &c->of);
-    } else if (ask->verb == REGIONS_DISCARD) {
+    } else if (request->verb == REGIONS_DISCARD) {
         discard(call, c);
     } else {
         write_conflict(call, json_response_begin(call, &a), c);

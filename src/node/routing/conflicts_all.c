@@ -6,7 +6,9 @@
 #include "base/format.h"
 #include "node/routing/routing_int.h"
 
-enum { ASK_MS = 2000 }; /* timeout of a request to another region to list or discard conflicts */
+enum {
+    REMOTE_TIMEOUT_MS = 2000
+}; /* timeout of a request to another region to list or discard conflicts */
 
 struct survey {
     struct work work;
@@ -18,7 +20,7 @@ struct survey {
     /* True for each region that gave no result because it responded with 401 or 403. */
     bool denied[REGIONS_MAX + 1];
     bool timed_out; /* some region may yet execute the request */
-    size_t n, asked;
+    size_t n, n_queried;
     /* For a request on one conflict: the first response, and the region that sent it. */
     struct span result, answerer;
 };
@@ -124,7 +126,7 @@ static void respond_with_list(struct call *call, struct survey *s)
     struct cursor cursors[REGIONS_MAX + 1];
     const struct cursor *next;
     struct json_response a;
-    int64_t room = call->rest->regions->limit;
+    int64_t remaining = call->rest->regions->limit;
     for (size_t i = 0; i < s->n; i++) {
         cursors[i].page = parse(s->bodies[i]);
         s->silent[i] = !cursors[i].page;
@@ -132,7 +134,7 @@ static void respond_with_list(struct call *call, struct survey *s)
     }
     struct jsonw *w = json_response_begin(call, &a);
     jsonw_put_array(w, "items");
-    while ((next = lowest(cursors, s->n)) && cursor_item(next) && room > 0 &&
+    while ((next = lowest(cursors, s->n)) && cursor_item(next) && remaining > 0 &&
            a.body.len < CONFLICTS_PAGE_BYTES_MAX) {
         bool listed[REGIONS_MAX + 1];
         json_t *item = cursor_item(next);
@@ -146,7 +148,7 @@ static void respond_with_list(struct call *call, struct survey *s)
         copy_fields(call, w, item);
         write_regions(w, "regions", s, listed);
         jsonw_object_end(w);
-        room--;
+        remaining--;
     }
     jsonw_array_end(w);
     if (next)
@@ -188,14 +190,15 @@ static void respond_with_result(struct call *call, const struct survey *s)
 
 static void on_response(struct routing_call_state *x);
 
-static void ask_next(struct call *call, struct survey *s)
+static void query_next(struct call *call, struct survey *s)
 {
-    const struct region_rest_request *ask = call->rest->regions;
-    bool lists = ask->verb == REGIONS_CONFLICTS;
-    bool done = s->result.len && (ask->verb == REGIONS_CONFLICT || ask->scope == CONFLICTS_ANY);
-    bool restores = ask->verb == REGIONS_RESTORE && !s->result.len;
+    const struct region_rest_request *request = call->rest->regions;
+    bool lists = request->verb == REGIONS_CONFLICTS;
+    bool done =
+        s->result.len && (request->verb == REGIONS_CONFLICT || request->scope == CONFLICTS_ANY);
+    bool restores = request->verb == REGIONS_RESTORE && !s->result.len;
     call->regional->answerer = SPAN_NONE;
-    if (done || s->asked == s->n) {
+    if (done || s->n_queried == s->n) {
         call->http.method = s->method;
         if (lists)
             respond_with_list(call, s);
@@ -203,17 +206,17 @@ static void ask_next(struct call *call, struct survey *s)
             respond_with_result(call, s);
         return;
     }
-    if (lists || ask->verb == REGIONS_CONFLICT) {
+    if (lists || request->verb == REGIONS_CONFLICT) {
         call->http.method = SPAN("GET");
     } else if (s->result.len) {
         /* One region has already restored or discarded the conflict. Ask the remaining regions only
          * to delete their records of it. */
         call->http.method = SPAN("DELETE");
-        call->http.path = ARENA_JOIN(&call->arena, SPAN("/v1/conflicts/"), ask->name);
+        call->http.path = ARENA_JOIN(&call->arena, SPAN("/v1/conflicts/"), request->name);
         call->http.query = call->http.body = SPAN_NONE;
     }
-    forward_call_to_region(call->regional, s->names[s->asked++], restores ? FORWARD_MS : ASK_MS,
-                           on_response);
+    forward_call_to_region(call->regional, s->names[s->n_queried++],
+                           restores ? FORWARD_MS : REMOTE_TIMEOUT_MS, on_response);
 }
 
 static void on_response(struct routing_call_state *x)
@@ -233,15 +236,15 @@ static void on_response(struct routing_call_state *x)
         return;
     }
     s->timed_out |= x->err == ERR_HOME_SILENT;
-    s->silent[s->asked - 1] = status != 200 && status != 404;
-    s->denied[s->asked - 1] = status == 401 || status == 403;
+    s->silent[s->n_queried - 1] = status != 200 && status != 404;
+    s->denied[s->n_queried - 1] = status == 401 || status == 403;
     if (status == 200)
-        s->bodies[s->asked - 1] = x->answer->body;
+        s->bodies[s->n_queried - 1] = x->answer->body;
     if (status == 200 && searching) {
         s->result = x->answer->body;
         s->answerer = x->answerer;
     }
-    ask_next(call, s);
+    query_next(call, s);
 }
 
 void conflicts_send_api_request_to_other_regions(struct call *call, struct span local_response)
@@ -254,12 +257,12 @@ void conflicts_send_api_request_to_other_regions(struct call *call, struct span 
     s->names[0] = t ? arena_copy(&call->arena, regions_local_name(regions)) : SPAN_NONE;
     s->bodies[0] = local_response;
     s->result = call->rest->regions->verb == REGIONS_CONFLICTS ? SPAN_NONE : local_response;
-    s->n = s->asked = 1;
+    s->n = s->n_queried = 1;
     for (size_t i = 0; t && i < t->n_regions; i++)
         if (!span_equal(t->regions[i].name, s->names[0]))
             s->names[s->n++] = arena_copy(&call->arena, t->regions[i].name);
     query_remove_all(&call->http.query, SPAN("region"), &call->arena);
     routing_get_call_state(call)->conflict = SPAN_NONE;
     call_push_work_item(call, &s->work, &surveying);
-    ask_next(call, s);
+    query_next(call, s);
 }

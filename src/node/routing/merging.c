@@ -48,12 +48,12 @@ static void call_webhook(struct job *job)
 static const char *propose_merged_value(struct merging *m)
 {
     struct txn t = { .arena = &m->arena };
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *body;
     struct buf b;
     if (m->err)
         return m->fetch.why[0] ? m->fetch.why : err_native_text(m->err);
-    if (m->fetch.status != 200 || jdoc_read(buf_all(&m->answer), &m->arena, &body, &fault) ||
+    if (m->fetch.status != 200 || jdoc_read(buf_all(&m->answer), &m->arena, &body, &error) ||
         body->type != JDOC_OBJECT || !jdoc_member(body, SPAN("value")))
         return "the response must be 200 with a JSON object that has a value";
     buf_open(&b, &m->node->alloc);
@@ -73,7 +73,7 @@ static const char *propose_merged_value(struct merging *m)
 static bool visit(void *context, struct span key, const struct kv_version *v)
 {
     struct merging *m = context;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     if (!span_starts(key, m->prefix))
         return false;
     buf_reset(&m->at);
@@ -83,7 +83,7 @@ static bool visit(void *context, struct span key, const struct kv_version *v)
         arena_reset(&m->arena);
         m->key = arena_copy(&m->arena, key);
         m->revision = v->mod_revision;
-        m->busy = !jdoc_read(arena_copy(&m->arena, kv_value(v)), &m->arena, &m->siblings, &fault);
+        m->busy = !jdoc_read(arena_copy(&m->arena, kv_value(v)), &m->arena, &m->siblings, &error);
     }
     m->paused = m->busy || ++m->keys == SCAN_KEYS;
     return !m->paused;

@@ -405,7 +405,7 @@ size_t session_build_response_headers(struct call *call, struct http_header *out
     struct span home =
         copy && !home_is_fenced(x) ? region_get_key_placement(regions, x->key).home : SPAN_NONE;
     int64_t age = copy ? staleness_ms(x, home, &worst) : 0;
-    int64_t own = call->tells_age ? replica_staleness_ms(call->node) : 0;
+    int64_t own = call->reports_age ? replica_staleness_ms(call->node) : 0;
     char text[24];
     size_t n = 0;
     if (region.len)
@@ -414,7 +414,7 @@ size_t session_build_response_headers(struct call *call, struct http_header *out
         out[n++] = (struct http_header){ SPAN(SESSION_HEADER), token };
     if (x->replication_pending) {
         out[n++] = (struct http_header){ SPAN("x-confman-replication"), SPAN("pending") };
-    } else if (copy || call->tells_age) {
+    } else if (copy || call->reports_age) {
         snprintf(text, sizeof(text), "%lld", (long long)(age > own ? age : own));
         out[n].name = SPAN("x-confman-age-ms");
         out[n++].value = arena_copy(&call->arena, span_text(text));

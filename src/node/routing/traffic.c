@@ -27,15 +27,15 @@ void routing_handle_geodns_explain(struct call *call)
         [CATALOG_FIT_EMPTY] = "it has no instance",
         [CATALOG_FIT_UNKNOWN] = "there is no region of this name",
     };
-    const struct region_rest_request *ask = call->rest->regions;
+    const struct region_rest_request *request = call->rest->regions;
     const struct geo *map = dns_get_geo_map(call->node);
     struct catalog_region_query wish = { registry_get_catalog_if_ready(call->node),
-                                         registry_remote_catalogs(call->node), ask->service,
+                                         registry_remote_catalogs(call->node), request->service,
                                          SPAN_NONE };
-    enum err e = ask->service.len ? may_read(call, ask->service) : ERR_OK;
+    enum err e = request->service.len ? may_read(call, request->service) : ERR_OK;
     uint8_t address[16];
     struct json_response a;
-    if (!map || !geo_parse_address(ask->address, address)) {
+    if (!map || !geo_parse_address(request->address, address)) {
         call_refuse_http(call, map ? ERR_BAD_REQUEST : ERR_NOT_FOUND,
                          map ? "address must be an IP address" : "this member has no geo-map");
         return;

@@ -116,9 +116,9 @@ static void read_flag_tags(struct span list, struct search_item *item)
 static bool read_flag(struct search *s, struct span json, struct search_item *item)
 {
     struct jdoc *flag;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     spend_bytes(s, json.len);
-    if (jdoc_read(json, s->turn, &flag, &fault) != ERR_OK || !jdoc_is(flag, JDOC_OBJECT))
+    if (jdoc_read(json, s->turn, &flag, &error) != ERR_OK || !jdoc_is(flag, JDOC_OBJECT))
         return false;
     const struct jdoc *metadata = jdoc_get_typed(flag, "metadata", JDOC_OBJECT);
     struct span tags = jdoc_get_text(metadata, "tags");
@@ -396,7 +396,7 @@ static void run(struct call_request *request)
         struct http_answer a;
         search_build_json_results_page(s->results, s->n_results, s->last_kind,
                                        s->full ? s->last_position : SPAN_NONE, &call->arena, &a);
-        call->tells_age = true;
+        call->reports_age = true;
         call_answer_http(call, &a);
     }
 }

@@ -94,15 +94,15 @@ static bool resume_waiting(struct node *n, struct watcher_catch_up *c)
 
 static bool read_ranges(struct node *n, struct watcher_catch_up *c)
 {
-    struct watch_news news;
-    if (!watch_read_history_step(c->hub, n->machine.kv, &n->apply, &news))
+    struct watch_news events;
+    if (!watch_read_history_step(c->hub, n->machine.kv, &n->apply, &events))
         return false;
-    for (size_t i = 0; i < news.n; i++)
-        c->tell(n, &news.batches[i]);
-    for (size_t i = 0; i < news.n_synced; i++)
-        c->level(n, news.synced[i]);
-    for (size_t i = 0; i < news.n_compacted; i++)
-        c->lost(n, news.compacted[i]);
+    for (size_t i = 0; i < events.n; i++)
+        c->tell(n, &events.batches[i]);
+    for (size_t i = 0; i < events.n_synced; i++)
+        c->level(n, events.synced[i]);
+    for (size_t i = 0; i < events.n_compacted; i++)
+        c->lost(n, events.compacted[i]);
     c->told(n);
     arena_reset(&n->apply);
     /* Retry all waiting watchers. Range watchers share a limited number of history scans, and this

@@ -97,6 +97,6 @@ void config_file_handle_rest_download(struct call *call)
                                .accepts_stale = call->bounded,
                                .wait_ms = rest->document->wait_ms,
                                .respond = respond };
-    call->tells_age = rest->request.serializable;
+    call->reports_age = rest->request.serializable;
     config_poll_submit_request(call, p);
 }

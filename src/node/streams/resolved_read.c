@@ -169,13 +169,13 @@ void resolved_view_reader_open(struct resolved_view_reader *r, const struct reso
     struct reader x = {
         .out = r, .call = query->call, .seed = seed, .external_key = keys->external, .query = query
     };
-    struct config_callbacks world = { .permits = permits,
-                                      .secret = read_secret,
-                                      .provides = has_provider,
-                                      .provided = read_provided,
-                                      .context = &x };
+    struct config_callbacks callbacks = { .permits = permits,
+                                          .secret = read_secret,
+                                          .provides = has_provider,
+                                          .provided = read_provided,
+                                          .context = &x };
     struct push_view_reader reader = { .kv = n->machine.kv,
-                                       .world = &world,
+                                       .callbacks = &callbacks,
                                        .rollouts = query->rollouts,
                                        .scope = query->scope,
                                        .seed = seed,
@@ -184,7 +184,7 @@ void resolved_view_reader_open(struct resolved_view_reader *r, const struct reso
                                        .on_lookup = record_key,
                                        .on_config = record_config };
     *r = (struct resolved_view_reader){ .digest = seed };
-    config_fill_validation_context(n, &world);
+    config_fill_validation_context(n, &callbacks);
     arena_open(&r->arena, &n->alloc);
     arena_open(&x.scratch, &n->alloc);
     map_open(&x.keys, &n->alloc);
@@ -211,7 +211,7 @@ static void audit_secrets(struct resolved_view_reader *r, size_t first, size_t e
     for (size_t k = first; k < end; k++) {
         struct used_secret *used = r->secrets.items[k];
         const struct referenced_secret *s = &used->secret;
-        struct secret_ask ask = secret_ask_for_reference(s->name_space, s->path);
+        struct secret_ask request = secret_ask_for_reference(s->name_space, s->path);
         if (used->audited == message)
             continue;
         used->audited = message;
@@ -219,7 +219,7 @@ static void audit_secrets(struct resolved_view_reader *r, size_t first, size_t e
         if (s->provider.len)
             audit_log_provider_read(call, s->provider, s->path, used->err);
         else
-            audit_log_secret_read(call, &ask, s->version, used->err);
+            audit_log_secret_read(call, &request, s->version, used->err);
     }
 }
 

@@ -26,8 +26,8 @@ struct cached_changes {
 struct secret_rotation {
     struct node *node;
     struct arena arena;
-    struct config_callbacks world;
-    struct span user; /* the user whose permissions the callbacks in `world` check */
+    struct config_callbacks callbacks;
+    struct span user; /* the user whose permissions the callbacks check */
     int64_t since;
     bool referenced; /* a config may refer to one of the changed secrets */
     struct map cache;
@@ -50,15 +50,16 @@ static bool has_provider(void *context, struct span name)
 
 static void rotation_open(struct secret_rotation *r, struct node *n)
 {
-    *r = (struct secret_rotation){ .node = n, .world = { .provides = has_provider, .context = r } };
-    config_fill_validation_context(n, &r->world);
-    r->world.permits = permits;
+    *r = (struct secret_rotation){ .node = n,
+                                   .callbacks = { .provides = has_provider, .context = r } };
+    config_fill_validation_context(n, &r->callbacks);
+    r->callbacks.permits = permits;
     /* During a rollout, assume that a config refers to the secret, because the reference index does
      * not cover the rollout's new values. */
     r->referenced = rollout_get_active_rollouts(config_get_rollout_index(n))->n > 0;
     arena_open(&r->arena, &n->alloc);
     map_open(&r->cache, &n->alloc);
-    reference_filter_open(&r->filter, r->world.links, n->machine.kv, &n->alloc);
+    reference_filter_open(&r->filter, r->callbacks.links, n->machine.kv, &n->alloc);
 }
 
 static void rotation_close(struct secret_rotation *r)
@@ -90,7 +91,7 @@ static struct reference_filter *filter_for_revision(struct secret_rotation *r, i
 {
     if (r->filter.built && r->filter.secrets_since != since) {
         reference_filter_close(&r->filter);
-        reference_filter_open(&r->filter, r->world.links, r->node->machine.kv, &r->node->alloc);
+        reference_filter_open(&r->filter, r->callbacks.links, r->node->machine.kv, &r->node->alloc);
     }
     r->filter.secrets_since = since;
     return &r->filter;
@@ -112,7 +113,7 @@ static const struct secret_changes *search(struct secret_rotation *r,
         rollout_make_client_view(rollout_get_active_rollouts(config_get_rollout_index(n)),
                                  n->machine.kv, kv_revision(n->machine.kv), labels);
     u.kv = n->machine.kv;
-    u.world = &r->world;
+    u.callbacks = &r->callbacks;
     u.view = &view;
     u.filter = filter_for_revision(r, u.since);
     u.now_ms = loop_wall_ms(n->loop);
@@ -280,7 +281,7 @@ void secret_rotation_notify_subscribers(struct node *n, const struct kv_change *
     for (; i < count && !r.referenced; i++)
         r.referenced =
             store_key_has_secret_prefix(kv_key(changes[i].now)) &&
-            secret_is_referenced_by_any_config(r.world.links, kv_key(changes[i].now), &r.arena);
+            secret_is_referenced_by_any_config(r.callbacks.links, kv_key(changes[i].now), &r.arena);
     p->secrets_revision = kv_revision(n->machine.kv);
     visit_subscriptions(&r);
     watch_stream_list_secret_watches(n, &r);
@@ -300,7 +301,7 @@ static bool open_for_resume(struct secret_rotation *r, struct node *n, int64_t s
         return false;
     rotation_open(r, n);
     r->since = since;
-    r->referenced = r->referenced || links_count(r->world.links) > 0;
+    r->referenced = r->referenced || links_count(r->callbacks.links) > 0;
     return true;
 }
 

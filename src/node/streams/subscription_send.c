@@ -287,7 +287,7 @@ static bool accepts_changes(const struct subscription *u)
 static bool send_per_subscriber(struct node *n, struct view *v, struct view_changes h)
 {
     struct rollout_delta w = newest_step(n);
-    v->told = w.revision;
+    v->delivered_revision = w.revision;
     if (!rollout_delta_affects_subscription_scope(&w, v->scope))
         return false;
     w.changes = h.changes;
@@ -359,7 +359,7 @@ void subscription_deliver_changes(struct node *n, const struct kv_change *change
      * matched nothing. */
     for (struct push_stream *s = n->state.streams->subscriptions->streams; s; s = s->next)
         for (struct subscription *u = s->first; u; u = u->sibling)
-            if (u->view->told != w.revision)
+            if (u->view->delivered_revision != w.revision)
                 send_per_subscriber(n, u->view, (struct view_changes){ .n = 0 });
 }
 

@@ -17,7 +17,7 @@ struct view {
      * it. It is valid only during catch-up step number `past_step`. */
     struct view_history *past;
     uint64_t past_step;
-    int64_t told; /* the last revision delivered to the view */
+    int64_t delivered_revision; /* the last revision delivered to the view */
 };
 
 /* A batch of history, encoded once for all subscribers of a view. */

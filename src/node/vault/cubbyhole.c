@@ -143,8 +143,8 @@ bool vault_wrap_response(struct vault_work *w)
     /* On a route that needs no authentication, such as a login, the wrapping token records no
      * creator. Otherwise its validity would depend on an unrelated Vault token that the client
      * happened to send. */
-    const struct bearer_token nobody = { 0 };
-    return wrap(w, w->route->access & VAULT_OPEN ? &nobody : &w->caller.token, w->answer.body,
+    const struct bearer_token no_token = { 0 };
+    return wrap(w, w->route->access & VAULT_OPEN ? &no_token : &w->caller.token, w->answer.body,
                 span_text(w->request.path),
                 (ttl_s < BEARER_TTL_DEFAULT_S ? ttl_s : BEARER_TTL_DEFAULT_S) * 1000);
 }

@@ -10,7 +10,7 @@
 enum { IMPORT_SECRETS_MAX = (TXN_MAX - 2) / 2 };
 
 struct imported_secret {
-    struct secret_ask ask;
+    struct secret_ask request;
     struct secret secret;
     struct span data[SECRET_VERSIONS_MAX]; /* plaintext of each version */
 };
@@ -54,11 +54,12 @@ static const char *read_secret(struct vault_work *w, json_t *given, struct impor
                                   w->arena, &why));
     json_t *versions = json_object_get(given, "versions");
     struct secret *s = &im->secret;
-    if (!in || (why = vault_kv_parse_request(VAULT_METADATA, VAULT_POST, in, w->arena, &im->ask)))
+    if (!in ||
+        (why = vault_kv_parse_request(VAULT_METADATA, VAULT_POST, in, w->arena, &im->request)))
         return why;
-    if (!secret_path_good(im->ask.path))
+    if (!secret_path_good(im->request.path))
         return "its path is too long, or has an empty part or a control character";
-    secret_change(s, &im->ask, 0);
+    secret_change(s, &im->request, 0);
     s->current = jsonr_get_integer(in, "current_version");
     if (!read_time(given, "created_time", &s->created_ms) ||
         !read_time(given, "updated_time", &s->updated_ms))
@@ -97,9 +98,10 @@ static bool is_same(struct vault_work *w, const struct imported_secret *im,
     bool same = strcmp(fingerprint(w, here, false), fingerprint(w, &im->secret, false)) == 0;
     for (size_t i = 0; same && i < here->n; i++) {
         struct span data = SPAN_NONE;
-        same = here->versions[i].destroyed ||
-               (secrets_decrypt_version(w->node, &im->ask, &here->versions[i], &data) == ERR_OK &&
-                span_equal(data, im->data[i]));
+        same =
+            here->versions[i].destroyed ||
+            (secrets_decrypt_version(w->node, &im->request, &here->versions[i], &data) == ERR_OK &&
+             span_equal(data, im->data[i]));
         cipher_wipe((void *)(uintptr_t)data.data, data.len);
     }
     return same;
@@ -111,7 +113,7 @@ static void write_secret(struct vault_work *w, struct imported_secret *im, const
     struct buf b;
     for (size_t i = 0; i < im->secret.n; i++)
         if (!im->secret.versions[i].destroyed)
-            vault_check_err(w, secrets_encrypt_version(w->node, &im->ask, im->data[i],
+            vault_check_err(w, secrets_encrypt_version(w->node, &im->request, im->data[i],
                                                        &im->secret.versions[i]));
     buf_open(&b, w->arena->alloc);
     secret_write(&im->secret, &b);
@@ -123,8 +125,8 @@ static void write_secret(struct vault_work *w, struct imported_secret *im, const
 static const char *import_one(struct vault_work *w, const struct vault_mount *m, const char *path,
                               json_t *given)
 {
-    struct imported_secret im = { .ask = { .name_space = span_text(m->store),
-                                           .path = span_text(path) } };
+    struct imported_secret im = { .request = { .name_space = span_text(m->store),
+                                               .path = span_text(path) } };
     const char *key = VAULT_TEXT(w, SECRET_ROOT "%s/%s", m->store, path);
     const char *mark = VAULT_TEXT(w, SECRETS_IMPORT_MARK, m->store, path),
                *why = read_secret(w, given, &im);

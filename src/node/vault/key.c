@@ -114,13 +114,13 @@ void vault_key_include_archived_versions_in_memory(struct vault_work *w, struct 
     const char *withheld = NULL;
     struct vault_archived_versions kept = vault_key_load_archived_versions(w, k);
     int64_t first = jsonr_get_integer(k->settings, "min_available_version");
-    size_t room = k->versions.n;
+    size_t capacity = k->versions.n;
     if (!kept.n)
         return;
     for (size_t i = 0; i < kept.n; i++)
-        room += kept.items[i].versions.n;
-    k->versions.items = memcpy(ARENA_ARRAY(w->arena, struct secret_key, room), k->versions.items,
-                               k->versions.n * sizeof(struct secret_key));
+        capacity += kept.items[i].versions.n;
+    k->versions.items = memcpy(ARENA_ARRAY(w->arena, struct secret_key, capacity),
+                               k->versions.items, k->versions.n * sizeof(struct secret_key));
     for (const struct vault_key *other = kept.items; other < kept.items + kept.n; other++)
         for (size_t i = 0; i < other->versions.n && is_same_kind(k, other); i++) {
             const struct secret_key *v = &other->versions.items[i];
@@ -211,9 +211,9 @@ bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t ve
     buf_span(&b, m->hmac);
     v.material = seal_encrypt(w->node, own.data, key_aad(w, k, SECRET_OF_MATERIAL, version),
                               vault_move_buf_to_arena(w->arena, &b));
-    if (all->n >= k->room) {
+    if (all->n >= k->capacity) {
         struct secret_key *items =
-            ARENA_ARRAY(&w->node->turn, struct secret_key, k->room = 2 * all->n + 1);
+            ARENA_ARRAY(&w->node->turn, struct secret_key, k->capacity = 2 * all->n + 1);
         all->items = all->n ? memcpy(items, all->items, all->n * sizeof(*items)) : items;
     }
     all->items[all->n++] = v;

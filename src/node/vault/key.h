@@ -26,7 +26,7 @@ struct vault_key {
     const char *name, *at;
     struct key_ring ring;
     struct secret_keys versions; /* empty if the key does not exist */
-    size_t room;                 /* capacity of versions.items; 0 until a version is added */
+    size_t capacity;             /* capacity of versions.items; 0 until a version is added */
     json_t *settings;
     const struct crypto_key_type *type;
     int64_t latest, oldest; /* the newest key version, and the oldest one that may still be used */

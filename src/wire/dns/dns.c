@@ -235,22 +235,22 @@ bool dns_get_client_subnet(const struct dns_question *q, uint8_t address[16], un
     return true;
 }
 
-void dns_begin_response(struct dns_response *a, const struct dns_question *q, uint8_t *room,
+void dns_begin_response(struct dns_response *a, const struct dns_question *q, uint8_t *buffer,
                         size_t size)
 {
     size_t name = q->name.len;
     CHECK(size >= DNS_UDP_BYTES &&
           DNS_HEADER_BYTES + name + 4 + opt_record_bytes(q) <= DNS_UDP_BYTES);
     *a = (struct dns_response){ .question = q,
-                                .data = room,
+                                .data = buffer,
                                 .len = DNS_HEADER_BYTES,
                                 .most = size - opt_record_bytes(q),
                                 .authoritative = q->code == DNS_OK };
     if (!name)
         return;
-    memcpy(room + DNS_HEADER_BYTES, q->name.data, name);
-    put16(room + DNS_HEADER_BYTES + name, q->type);
-    put16(room + DNS_HEADER_BYTES + name + 2, q->class);
+    memcpy(buffer + DNS_HEADER_BYTES, q->name.data, name);
+    put16(buffer + DNS_HEADER_BYTES + name, q->type);
+    put16(buffer + DNS_HEADER_BYTES + name + 2, q->class);
     a->len += name + 4;
 }
 

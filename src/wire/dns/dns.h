@@ -119,8 +119,9 @@ struct dns_ref {
  * Compression pointers reach only the first 16 KiB, so a name beyond that is written again. */
 static inline struct dns_ref dns_ref_to_name(size_t at, struct span name)
 {
-    bool near = at < 0x4000;
-    return (struct dns_ref){ near ? SPAN_NONE : span_of(name.data, name.len - 1), near ? at : 0 };
+    bool fits_pointer = at < 0x4000;
+    return (struct dns_ref){ fits_pointer ? SPAN_NONE : span_of(name.data, name.len - 1),
+                             fits_pointer ? at : 0 };
 }
 
 /* Starts a response in the buffer. `size` is the size limit in bytes, at least DNS_UDP_BYTES. */

@@ -351,14 +351,14 @@ static const char *write_entries(const struct docfile_reader *r, bool binary, st
 
 static enum err parse(struct docfile_reader *r, struct span json, bool has_file_offsets)
 {
-    struct jdoc_fault fault = { .name = SPAN_NONE };
-    enum err e = jdoc_read_large(json, r->arena, &r->out->root, &fault);
+    struct jdoc_fault error = { .name = SPAN_NONE };
+    enum err e = jdoc_read_large(json, r->arena, &r->out->root, &error);
     if (e != ERR_BODY_NOT_JSON)
         return e;
-    const char *why = arena_format(r->arena, "%s%s%.*s", fault.why, fault.name.len ? ": " : "",
-                                   SPAN_ARG(utf8_truncate(fault.name, DOCFILE_QUOTED_BYTES_MAX)));
-    if (has_file_offsets && fault.place <= r->text.len)
-        docfile_fail(r, r->text.data + fault.place, "%s", why);
+    const char *why = arena_format(r->arena, "%s%s%.*s", error.why, error.name.len ? ": " : "",
+                                   SPAN_ARG(utf8_truncate(error.name, DOCFILE_QUOTED_BYTES_MAX)));
+    if (has_file_offsets && error.place <= r->text.len)
+        docfile_fail(r, r->text.data + error.place, "%s", why);
     else
         r->out->why = why;
     return e;
@@ -432,8 +432,8 @@ static void escape_references(struct jdoc *v, struct arena *arena)
 }
 
 /* Converts the file to normalized UTF-8 and stores it in r->text. The result may point into the
- * buffer `room`. */
-static enum err decode(struct docfile_reader *r, struct span file, struct buf *room)
+ * buffer `converted`. */
+static enum err decode(struct docfile_reader *r, struct span file, struct buf *converted)
 {
     const char *why;
     size_t line;
@@ -441,15 +441,15 @@ static enum err decode(struct docfile_reader *r, struct span file, struct buf *r
     r->was_latin1 = (declared || r->options.format == DOCFILE_PROPERTIES) && is_latin1(file);
     if (r->was_latin1) {
         for (size_t i = 0; i < file.len; i++) {
-            uint8_t *to = buf_room(room, UTF8_BYTES_MAX);
-            room->len += utf8_encode(file.data[i], to);
+            uint8_t *to = buf_room(converted, UTF8_BYTES_MAX);
+            converted->len += utf8_encode(file.data[i], to);
         }
-        file = arena_take(r->arena, room);
-        buf_open(room, r->arena->alloc);
+        file = arena_take(r->arena, converted);
+        buf_open(converted, r->arena->alloc);
     }
     if (r->was_latin1 && !declared)
         r->out->warnings[r->out->n_warnings++] = "the file is not UTF-8, and is read as ISO 8859-1";
-    if (text_normalize_to_utf8_and_lf(file, room, &r->text, &why, &line) != ERR_OK) {
+    if (text_normalize_to_utf8_and_lf(file, converted, &r->text, &why, &line) != ERR_OK) {
         r->out->why = arena_format(r->arena, "line %zu, column %zu: %s", line,
                                    text_column_after_last_character(r->text), why);
         return ERR_BODY_NOT_JSON;
@@ -480,14 +480,14 @@ enum err docfile_read(struct span file, struct docfile_options options, struct a
 {
     struct docfile_reader r = { .options = options, .out = out, .arena = arena };
     enum docfile_format syntax = options.format;
-    struct buf room, json;
+    struct buf converted, json;
     *out = (struct docfile){ 0 };
     if (options.format == DOCFILE_CONFIGMAP)
         syntax = docfile_format_of_text(file, arena->alloc);
     arena_open(&r.scratch, arena->alloc);
-    buf_open(&room, arena->alloc);
+    buf_open(&converted, arena->alloc);
     buf_open(&json, arena->alloc);
-    enum err e = decode(&r, file, &room);
+    enum err e = decode(&r, file, &converted);
     bool decoded = e == ERR_OK;
     if (decoded)
         e = convert(&r, syntax, &json);
@@ -499,7 +499,7 @@ enum err docfile_read(struct span file, struct docfile_options options, struct a
         mention_no_break_space(&r);
     if (e == ERR_OK && options.format == DOCFILE_CONFIGMAP)
         e = unwrap_configmap(&r);
-    buf_close(&room);
+    buf_close(&converted);
     if (e == ERR_OK && options.references_as_text && options.format != DOCFILE_ENV)
         escape_references(out->root, arena);
     if (out->n_respelled > DOCFILE_WARNINGS_MAX)
@@ -513,10 +513,10 @@ bool docfile_remove_comments(struct span file, struct arena *arena, struct span 
 {
     struct docfile parsed = { 0 };
     struct docfile_reader r = { .options.format = DOCFILE_JSON, .out = &parsed, .arena = arena };
-    struct buf room, text;
-    buf_open(&room, arena->alloc);
+    struct buf converted, text;
+    buf_open(&converted, arena->alloc);
     buf_open(&text, arena->alloc);
-    enum err e = decode(&r, file, &room);
+    enum err e = decode(&r, file, &converted);
     if (e == ERR_OK)
         e = convert(&r, DOCFILE_JSON, &text);
     *json = arena_take(arena, &text);
@@ -526,6 +526,6 @@ bool docfile_remove_comments(struct span file, struct arena *arena, struct span 
     for (size_t i = 0; i < json->len; i++)
         found |= r.text.data[i] == '/' && json->data[i] != '/';
     *why = e == ERR_OK ? NULL : parsed.why ? parsed.why : "the file is too large";
-    buf_close(&room);
+    buf_close(&converted);
     return found;
 }

@@ -55,14 +55,14 @@ enum docfile_format docfile_format_of_text(struct span file, struct alloc *alloc
 {
     const char *why;
     size_t line;
-    struct buf room;
+    struct buf converted;
     struct span text;
-    buf_open(&room, alloc);
-    if (text_normalize_to_utf8_and_lf(file, &room, &text, &why, &line) != ERR_OK)
+    buf_open(&converted, alloc);
+    if (text_normalize_to_utf8_and_lf(file, &converted, &text, &why, &line) != ERR_OK)
         text = SPAN_NONE; /* docfile_read reports the encoding error */
     while (text.len && text.data[0] <= ' ')
         text = span_from(text, 1);
     bool json = !text.len || strchr("{[/", text.data[0]);
-    buf_close(&room);
+    buf_close(&converted);
     return json ? DOCFILE_JSON : DOCFILE_YAML;
 }

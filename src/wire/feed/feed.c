@@ -99,12 +99,12 @@ static bool read_change(struct span *in, uint8_t tag, struct feed_change *c)
 
 bool feed_decode_page(struct span in, struct arena *arena, struct feed_page *out)
 {
-    size_t room = in.len / CHANGE_BYTES_MIN + 1;
+    size_t capacity = in.len / CHANGE_BYTES_MIN + 1;
     uint8_t tag, bits;
-    room = room < FEED_CHANGES_MAX ? room : FEED_CHANGES_MAX;
-    *out = (struct feed_page){ .changes = arena_alloc(arena, room * sizeof(*out->changes)) };
+    capacity = capacity < FEED_CHANGES_MAX ? capacity : FEED_CHANGES_MAX;
+    *out = (struct feed_page){ .changes = arena_alloc(arena, capacity * sizeof(*out->changes)) };
     while (span_u8(&in, &tag) && tag != TAG_END)
-        if (out->n == room || !read_change(&in, tag, &out->changes[out->n++]))
+        if (out->n == capacity || !read_change(&in, tag, &out->changes[out->n++]))
             return false;
     if (!span_u8(&in, &bits))
         return false;

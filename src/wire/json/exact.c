@@ -57,8 +57,8 @@ static bool is_number(struct span s)
 static bool is_plain(struct span number)
 {
     size_t negative = number.data[0] == '-';
-    bool whole = skip_digits(number, negative) == number.len && number.len <= DIGITS_SAFE;
-    return (whole && !span_is(number, "-0")) || !is_number(number);
+    bool is_integer = skip_digits(number, negative) == number.len && number.len <= DIGITS_SAFE;
+    return (is_integer && !span_is(number, "-0")) || !is_number(number);
 }
 
 /* Returns the length of the string at the start of s, including both quotes. */
@@ -102,13 +102,13 @@ static void wipe(struct buf *b)
     buf_close(b);
 }
 
-static enum err read_marked(struct span text, const struct json_read_limits *room, json_t **out,
+static enum err read_marked(struct span text, const struct json_read_limits *limits, json_t **out,
                             char *why)
 {
     struct buf marked;
     buf_open(&marked, json_allocator());
     mark_numbers(text, &marked);
-    enum err e = json_parse_with_limits(buf_all(&marked), room, out, why);
+    enum err e = json_parse_with_limits(buf_all(&marked), limits, out, why);
     wipe(&marked);
     return e;
 }
@@ -126,9 +126,9 @@ enum err jsonr_read_response(struct span text, json_t **out, char *why)
 
 enum err jsonr_read_file(struct span text, bool exact, json_t **out, char *why)
 {
-    const struct json_read_limits room = { JSONR_FILE_BYTES_MAX, JSONR_FILE_VALUES_MAX, false };
-    return exact ? read_marked(text, &room, out, why)
-                 : json_parse_with_limits(text, &room, out, why);
+    const struct json_read_limits limits = { JSONR_FILE_BYTES_MAX, JSONR_FILE_VALUES_MAX, false };
+    return exact ? read_marked(text, &limits, out, why)
+                 : json_parse_with_limits(text, &limits, out, why);
 }
 
 static void unmark(struct span json, struct buf *out)

@@ -70,15 +70,15 @@ static void convert_newlines(struct span s, struct buf *out)
     }
 }
 
-enum err text_normalize_to_utf8_and_lf(struct span in, struct buf *room, struct span *out,
+enum err text_normalize_to_utf8_and_lf(struct span in, struct buf *converted, struct span *out,
                                        const char **why, size_t *line)
 {
     bool little = span_starts(in, span_of("\xff\xfe", 2));
     bool big = span_starts(in, span_of("\xfe\xff", 2));
     *out = span_starts(in, span_of("\xef\xbb\xbf", 3)) ? span_from(in, 3) : in;
     if (little || big) {
-        bool valid = from_utf16(span_from(in, 2), big, room, line);
-        *out = buf_all(room);
+        bool valid = from_utf16(span_from(in, 2), big, converted, line);
+        *out = buf_all(converted);
         if (!valid) {
             *why = "this starts like UTF-16, but is not valid UTF-16: save the file as UTF-8";
             return ERR_BODY_NOT_JSON;
@@ -87,11 +87,11 @@ enum err text_normalize_to_utf8_and_lf(struct span in, struct buf *room, struct 
     enum err e = validate_utf8(out, why, line);
     if (e != ERR_OK || !needs_newline_conversion(*out))
         return e;
-    /* *out may already point into `room`. Converting in place is safe, because the text can only
-     * get shorter. */
-    room->len = 0;
-    convert_newlines(*out, room);
-    *out = buf_all(room);
+    /* *out may already point into `converted`. Converting in place is safe, because the text can
+     * only get shorter. */
+    converted->len = 0;
+    convert_newlines(*out, converted);
+    *out = buf_all(converted);
     return ERR_OK;
 }
 

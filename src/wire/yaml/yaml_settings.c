@@ -63,8 +63,8 @@ static const char *take_document(void *context, struct span json)
 {
     struct settings *s = context;
     struct jdoc *root;
-    struct jdoc_fault fault;
-    if (jdoc_read(json, s->arena, &root, &fault) != ERR_OK)
+    struct jdoc_fault error;
+    if (jdoc_read(json, s->arena, &root, &error) != ERR_OK)
         return "the document has too many values";
     s->tail = add_children(s, root, s->tail);
     return NULL;
@@ -77,14 +77,15 @@ bool yaml_read_settings(struct span file, struct arena *arena, struct yaml_item 
     const struct yaml_dialect dialect = { write_index, write_index, take_document, &s,
                                           .copied_bytes_max = YAML_COPY_BYTES };
     const char *why = "the file is larger than 1 MiB";
-    struct buf room;
+    struct buf converted;
     struct span text = SPAN_NONE;
     *out = (struct yaml_item){ .kind = YAML_ITEM_MAPPING };
     *error = (struct yaml_error){ .line = 1, .column = 1 };
-    buf_open(&room, arena->alloc);
+    buf_open(&converted, arena->alloc);
     buf_open(&s.scalars, arena->alloc);
-    bool good = file.len <= YAML_SETTINGS_BYTES_MAX &&
-                text_normalize_to_utf8_and_lf(file, &room, &text, &why, &error->line) == ERR_OK;
+    bool good =
+        file.len <= YAML_SETTINGS_BYTES_MAX &&
+        text_normalize_to_utf8_and_lf(file, &converted, &text, &why, &error->line) == ERR_OK;
     if (good) {
         good = yaml_read_dialect(text, &dialect, arena->alloc, error);
     } else {
@@ -93,6 +94,6 @@ bool yaml_read_settings(struct span file, struct arena *arena, struct yaml_item 
         snprintf(error->why, sizeof(error->why), "%s", why);
     }
     buf_close(&s.scalars);
-    buf_close(&room);
+    buf_close(&converted);
     return good;
 }

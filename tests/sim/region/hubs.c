@@ -42,7 +42,7 @@ static void choose_in(int i, uint32_t group)
         offers[j] = (struct region_offer){
             .name = site_name(j),
             .usable = region_sync_may_accept_records_from(world.sites[i].sync, site_name(j), group),
-            .heard = world.now_ms - world.links[j][i].heard_ms <= AWAY_MS
+            .in_contact = world.now_ms - world.links[j][i].heard_ms <= AWAY_MS
         };
     for (const struct region_info *r = t->regions; r < t->regions + t->n_regions; r++)
         if (r->origin != regions_local_writer_id(site_table(i)) &&

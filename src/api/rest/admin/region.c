@@ -3,7 +3,7 @@
 #include "api/rest/change/change.h"
 
 struct request_parser {
-    struct region_rest_request *ask;
+    struct region_rest_request *request;
     struct arena *arena;
     const char **detail;
 };
@@ -99,7 +99,7 @@ static bool is_conflict_id(struct span id)
 static enum err parse_conflicts_param(const struct request_parser *r, struct span name,
                                       struct span value)
 {
-    struct region_rest_request *a = r->ask;
+    struct region_rest_request *a = r->request;
     if (span_is(name, "limit"))
         return parse_number(r, value, REST_PAGE_MAX, &a->limit, "limit must be from 1 to 1000");
     *r->detail = "preview must be first-writer, siblings or home:REGION";
@@ -121,11 +121,11 @@ static enum err parse_conflicts_param(const struct request_parser *r, struct spa
 
 static enum err parse_scope(const struct request_parser *r, struct span value)
 {
-    bool any = span_is(value, "any") && r->ask->verb != REGIONS_CONFLICTS;
+    bool any = span_is(value, "any") && r->request->verb != REGIONS_CONFLICTS;
     if (!any && !span_is(value, "*"))
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "region must be * for all regions, or any for a single conflict");
-    r->ask->scope = any ? CONFLICTS_ANY : CONFLICTS_ALL;
+    r->request->scope = any ? CONFLICTS_ANY : CONFLICTS_ALL;
     return ERR_OK;
 }
 
@@ -138,7 +138,7 @@ static bool takes_force(enum region_verb verb)
 static enum err parse_action_param(const struct request_parser *r, struct span name,
                                    struct span value)
 {
-    struct region_rest_request *a = r->ask;
+    struct region_rest_request *a = r->request;
     if (a->verb == REGIONS_EXPLAIN && (span_is(name, "address") || span_is(name, "service"))) {
         *(span_is(name, "address") ? &a->address : &a->service) = value;
         return ERR_OK;
@@ -167,7 +167,7 @@ static enum err parse_action_param(const struct request_parser *r, struct span n
 static enum err parse_query_param(void *context, struct span name, struct span value)
 {
     const struct request_parser *r = context;
-    const struct region_rest_request *a = r->ask;
+    const struct region_rest_request *a = r->request;
     if (span_is(name, "region") && a->verb >= REGIONS_CONFLICTS && a->verb <= REGIONS_DISCARD)
         return parse_scope(r, value);
     if (a->verb == REGIONS_CONFLICTS)
@@ -184,12 +184,12 @@ static bool read_list(const struct request_parser *r, const struct jdoc *list, s
         return true;
     if (!jdoc_is(list, JDOC_ARRAY) || !list->n || list->n > max)
         return false;
-    r->ask->list = ARENA_ARRAY(r->arena, struct span, list->n);
+    r->request->list = ARENA_ARRAY(r->arena, struct span, list->n);
     for (uint32_t i = 0; i < list->n; i++) {
         const struct jdoc *item = &list->items[i];
         if (item->type != JDOC_STRING || !item->text.len || item->text.len > len_max)
             return false;
-        r->ask->list[r->ask->n_list++] = item->text;
+        r->request->list[r->request->n_list++] = item->text;
     }
     return true;
 }
@@ -206,7 +206,7 @@ static bool read_sharing(struct span policy, struct region_rest_request *a)
 
 static enum err read_body_fields(const struct request_parser *r, const struct jdoc *body)
 {
-    struct region_rest_request *a = r->ask;
+    struct region_rest_request *a = r->request;
     struct span policy = SPAN("home");
     enum err e = change_text(body, "prefix", REGION_PREFIX_MAX, r->arena, &a->prefix, r->detail);
     if (e == ERR_OK)

@@ -6,7 +6,7 @@ enum { ALL_PHASES = (1 << ROLLOUT_PHASES) - 1, ACTIVE_PHASES = (1 << ROLLOUT_DON
 
 struct request_parser {
     struct rest_call *call;
-    struct rollout_rest_request *ask;
+    struct rollout_rest_request *request;
     const char **detail;
 };
 
@@ -24,7 +24,7 @@ static enum err parse_start_param(struct request_parser *a, struct span name, st
                 : span_is(name, "force")   ? &a->call->consent.forced
                                            : NULL;
     if (span_is(name, "environment")) {
-        a->call->environment = a->ask->start.draft_environment = value;
+        a->call->environment = a->request->start.draft_environment = value;
         return require(a, environment_name_is_valid(value), ENVIRONMENT_RULE);
     }
     if (yes)
@@ -36,17 +36,17 @@ static enum err parse_start_param(struct request_parser *a, struct span name, st
 
 static enum err parse_state_filter(struct request_parser *a, struct span value)
 {
-    a->ask->phases = span_is(value, "active") ? ACTIVE_PHASES : 0;
+    a->request->phases = span_is(value, "active") ? ACTIVE_PHASES : 0;
     for (enum rollout_phase p = 0; p < ROLLOUT_PHASES; p++)
-        a->ask->phases |= (unsigned)span_is(value, rollout_phase_name(p)) << p;
-    return require(a, a->ask->phases,
+        a->request->phases |= (unsigned)span_is(value, rollout_phase_name(p)) << p;
+    return require(a, a->request->phases,
                    "state must be active, waiting, going, held, paused, done or undone");
 }
 
 static enum err parse_query_param(void *context, struct span name, struct span value)
 {
     struct request_parser *a = context;
-    struct rollout_rest_request *k = a->ask;
+    struct rollout_rest_request *k = a->request;
     bool list = k->what == ROLLOUTS_LIST, clients = k->what == ROLLOUTS_CLIENTS;
     if (k->what == ROLLOUTS_START)
         return parse_start_param(a, name, value);
@@ -70,7 +70,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
  * available, because fields of the plan can also come from stored guards. */
 static enum err read_start(struct request_parser *a, const struct jdoc *body, struct arena *arena)
 {
-    struct rollout_start *s = &a->ask->start;
+    struct rollout_start *s = &a->request->start;
     struct change_set *c = s->set = ARENA_NEW(arena, struct change_set);
     change_set_init(c, arena);
     s->body = body;
@@ -99,8 +99,8 @@ static enum err read_command(struct request_parser *a, const struct jdoc *body, 
     static const char *const members[] = { "why", "wave", NULL };
     enum err e = change_members(body, members, arena, a->detail);
     if (e == ERR_OK)
-        e = change_text(body, "why", ROLLOUT_WHY_MAX, arena, &a->ask->why, a->detail);
-    return e == ERR_OK ? change_count(body, "wave", arena, &a->ask->wave, a->detail) : e;
+        e = change_text(body, "why", ROLLOUT_WHY_MAX, arena, &a->request->why, a->detail);
+    return e == ERR_OK ? change_count(body, "wave", arena, &a->request->wave, a->detail) : e;
 }
 
 static enum err read_query_and_body(const struct http_request *http, struct arena *arena,
@@ -109,7 +109,7 @@ static enum err read_query_and_body(const struct http_request *http, struct aren
     struct jdoc *body;
     *a->detail = "a percent escape in the query is not valid";
     enum err e = http_query_each(http->query, arena, parse_query_param, a);
-    if (e != ERR_OK || a->ask->what < ROLLOUTS_START)
+    if (e != ERR_OK || a->request->what < ROLLOUTS_START)
         return e;
     if (!http_body_is_json(http))
         return http_refuse(a->detail, ERR_MEDIA_TYPE, NULL);
@@ -119,8 +119,8 @@ static enum err read_query_and_body(const struct http_request *http, struct aren
         e = require(a, body->type == JDOC_OBJECT, "the body must be an object");
     if (e != ERR_OK)
         return e;
-    return a->ask->what == ROLLOUTS_START ? read_start(a, body, arena)
-                                          : read_command(a, body, arena);
+    return a->request->what == ROLLOUTS_START ? read_start(a, body, arena)
+                                              : read_command(a, body, arena);
 }
 
 /* ---- routes ---- */
@@ -141,7 +141,7 @@ enum err rest_parse_rollouts_request(const struct http_request *http, struct are
                                      struct rest_call *c, const char **detail)
 {
     struct request_parser a = parser_open(c, arena, detail);
-    a.ask->what = span_is(http->method, "POST") ? ROLLOUTS_START : ROLLOUTS_LIST;
+    a.request->what = span_is(http->method, "POST") ? ROLLOUTS_START : ROLLOUTS_LIST;
     return read_query_and_body(http, arena, &a);
 }
 
@@ -150,7 +150,7 @@ enum err rest_parse_rollout_request(const struct http_request *http, struct aren
 {
     static const char *const verbs[] = { ":pause", ":resume", ":approve", ":next", ":abort" };
     struct request_parser a = parser_open(c, arena, detail);
-    struct rollout_rest_request *k = a.ask;
+    struct rollout_rest_request *k = a.request;
     uint64_t id;
     size_t digits = number_digits(c->part, &id);
     struct span verb = span_from(c->part, digits);

@@ -53,12 +53,12 @@ static void value_write(struct jsonw *w, const char *name, struct span value, ui
 static void values_write(struct jsonw *w, const struct rollout *r, const struct rollout_change *c,
                          const struct change *unstored, const struct kv *kv)
 {
-    struct keys_buffer room;
+    struct keys_buffer key_buffer;
     const struct kv_version *v = NULL;
     int64_t revision = c->version ? kv_revision_of(kv, c->key, c->version) : 0;
     if (revision && kv_versions(kv, c->key, revision, &v, 1) && rollout_value_checksum(v) == c->crc)
         value_write(w, "from", kv_value(v), v->type);
-    v = kv_get(kv, rollout_staged_value_key(r->id, false, c->key, &room), 0);
+    v = kv_get(kv, rollout_staged_value_key(r->id, false, c->key, &key_buffer), 0);
     if (unstored && !c->deletes)
         value_write(w, "to", unstored->value, unstored->type);
     else if (v && !unstored)
@@ -184,16 +184,16 @@ static void roster_write(struct jsonw *w, const struct rollout_tracked_processes
     jsonw_array_end(w);
 }
 
-static void regions_write(struct jsonw *w, const struct rollout_live_status *told)
+static void regions_write(struct jsonw *w, const struct rollout_live_status *live)
 {
     jsonw_put_array(w, "regions");
-    for (size_t i = 0; i < told->n_regions; i++) {
-        if (!told->regions[i].revision)
+    for (size_t i = 0; i < live->n_regions; i++) {
+        if (!live->regions[i].revision)
             continue;
         jsonw_object(w);
-        jsonw_put_text_if_set(w, "name", told->regions[i].tally.name);
-        tally_write(w, &told->regions[i].tally);
-        roster_write(w, &told->regions[i].roster);
+        jsonw_put_text_if_set(w, "name", live->regions[i].tally.name);
+        tally_write(w, &live->regions[i].tally);
+        roster_write(w, &live->regions[i].roster);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -212,9 +212,9 @@ static void gates_write(struct jsonw *w, const struct rest_call *call, const str
                         struct span report, struct arena *arena)
 {
     struct jdoc *doc;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     const struct jdoc *answers = NULL;
-    if (jdoc_read(report, arena, &doc, &fault) == ERR_OK && doc->type == JDOC_OBJECT) {
+    if (jdoc_read(report, arena, &doc, &error) == ERR_OK && doc->type == JDOC_OBJECT) {
         copy_member(w, doc, "bake_left_ms");
         answers = jdoc_get(doc, "gates");
     }
@@ -255,14 +255,14 @@ static void log_write(struct jsonw *w, const struct rest_call *call, const struc
 /* Responds with a rollout's details. A caller who may stop the rollout but may not read all of its
  * keys gets only its id and state. */
 void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
-                          const struct rollout_live_status *told, const struct kv *kv,
+                          const struct rollout_live_status *live, const struct kv *kv,
                           struct arena *arena, struct http_answer *out)
 {
     struct jsonw *w = http_begin_json_response(arena);
     if (rollout_check_read_permission(r, call->world, arena) != ERR_OK) {
         jsonw_put_number(w, "id", r->id);
         jsonw_put_text_if_set(w, "state", span_text(rollout_phase_name(r->state.phase)));
-        http_finish_json_response(w, told->status, arena, out);
+        http_finish_json_response(w, live->status, arena, out);
         return;
     }
     head_write(w, call, r, arena);
@@ -271,15 +271,15 @@ void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
         change_set_write_impact_json(w, call->rollout->start.set, kv, arena);
     }
     changes_write(w, call, r, kv, arena);
-    waves_write(w, r, told->census, arena);
-    if (told->census)
-        clients_write(w, r, told->census);
-    if (told->n_regions)
-        regions_write(w, told);
+    waves_write(w, r, live->census, arena);
+    if (live->census)
+        clients_write(w, r, live->census);
+    if (live->n_regions)
+        regions_write(w, live);
     roster_write(w, &r->state.roster);
-    gates_write(w, call, r, told->report, arena);
+    gates_write(w, call, r, live->report, arena);
     log_write(w, call, &r->state, arena);
-    http_finish_json_response(w, told->status, arena, out);
+    http_finish_json_response(w, live->status, arena, out);
 }
 
 /* ---- lists ---- */
@@ -287,33 +287,33 @@ void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
 void rest_respond_rollout_list(const struct rest_call *call, const struct kv *kv,
                                bool in_home_region, struct arena *arena, struct http_answer *out)
 {
-    const struct rollout_rest_request *ask = call->rollout;
+    const struct rollout_rest_request *request = call->rollout;
     struct kv_range_result all = rollout_list_state_records(kv, 0, arena);
     struct arena scratch;
-    int64_t told = 0, id = 0;
+    int64_t n_listed = 0, id = 0;
     size_t bytes = 0;
     struct jsonw *w = http_begin_json_response(arena);
     arena_open(&scratch, arena->alloc);
     jsonw_put_array(w, "items");
-    while (all.n && told < ask->limit && bytes < DRAFT_PAGE_BYTES) {
+    while (all.n && n_listed < request->limit && bytes < DRAFT_PAGE_BYTES) {
         const struct kv_version *state = all.items[--all.n];
         id = rollout_id_from_state_key(state);
-        if (id >= ask->before ||
-            (!(ask->phases >> ROLLOUT_DONE) && rollout_encoded_state_is_finished(kv_value(state))))
+        if (id >= request->before || (!(request->phases >> ROLLOUT_DONE) &&
+                                      rollout_encoded_state_is_finished(kv_value(state))))
             continue;
         arena_reset(&scratch);
         const struct rollout *r = rollout_load(kv, id, 0, &scratch);
         if (in_home_region)
             r = rollout_get_with_effective_state(r, call->now_ms, &scratch);
         bytes += r ? r->text.len + state->value_size : 0;
-        if (!r || !(ask->phases >> r->state.phase & 1) ||
+        if (!r || !(request->phases >> r->state.phase & 1) ||
             rollout_check_read_permission(r, call->world, &scratch) != ERR_OK)
             continue;
         jsonw_object(w);
         head_write(w, call, r, arena);
         changes_write(w, call, r, NULL, arena);
         jsonw_object_end(w);
-        told++;
+        n_listed++;
     }
     jsonw_array_end(w);
     if (all.n)
@@ -341,10 +341,11 @@ void rest_respond_rollout_clients(const struct rest_call *call, const struct rol
                                   const struct rollout_census *census, struct arena *arena,
                                   struct http_answer *out)
 {
-    const struct rollout_rest_request *ask = call->rollout;
+    const struct rollout_rest_request *request = call->rollout;
     struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_array(w, "items");
-    for (int64_t i = ask->offset; i < (int64_t)census->n && i < ask->offset + ask->limit; i++) {
+    for (int64_t i = request->offset;
+         i < (int64_t)census->n && i < request->offset + request->limit; i++) {
         const struct rollout_client *c = &census->clients[i];
         size_t wave = rollout_first_wave_for_client(&r->state, c->place);
         jsonw_object(w);
@@ -366,8 +367,8 @@ void rest_respond_rollout_clients(const struct rest_call *call, const struct rol
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
-    if (ask->offset < (int64_t)census->n - ask->limit)
-        jsonw_put_number(w, "next_offset", ask->offset + ask->limit);
+    if (request->offset < (int64_t)census->n - request->limit)
+        jsonw_put_number(w, "next_offset", request->offset + request->limit);
     jsonw_put_number(w, "total", (int64_t)census->n);
     jsonw_put_text_if_set(w, "silent_member", census->silent);
     http_finish_json_response(w, 200, arena, out);

@@ -18,7 +18,7 @@ enum {
 /* ---- requests ---- */
 
 struct query_parser {
-    struct timeline_query *ask;
+    struct timeline_query *query;
     const char **detail;
     int64_t around_ms, minutes;
     bool around;
@@ -31,11 +31,11 @@ static const char time_format_error[] =
  * previous page's last event. A rank of 0 is omitted. */
 static enum err parse_before(struct query_parser *a, struct span value)
 {
-    struct timeline_position *p = &a->ask->before;
+    struct timeline_position *p = &a->query->before;
     int64_t *const fields[] = { &p->at_ms, &p->revision, &p->rank };
     *a->detail = "before must be the next_before of the previous page";
     *p = (struct timeline_position){ 0 };
-    a->ask->has_before = true;
+    a->query->has_before = true;
     for (size_t i = 0; i < sizeof(fields) / sizeof(*fields); i++) {
         const uint8_t *dash = value.len ? memchr(value.data, '-', value.len) : NULL;
         size_t len = dash ? (size_t)(dash - value.data) : value.len;
@@ -64,7 +64,7 @@ static enum err parse_count(struct query_parser *a, struct span value, int64_t m
 static enum err parse_query_param(void *context, struct span name, struct span value)
 {
     struct query_parser *a = context;
-    struct timeline_query *q = a->ask;
+    struct timeline_query *q = a->query;
     if (span_is(name, "since"))
         return parse_time(a, value, &q->since_ms);
     if (span_is(name, "until"))
@@ -111,7 +111,7 @@ enum err rest_parse_timeline_request(const struct http_request *http, struct are
                                      struct rest_call *c, const char **detail)
 {
     struct timeline_query *q = c->timeline = ARENA_NEW(arena, struct timeline_query);
-    struct query_parser a = { .ask = q, .detail = detail, .minutes = AROUND_MINUTES };
+    struct query_parser a = { .query = q, .detail = detail, .minutes = AROUND_MINUTES };
     q->until_ms = INT64_MAX;
     q->limit = EVENTS_DEFAULT;
     *detail = "a percent escape in the query is not valid";
@@ -200,14 +200,14 @@ static size_t event_size(const struct timeline_change *c, size_t left)
 void rest_respond_timeline(const struct timeline_query *query, struct timeline *t,
                            struct arena *arena, struct http_answer *out)
 {
-    size_t n, at = 0, told = 0;
+    size_t n, at = 0, n_listed = 0;
     bool cut;
     const struct timeline_change *c = timeline_get_sorted_changes(t, &n, &cut);
     struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_array(w, "items");
-    for (size_t size; at < n && told < (size_t)query->limit; at += size, told++) {
+    for (size_t size; at < n && n_listed < (size_t)query->limit; at += size, n_listed++) {
         size = event_size(c + at, n - at);
-        if (cut && told && at + size == n)
+        if (cut && n_listed && at + size == n)
             /* The scan hit its limit, so the last event may lack some changes. Leave it for the
              * next page. */
             break;

@@ -186,10 +186,10 @@ static void refused_answer(const struct rest_call *call, const struct kv_range_r
                            struct arena *arena, struct http_answer *out)
 {
     int64_t version = now->n ? kv_version_counted_across_deletes(now->items[0]) : 0;
-    bool asked = call->has_version || call->must_exist || call->create_only;
+    bool conditional = call->has_version || call->must_exist || call->create_only;
     /* If the request has no precondition, the only write that can fail here is the deletion of a
      * missing config. */
-    if (!asked) {
+    if (!conditional) {
         http_build_error(ERR_CONFIG_NOT_FOUND, NULL, arena, out);
         return;
     }

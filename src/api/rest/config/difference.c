@@ -6,14 +6,14 @@
 static const struct jdoc *tree_of(const struct change_side *s, struct arena *arena)
 {
     struct jdoc *v;
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct buf b;
     struct jsonw w;
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     config_write_value_as_json(&w, s->value, s->type);
     struct span text = arena_take(arena, &b);
-    return jdoc_read(text, arena, &v, &fault) == ERR_OK ? v : NULL;
+    return jdoc_read(text, arena, &v, &error) == ERR_OK ? v : NULL;
 }
 
 static void op_write(struct jsonw *w, const struct diff_op *o)

@@ -173,7 +173,7 @@ static size_t count_values(const struct jdoc *v)
 static struct jdoc *parse_value(struct writer *w, const struct document_config *c)
 {
     struct jdoc *v = ARENA_NEW(w->arena, struct jdoc);
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct span json = c->value;
     if (is_binary(c)) {
         struct buf b;
@@ -186,7 +186,7 @@ static struct jdoc *parse_value(struct writer *w, const struct document_config *
         *v = (struct jdoc){ .type = JDOC_STRING, .text = c->value };
         return v;
     }
-    if (jdoc_read(json, w->arena, &v, &fault) != ERR_OK)
+    if (jdoc_read(json, w->arena, &v, &error) != ERR_OK)
         refuse(w, c, "is too large or too deep with its references resolved");
     else if ((w->values += count_values(v)) > JDOC_VALUES_MAX)
         w->err = ERR_VIEW_TOO_LARGE;

@@ -276,7 +276,7 @@ void rest_build_keys_response(const struct rest_call *call, const struct kv *kv,
                               struct http_answer *out)
 {
     const struct kv_txn_result *t = &reply->txn;
-    int64_t revision = call->revision > 0 ? call->revision : reply->revision, told = 0;
+    int64_t revision = call->revision > 0 ? call->revision : reply->revision, n_listed = 0;
     const struct kv_version *last = NULL;
     bool more = false;
     size_t bytes = 0;
@@ -288,9 +288,9 @@ void rest_build_keys_response(const struct rest_call *call, const struct kv *kv,
     jsonw_put_array(&w, "items");
     for (size_t i = 0; i < t->n_ops; i++) {
         const struct kv_range_result *r = &t->ops[i].range;
-        for (size_t k = 0; k < r->n && told < call->limit && bytes < PAGE_VALUES_BYTES &&
+        for (size_t k = 0; k < r->n && n_listed < call->limit && bytes < PAGE_VALUES_BYTES &&
                            b.len <= call->answer_bytes_max;
-             k++, told++) {
+             k++, n_listed++) {
             last = r->items[k];
             bytes += last->value_size;
             jsonw_object(&w);

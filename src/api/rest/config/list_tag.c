@@ -40,15 +40,15 @@ uint64_t config_list_compute_etag(const struct rest_call *call, const struct con
 
 uint64_t config_list_cache_key(const struct rest_call *call)
 {
-    const struct config_callbacks *world = call->world;
+    const struct config_callbacks *callbacks = call->world;
     if (call->revision || call->after.len || call->filter)
         return 0;
     const int64_t numbers[] = { call->limit, call->own, call->resolve, call->stable };
     const struct span texts[] = { span_of(numbers, sizeof(numbers)), call->environment,
                                   call->prefix, call->labels };
-    uint64_t hash = world->list_state(world->context);
+    uint64_t hash = callbacks->list_state(callbacks->context);
     for (size_t i = 0; hash && i < sizeof(texts) / sizeof(texts[0]); i++)
-        hash = siphash(world->list_tags->key, span_of(&hash, sizeof(hash)), texts[i]);
+        hash = siphash(callbacks->list_tags->key, span_of(&hash, sizeof(hash)), texts[i]);
     return hash;
 }
 

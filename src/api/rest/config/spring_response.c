@@ -110,11 +110,11 @@ static void write_flattened(struct property_writer *x, const struct jdoc *v)
  * deep to parse, which can happen after its references are resolved. */
 static bool flatten(struct property_writer *x, struct span json)
 {
-    struct jdoc_fault fault;
+    struct jdoc_fault error;
     struct jdoc *tree;
     struct arena scratch;
     arena_open(&scratch, x->arena->alloc);
-    bool parsed = jdoc_read(json, &scratch, &tree, &fault) == ERR_OK;
+    bool parsed = jdoc_read(json, &scratch, &tree, &error) == ERR_OK;
     if (parsed)
         write_flattened(x, tree);
     arena_close(&scratch);

@@ -125,7 +125,7 @@ struct push_view_reader {
     const struct kv *kv;
     /* The callbacks for resolving references. Their context is also passed to the
      * callbacks below. */
-    const struct config_callbacks *world;
+    const struct config_callbacks *callbacks;
     const struct rollout_view *rollouts;
     const struct delivery_scope *scope;
     uint64_t seed;
@@ -161,10 +161,10 @@ enum {
 
 /* Describes which secrets a subscriber uses. These are the secrets that it lists in "uses_secrets",
  * and those that its configs refer to, directly or indirectly. Secrets that the subscriber may not
- * read (according to world->permits) are ignored. */
+ * read (according to callbacks->permits) are ignored. */
 struct subscriber_secret_usage {
     const struct kv *kv;
-    const struct config_callbacks *world;
+    const struct config_callbacks *callbacks;
     const struct rollout_view *view;
     /* The subscriber's environment, followed by those that it inherits from. */
     const struct span *levels;

@@ -66,7 +66,7 @@ static void examine_secret(void *context, struct span name_space, struct span pa
         return;
     map_set(&x->seen, hash_bytes(*key, 0), key);
     const struct kv_version *now = kv_get(u->kv, *key, 0);
-    if ((now && now->mod_revision <= u->since) || !config_caller_may_read(u->world, *key))
+    if ((now && now->mod_revision <= u->since) || !config_caller_may_read(u->callbacks, *key))
         return;
     /* Compare the secret's current ciphertext with the one at revision u->since. If that revision
      * is compacted, the old ciphertext is unknown, and any later write counts as a change. */
@@ -108,7 +108,7 @@ static void examine_config(struct search *x, size_t level, const struct kv_versi
     if (!reference_filter_passes_config(u->filter, key))
         return;
     arena_open(&scratch, x->arena->alloc);
-    struct resolve_context r = { .world = u->world,
+    struct resolve_context r = { .world = u->callbacks,
                                  .kv = u->kv,
                                  .arena = &scratch,
                                  .view = u->view,
@@ -179,11 +179,11 @@ bool secret_is_referenced_by_any_config(const struct links *references, struct s
                                         struct arena *arena)
 {
     struct span name_space, path;
-    struct config_callbacks world = { .links = references };
+    struct config_callbacks callbacks = { .links = references };
     struct config_errors referrers = { .n = 0 };
     if (!push_split_secret_name(span_from(key, keys_prefix(KEYS_SECRET).len), &name_space, &path))
         return false;
-    links_find_secret_referrers(&world, name_space, path, arena, &referrers);
+    links_find_secret_referrers(&callbacks, name_space, path, arena, &referrers);
     return referrers.n > 0;
 }
 

@@ -89,7 +89,7 @@ static unsigned search(struct fixture *f, struct reference_filter *filter, int e
                                      .resolves = true,
                                      .filter = filter };
     struct subscriber_secret_usage usage = { .kv = f->kv,
-                                             .world = &callbacks,
+                                             .callbacks = &callbacks,
                                              .view = &view,
                                              .levels = levels,
                                              .n_levels = reader.n_levels,

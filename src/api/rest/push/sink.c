@@ -24,7 +24,7 @@ static bool *boolean_param(struct query_parser *r, struct span name)
 static enum err parse_query_param(void *context, struct span name, struct span value)
 {
     struct query_parser *r = context;
-    bool good = false, *truth = boolean_param(r, name);
+    bool good = false, *boolean = boolean_param(r, name);
     *r->detail = "known parameters are after, at, from, environment, prefix, flags, created and "
                  "deletions";
     if (span_is(name, "after") || span_is(name, "at")) {
@@ -38,10 +38,10 @@ static enum err parse_query_param(void *context, struct span name, struct span v
         *r->detail = "the prefix is longer than 256 bytes";
         r->query->prefix = value;
         good = value.len <= CONFIG_KEY_MAX;
-    } else if (truth) {
+    } else if (boolean) {
         *r->detail = "flags, created and deletions must be true or false";
-        *truth = span_is(value, "true");
-        good = *truth || span_is(value, "false");
+        *boolean = span_is(value, "true");
+        good = *boolean || span_is(value, "false");
     } else if (span_is(name, "environment")) {
         *r->detail = ENVIRONMENT_RULE ", and at most 16 can be named";
         good = environment_name_is_valid(value) && r->n_environments < FEED_ENVIRONMENTS_MAX;

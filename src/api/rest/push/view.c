@@ -19,7 +19,7 @@ static struct kv_range_result list_configs(const struct push_view_reader *reader
             .key = ranges[i].key, .range_end = ranges[i].end, .limit = (int64_t)limit, .page = true
         };
         enum err e =
-            reader->read_range(reader->world->context, &range, arena, &levels.ops[i].range);
+            reader->read_range(reader->callbacks->context, &range, arena, &levels.ops[i].range);
         CHECK(e == ERR_OK);
         rollout_apply_client_view_to_range_result(reader->rollouts, &range, arena,
                                                   &levels.ops[i].range);
@@ -71,7 +71,7 @@ static enum err visit_config(const struct push_view_reader *reader, struct resol
                                        .err = e };
     if (e != ERR_OK)
         config.detail = resolve_error_message(r, item.mark.key, item.environment, r->arena);
-    reader->on_config(reader->world->context, &config);
+    reader->on_config(reader->callbacks->context, &config);
     return ERR_OK;
 }
 
@@ -82,13 +82,13 @@ enum err push_visit_configs_in_scope(const struct push_view_reader *reader, stru
     struct buf json;
     size_t bytes = 0, work = 0;
     struct kv_range_result found = list_configs(reader, arena);
-    struct resolve_context r = { .world = reader->world,
+    struct resolve_context r = { .world = reader->callbacks,
                                  .kv = reader->kv,
                                  .arena = &scratch,
                                  .view = reader->rollouts,
                                  .secrets = true,
                                  .on_lookup = reader->on_lookup,
-                                 .on_lookup_context = reader->world->context };
+                                 .on_lookup_context = reader->callbacks->context };
     enum err e = found.more ? ERR_VIEW_TOO_LARGE : ERR_OK;
     *detail = NULL;
     arena_open(&scratch, arena->alloc);
@@ -98,7 +98,7 @@ enum err push_visit_configs_in_scope(const struct push_view_reader *reader, stru
         struct span key = rollout_get_served_version_info(reader->rollouts, v).key;
         struct span environment, name;
         config_split_key(key, &environment, &name);
-        if (!reader->is_listed(reader->world->context, name))
+        if (!reader->is_listed(reader->callbacks->context, name))
             continue;
         e = visit_config(reader, &r, v, name, &json);
         bytes += json.len;

@@ -35,7 +35,7 @@ struct copy_list {
 };
 
 struct response_writer {
-    const struct service_request *ask;
+    const struct service_request *request;
     const struct service_view *view;
     struct arena *arena;
     /* The region being listed; its name is empty for the local region. */
@@ -67,7 +67,7 @@ static bool matches_query(const struct service_request *a, const struct catalog_
 
 static bool may_read(const struct response_writer *t, const struct catalog_service *s)
 {
-    struct span ns = catalog_escape_name(t->ask->ns, t->arena);
+    struct span ns = catalog_escape_name(t->request->ns, t->arena);
     return !t->view->may_read || t->view->may_read(t->view->context, ns, s->key);
 }
 
@@ -315,10 +315,10 @@ static void write_instance_list(struct response_writer *t, const struct catalog_
 {
     for (uint32_t i = 0; i < list->n && !t->too_large; i++) {
         const struct catalog_instance *one = list->items[i];
-        if (!matches_query(t->ask, one) ||
+        if (!matches_query(t->request, one) ||
             (t->window && !is_on_page(t, id_of(one, t->from.name, &t->scratch))))
             continue;
-        if (t->ask->verb == SERVICE_EXPLAIN) {
+        if (t->request->verb == SERVICE_EXPLAIN) {
             explain(t, one);
         } else {
             struct catalog_record r;
@@ -335,14 +335,14 @@ static void write_instances(struct response_writer *t, const struct catalog_serv
 {
     if (s)
         write_instance_list(t, &s->instances);
-    if (s && t->ask->verb == SERVICE_EXPLAIN)
+    if (s && t->request->verb == SERVICE_EXPLAIN)
         write_instance_list(t, &s->hidden);
 }
 
 static bool has_match(const struct response_writer *t, const struct catalog_service *s)
 {
     for (uint32_t i = 0; s && i < s->instances.n; i++)
-        if (matches_query(t->ask, s->instances.items[i]))
+        if (matches_query(t->request, s->instances.items[i]))
             return true;
     return false;
 }
@@ -352,9 +352,9 @@ static bool has_match(const struct response_writer *t, const struct catalog_serv
 static bool listed_before(const struct response_writer *t, struct span name)
 {
     const struct catalog *c = t->view->catalog;
-    bool lists_all = t->view->regions && span_is(t->ask->region, "*");
+    bool lists_all = t->view->regions && span_is(t->request->region, "*");
     for (size_t i = 0; lists_all && c != t->from.catalog; i++) {
-        if (has_match(t, catalog_find_service(c, t->ask->ns, name)))
+        if (has_match(t, catalog_find_service(c, t->request->ns, name)))
             return true;
         c = t->view->regions->items[i].catalog;
     }
@@ -366,7 +366,7 @@ static void write_counts(struct response_writer *t, const struct catalog_service
 {
     size_t by_health[CATALOG_STATUSES] = { 0 }, n = 0;
     for (uint32_t i = 0; i < s->instances.n; i++) {
-        if (!matches_query(t->ask, s->instances.items[i]))
+        if (!matches_query(t->request, s->instances.items[i]))
             continue;
         by_health[catalog_instance_status(s->instances.items[i])]++;
         n++;
@@ -382,7 +382,7 @@ static void write_counts(struct response_writer *t, const struct catalog_service
 
 static void write_name(struct response_writer *t, const struct catalog_service *s)
 {
-    bool counts = t->ask->counts;
+    bool counts = t->request->counts;
     if (!has_match(t, s))
         return;
     struct span name = catalog_service_name(s, t->arena);
@@ -492,7 +492,7 @@ static void copy_instances(struct response_writer *t, const struct catalog_servi
 {
     for (uint32_t k = 0; s && k < s->instances.n; k++) {
         const struct catalog_instance *i = s->instances.items[k];
-        if ((t->copies->as_targets && !i->port) || !matches_query(t->ask, i))
+        if ((t->copies->as_targets && !i->port) || !matches_query(t->request, i))
             continue;
         struct catalog_record r = { .n_checks = 0 };
         if (!t->copies->as_targets && (i->open || i->held))
@@ -518,7 +518,7 @@ static void copy_instances(struct response_writer *t, const struct catalog_servi
 static bool is_large_lookup(const struct response_writer *t)
 {
     const struct catalog_service *s =
-        catalog_find_service(t->from.catalog, t->ask->ns, t->ask->name);
+        catalog_find_service(t->from.catalog, t->request->ns, t->request->name);
     size_t bytes = 0;
     if (!s || s->instances.n <= INLINE_INSTANCES_MAX)
         return false;
@@ -537,11 +537,11 @@ static void write_services(struct response_writer *t,
 {
     const struct catalog_service *s;
     struct catalog_iterator walk;
-    if (t->ask->name.len) {
-        write_service(t, catalog_find_service(t->from.catalog, t->ask->ns, t->ask->name));
+    if (t->request->name.len) {
+        write_service(t, catalog_find_service(t->from.catalog, t->request->ns, t->request->name));
         return;
     }
-    catalog_iterate_services(t->from.catalog, t->ask->ns, &walk);
+    catalog_iterate_services(t->from.catalog, t->request->ns, &walk);
     while (!t->too_large && (s = catalog_next_service(&walk)) != NULL)
         if (may_read(t, s))
             write_service(t, s);
@@ -550,7 +550,7 @@ static void write_services(struct response_writer *t,
 /* Selects the region to list. Returns false if the requested region does not exist. */
 static bool choose_region(struct response_writer *t)
 {
-    const struct service_request *a = t->ask;
+    const struct service_request *a = t->request;
     const struct catalog_regions *all = t->view->regions;
     const struct catalog_region *other = catalog_find_region(all, a->region);
     if (!a->region.len && a->verb == SERVICE_INSTANCES && !a->any)
@@ -567,13 +567,13 @@ static void write_regions(struct response_writer *t)
 {
     const struct catalog_region first = t->from;
     const struct catalog_regions *all = t->view->regions;
-    size_t others = all && span_is(t->ask->region, "*") ? all->n : 0;
+    size_t others = all && span_is(t->request->region, "*") ? all->n : 0;
     for (size_t i = 0; i <= others; i++) {
         if (i)
             t->from = all->items[i - 1];
-        write_services(t, t->ask->verb == SERVICE_NAMES ? write_name
-                          : t->copies                   ? copy_instances
-                                                        : write_instances);
+        write_services(t, t->request->verb == SERVICE_NAMES ? write_name
+                          : t->copies                       ? copy_instances
+                                                            : write_instances);
     }
     t->from = first;
 }
@@ -585,7 +585,7 @@ static struct span find_stale_region(const struct response_writer *t)
     const struct service_view *v = t->view;
     for (size_t i = 0; v->is_too_stale && v->regions && i < v->regions->n; i++) {
         struct span name = v->regions->items[i].name;
-        if ((span_is(t->ask->region, "*") || span_equal(name, t->from.name)) &&
+        if ((span_is(t->request->region, "*") || span_equal(name, t->from.name)) &&
             v->is_too_stale(v->context, name))
             return name;
     }
@@ -596,7 +596,7 @@ void rest_respond_services(const struct rest_call *call, const struct service_vi
                            struct arena *arena, struct http_answer *out)
 {
     const struct service_request *request = call->service;
-    struct response_writer t = { .ask = request, .view = view, .arena = arena };
+    struct response_writer t = { .request = request, .view = view, .arena = arena };
     struct buf b;
     if (!choose_region(&t)) {
         http_build_error(ERR_REGION_UNKNOWN, NULL, arena, out);

@@ -23,17 +23,17 @@ static enum service_verb verb_of(const struct jdoc *item)
 
 /* Saves the validation errors of one service registry change. They are reported later, together
  * with those of the transaction's other changes. */
-static void save_errors(struct change_set *c, size_t at, const struct config_errors *faults,
+static void save_errors(struct change_set *c, size_t at, const struct config_errors *errors,
                         struct arena *arena)
 {
     struct service_changes *s = c->services;
-    for (size_t i = 0; i < faults->n && s->n_faults < CHANGE_FAULTS_MAX; i++) {
+    for (size_t i = 0; i < errors->n && s->n_errors < CHANGE_ERRORS_MAX; i++) {
         /* Get the field's name from a JSON Pointer such as "/port". */
-        const char *member = arena_text(arena, span_from(faults->items[i].pointer, 1));
-        s->faults[s->n_faults++] =
+        const char *member = arena_text(arena, span_from(errors->items[i].pointer, 1));
+        s->errors[s->n_errors++] =
             (struct change_error){ ERR_BAD_REQUEST,
                                    change_set_json_pointer_to_change_field(c, at, member, arena),
-                                   arena_text(arena, faults->items[i].message), -1 };
+                                   arena_text(arena, errors->items[i].message), -1 };
     }
 }
 
@@ -41,8 +41,8 @@ static enum err plan(struct change_set *c, const struct kv *kv, struct arena *ar
 {
     const struct service_changes *s = c->services;
     enum err e = change_set_plan_from_request_items(c, kv, arena);
-    for (size_t i = 0; i < s->n_faults; i++)
-        change_set_add_error(c, s->faults[i].err, s->faults[i].pointer, s->faults[i].detail);
+    for (size_t i = 0; i < s->n_errors; i++)
+        change_set_add_error(c, s->errors[i].err, s->errors[i].pointer, s->errors[i].detail);
     for (size_t i = 0; i < s->n; i++)
         if (s->items[i].detail)
             change_set_add_error(c, s->items[i].err, s->items[i].pointer, s->items[i].detail);
@@ -62,14 +62,14 @@ void service_parse_txn_changes(struct change_set *c, struct arena *arena)
     c->plan = plan;
     for (size_t i = 0; i < c->list->n; i++) {
         const struct jdoc *item = &c->list->items[i];
-        struct config_errors faults = { .n = 0 };
+        struct config_errors errors = { .n = 0 };
         if (!change_item_is_service_registry_write(item))
             continue;
         s->items[s->n++] = (struct service_change){
-            .ask = service_parse_txn_item(item, verb_of(item), arena, &faults),
+            .ask = service_parse_txn_item(item, verb_of(item), arena, &errors),
             .pointer = change_set_json_pointer_to_change_field(c, i, NULL, arena)
         };
-        save_errors(c, i, &faults, arena);
+        save_errors(c, i, &errors, arena);
     }
 }
 

@@ -49,7 +49,7 @@ static const struct field {
 };
 
 struct request_parser {
-    struct mesh_rest_request *ask;
+    struct mesh_rest_request *request;
     struct arena *arena;
     const char **detail;
 };
@@ -59,7 +59,7 @@ struct request_parser {
 
 static enum err parse_value(struct request_parser *r, const struct field *m, const struct jdoc *v)
 {
-    void *to = (char *)r->ask + m->at;
+    void *to = (char *)r->request + m->at;
     int64_t n;
     if (m->type == JDOC_BOOL) {
         if (v->type != JDOC_BOOL)
@@ -81,7 +81,7 @@ static enum err parse_value(struct request_parser *r, const struct field *m, con
 static enum err parse_field(struct request_parser *r, struct span name, const struct jdoc *v)
 {
     for (size_t i = 0; i < sizeof(members) / sizeof(*members); i++)
-        if (span_is(name, members[i].name) && (members[i].verbs >> r->ask->verb & 1))
+        if (span_is(name, members[i].name) && (members[i].verbs >> r->request->verb & 1))
             return parse_value(r, &members[i], v);
     return REFUSE(r, "this request does not accept \"%.64s\"", arena_text(r->arena, name));
 }
@@ -116,12 +116,12 @@ static enum err parse_body(struct request_parser *r, const struct http_request *
  * format and OpenSSL's format are accepted. */
 static enum err read_serial(struct request_parser *r)
 {
-    char *digits = arena_text(r->arena, r->ask->serial);
+    char *digits = arena_text(r->arena, r->request->serial);
     size_t n = 0;
     for (const char *c = digits; *c; c++)
         if (*c != ':')
             digits[n++] = *c >= 'A' ? (char)(*c | 0x20) : *c;
-    r->ask->serial = span_of(digits, n);
+    r->request->serial = span_of(digits, n);
     if (n != SERIAL_DIGITS || strspn(digits, "0123456789abcdef") < n)
         return REFUSE(r, "serial must be %d hexadecimal digits", SERIAL_DIGITS);
     return ERR_OK;
@@ -129,7 +129,7 @@ static enum err read_serial(struct request_parser *r)
 
 static enum err read_proof(struct request_parser *r)
 {
-    struct mesh_rest_request *a = r->ask;
+    struct mesh_rest_request *a = r->request;
     struct buf b;
     buf_open(&b, r->arena->alloc);
     bool good = base64_decode_standard_or_url(a->signature, &b) && !b.len == !a->chain.len;
@@ -153,7 +153,7 @@ static void grant(struct request_parser *r, struct grant g, const char *verb, st
  * share it. */
 static enum err plan_role(struct request_parser *r)
 {
-    struct mesh_rest_request *a = r->ask;
+    struct mesh_rest_request *a = r->request;
     struct grants *all = ARENA_NEW(r->arena, struct grants);
     struct span own = arena_format_span(r->arena, "%.*s/", SPAN_ARG(a->name.service));
     struct span secrets = a->secrets, space = span_cut(&secrets, '/');
@@ -199,7 +199,7 @@ static bool is_domain(struct span text)
 
 static enum err validate_request(struct request_parser *r)
 {
-    struct mesh_rest_request *a = r->ask;
+    struct mesh_rest_request *a = r->request;
     if (((VERBS_WITH_SERVICE >> a->verb & 1) &&
          !mesh_parse_service_name(a->service, a->ns, r->arena, &a->name)) ||
         (a->verb == MESH_EXPLAIN &&
@@ -227,9 +227,9 @@ enum err rest_parse_mesh_request(const struct http_request *http, struct arena *
                                  struct rest_call *c, const char **detail)
 {
     struct request_parser r = { ARENA_NEW(arena, struct mesh_rest_request), arena, detail };
-    c->mesh = r.ask;
-    r.ask->verb = (enum mesh_verb)(c->route - ROUTE_MESH);
-    enum err e = r.ask->verb < MESH_CERTIFICATE
+    c->mesh = r.request;
+    r.request->verb = (enum mesh_verb)(c->route - ROUTE_MESH);
+    enum err e = r.request->verb < MESH_CERTIFICATE
                      ? http_query_each(http->query, arena, parse_query_param, &r)
                      : parse_body(&r, http);
     return e == ERR_OK ? validate_request(&r) : e;

@@ -10,7 +10,7 @@ enum change_kind { INSTANCE_SAME, INSTANCE_ADDED, INSTANCE_CHANGED };
 
 struct instance_change {
     const struct catalog_instance *instance;
-    enum change_kind news;
+    enum change_kind kind;
 };
 
 static int compare(const struct sent_instance *a, const struct sent_instance *b)
@@ -46,7 +46,7 @@ static size_t diff_instances(const struct catalog_service *s,
                              struct arena *arena, struct service_sent_state *now,
                              struct instance_change *lines)
 {
-    size_t n = s ? s->instances.n : 0, at = 0, news = 0;
+    size_t n = s ? s->instances.n : 0, at = 0, n_changes = 0;
     now->items = ARENA_ARRAY(arena, struct sent_instance, n + 1);
     now->n = 0;
     for (size_t i = 0; i < n; i++) {
@@ -64,9 +64,9 @@ static size_t diff_instances(const struct catalog_service *s,
                               : before->items[at].hash != l->hash ? INSTANCE_CHANGED
                                                                   : INSTANCE_SAME;
         lines[now->n++] = (struct instance_change){ one, is };
-        news += is != INSTANCE_SAME;
+        n_changes += is != INSTANCE_SAME;
     }
-    return news;
+    return n_changes;
 }
 
 /* ---- unhealthy instances per zone, from which clients compute each zone's healthy share ---- */
@@ -115,13 +115,13 @@ static void write_unhealthy(struct jsonw *w, const struct unhealthy_zone *zones,
     jsonw_object_end(w);
 }
 
-static void write_changes(struct jsonw *w, const char *name, enum change_kind news,
+static void write_changes(struct jsonw *w, const char *name, enum change_kind kind,
                           const struct instance_change *lines, size_t n, struct span region,
                           struct arena *scratch)
 {
     jsonw_put_array(w, name);
     for (size_t i = 0; i < n; i++)
-        if (lines[i].news == news)
+        if (lines[i].kind == kind)
             write_instance(lines[i].instance, region, scratch, w);
     jsonw_array_end(w);
 }
@@ -169,13 +169,13 @@ bool push_encode_service_update_json(const struct catalog *c, const struct servi
     struct unhealthy_zone out_zones[ZONES_LISTED_MAX];
     struct jsonw w;
     size_t n_out = count_unhealthy(s, scratch, out_zones);
-    size_t news = diff_instances(s, before, scratch, arena, now, lines);
+    size_t n_changes = diff_instances(s, before, scratch, arena, now, lines);
     now->out = hash_unhealthy(out_zones, n_out);
-    news += write_gone(NULL, "", ns, key, before, now, scratch);
-    news += before && before->out != now->out;
+    n_changes += write_gone(NULL, "", ns, key, before, now, scratch);
+    n_changes += before && before->out != now->out;
     /* Send nothing if the watched service is unchanged. A subscription to all services (an empty
      * name) always gets a message. */
-    if (before && !news && t->service.len)
+    if (before && !n_changes && t->service.len)
         return false;
     buf_format(out, "\"revision\":%lld,\"service\":", (long long)revision);
     jsonw_open(&w, out);

@@ -11,7 +11,7 @@
 struct request_parser {
     struct arena *arena;
     struct rest_call *call;
-    struct service_request *ask;
+    struct service_request *request;
     const char **detail;
     const char *why; /* an error message that replaces the field's generic one, or NULL */
     bool in_change;  /* parsing a change of a transaction, which has a "kind" field */
@@ -24,7 +24,7 @@ static struct service_request *new_request(struct request_parser *r, enum servic
     a->record = (struct catalog_record){ .passing = 1, .warning = 1 };
     a->check = (struct catalog_check){ .type = SPAN("ttl"), .ttl_ms = SERVICE_TTL_S * 1000 };
     r->call->service = a;
-    r->ask = a;
+    r->request = a;
     return a;
 }
 
@@ -43,7 +43,7 @@ static bool parse_number(const struct jdoc *v, int64_t max, int64_t *out)
 
 static bool parse_service(struct request_parser *r, const struct jdoc *v)
 {
-    return parse_text(v, &r->ask->record.name) && v->text.len > 0 &&
+    return parse_text(v, &r->request->record.name) && v->text.len > 0 &&
            v->text.len <= CATALOG_NAME_MAX;
 }
 
@@ -51,7 +51,7 @@ static bool parse_service(struct request_parser *r, const struct jdoc *v)
 static bool parse_host(struct request_parser *r, const struct jdoc *v)
 {
     struct catalog_address a;
-    if (!parse_text(v, &r->ask->record.address) || v->text.len > SERVICE_HOST_MAX)
+    if (!parse_text(v, &r->request->record.address) || v->text.len > SERVICE_HOST_MAX)
         return false;
     if (!v->text.len || catalog_parse_address(v->text, &a))
         return !span_is(v->text, "0.0.0.0") && !span_is(v->text, "::");
@@ -67,7 +67,7 @@ static bool parse_port(struct request_parser *r, const struct jdoc *v)
 {
     int64_t port = 0;
     bool ok = parse_number(v, UINT16_MAX, &port);
-    r->ask->record.port = (uint16_t)port;
+    r->request->record.port = (uint16_t)port;
     return ok;
 }
 
@@ -81,8 +81,8 @@ static bool parse_metadata(struct request_parser *r, const struct jdoc *v)
         if (!parse_text(&v->items[i], &pairs[i].value))
             return false;
     }
-    r->ask->record.meta = pairs;
-    r->ask->record.n_meta = v->n;
+    r->request->record.meta = pairs;
+    r->request->record.n_meta = v->n;
     return true;
 }
 
@@ -94,8 +94,8 @@ static bool parse_tags(struct request_parser *r, const struct jdoc *v)
     for (uint32_t i = 0; i < v->n; i++)
         if (!parse_text(&v->items[i], &tags[i]) || !tags[i].len)
             return false;
-    r->ask->record.tags = tags;
-    r->ask->record.n_tags = v->n;
+    r->request->record.tags = tags;
+    r->request->record.n_tags = v->n;
     return true;
 }
 
@@ -111,38 +111,38 @@ static bool parse_weights(struct request_parser *r, const struct jdoc *v)
         if (!parse_number(&v->items[i], UINT16_MAX, first ? &passing : &warning))
             return false;
     }
-    r->ask->record.passing = (uint16_t)passing;
-    r->ask->record.warning = (uint16_t)warning;
+    r->request->record.passing = (uint16_t)passing;
+    r->request->record.warning = (uint16_t)warning;
     return passing > 0;
 }
 
 static bool parse_zone(struct request_parser *r, const struct jdoc *v)
 {
-    return parse_text(v, &r->ask->record.zone);
+    return parse_text(v, &r->request->record.zone);
 }
 
 static bool parse_ns(struct request_parser *r, const struct jdoc *v)
 {
-    return parse_text(v, &r->ask->ns) && v->text.len > 0 && v->text.len <= CATALOG_NAME_MAX;
+    return parse_text(v, &r->request->ns) && v->text.len > 0 && v->text.len <= CATALOG_NAME_MAX;
 }
 
 static bool parse_id(struct request_parser *r, const struct jdoc *v)
 {
-    return parse_text(v, &r->ask->id) && v->text.len > 0 && v->text.len <= CATALOG_ID_MAX;
+    return parse_text(v, &r->request->id) && v->text.len > 0 && v->text.len <= CATALOG_ID_MAX;
 }
 
 static bool parse_ttl(struct request_parser *r, const struct jdoc *v)
 {
     int64_t ttl_s = 0;
     bool ok = parse_number(v, SERVICE_TTL_MAX_S, &ttl_s);
-    r->ask->check.ttl_ms = ok ? ttl_s * 1000 : 0;
-    r->ask->has_ttl = true;
+    r->request->check.ttl_ms = ok ? ttl_s * 1000 : 0;
+    r->request->has_ttl = true;
     return ok;
 }
 
 static bool parse_checks(struct request_parser *r, const struct jdoc *v)
 {
-    struct service_request *a = r->ask;
+    struct service_request *a = r->request;
     if (v->type != JDOC_ARRAY || v->n >= CATALOG_CHECKS_MAX)
         return false;
     a->checks = ARENA_ARRAY(r->arena, struct catalog_check, v->n + 1);
@@ -154,12 +154,12 @@ static bool parse_checks(struct request_parser *r, const struct jdoc *v)
 
 static bool parse_client(struct request_parser *r, const struct jdoc *v)
 {
-    return parse_text(v, &r->ask->record.client);
+    return parse_text(v, &r->request->record.client);
 }
 
 static bool parse_instance(struct request_parser *r, const struct jdoc *v)
 {
-    return parse_text(v, &r->ask->record.instance);
+    return parse_text(v, &r->request->record.instance);
 }
 
 /* Parses an instance ID such as "default/web/10.0.0.5/web-1". It is the instance's store key
@@ -172,25 +172,25 @@ static bool parse_instance_id(struct request_parser *r, const struct jdoc *v)
     struct span key = ARENA_JOIN(r->arena, span_text(CATALOG_SERVICES), v->text);
     if (!catalog_parse_key(key, CATALOG_SERVICES, &p) || !p.id.len)
         return false;
-    r->ask->agent = p.agent;
-    r->ask->id = p.id;
-    return http_decode(p.ns, false, r->arena, &r->ask->ns) == ERR_OK &&
-           http_decode(p.service, false, r->arena, &r->ask->name) == ERR_OK;
+    r->request->agent = p.agent;
+    r->request->id = p.id;
+    return http_decode(p.ns, false, r->arena, &r->request->ns) == ERR_OK &&
+           http_decode(p.service, false, r->arena, &r->request->name) == ERR_OK;
 }
 
 static bool parse_status(struct request_parser *r, const struct jdoc *v)
 {
-    return v->type == JDOC_STRING && catalog_parse_status(v->text, &r->ask->status);
+    return v->type == JDOC_STRING && catalog_parse_status(v->text, &r->request->status);
 }
 
 static bool parse_message(struct request_parser *r, const struct jdoc *v)
 {
-    return parse_text(v, &r->ask->text);
+    return parse_text(v, &r->request->text);
 }
 
 static bool parse_on(struct request_parser *r, const struct jdoc *v)
 {
-    r->ask->on = v->truth;
+    r->request->on = v->truth;
     return v->type == JDOC_BOOL;
 }
 
@@ -242,7 +242,7 @@ static const char *unknown_field_message(struct request_parser *r)
     const char *before = "unknown field; the valid ones are ";
     buf_open(&b, r->arena->alloc);
     for (size_t i = 0; i < MEMBERS; i++)
-        if (members[i].allowed >> r->ask->verb & 1) {
+        if (members[i].allowed >> r->request->verb & 1) {
             buf_format(&b, "%s%s", before, members[i].name);
             before = ", ";
         }
@@ -254,7 +254,7 @@ static enum err read_field(struct request_parser *r, const struct jdoc *v, unsig
 {
     for (size_t i = 0; i < MEMBERS; i++) {
         const struct field *m = &members[i];
-        if (!(m->allowed >> r->ask->verb & 1) || !span_is(v->name, m->name))
+        if (!(m->allowed >> r->request->verb & 1) || !span_is(v->name, m->name))
             continue;
         if (v->type == JDOC_NULL)
             return ERR_OK;
@@ -275,7 +275,7 @@ static enum err read_fields(struct request_parser *r, const struct jdoc *object)
         e = e == ERR_OK ? wrong : e;
     }
     for (size_t i = 0; i < MEMBERS; i++)
-        if (members[i].required >> r->ask->verb & 1 && !(seen >> i & 1))
+        if (members[i].required >> r->request->verb & 1 && !(seen >> i & 1))
             e = field_error(r, members[i].name, "is missing");
     return e;
 }
@@ -315,7 +315,7 @@ struct service_request *service_parse_txn_item(const struct jdoc *item, enum ser
     enum err e = read_fields(&r, item);
     CHECK(e == ERR_OK || call->faults.n);
     *faults = call->faults;
-    return r.ask;
+    return r.request;
 }
 
 enum err rest_parse_register_request(const struct http_request *http, struct arena *arena,
@@ -360,7 +360,7 @@ static struct span *string_param(struct service_request *a, struct span name)
 static enum err parse_query_param(void *context, struct span name, struct span value)
 {
     struct request_parser *r = context;
-    struct service_request *a = r->ask;
+    struct service_request *a = r->request;
     struct span *text = string_param(a, name);
     if (text && value.len) {
         *text = value;

@@ -67,8 +67,8 @@ struct service_change {
 struct service_changes {
     struct service_change *items;
     size_t n;
-    struct change_error faults[CHANGE_FAULTS_MAX]; /* validation errors found while parsing */
-    size_t n_faults;
+    struct change_error errors[CHANGE_ERRORS_MAX]; /* validation errors found while parsing */
+    size_t n_errors;
 };
 
 struct catalog_regions;
