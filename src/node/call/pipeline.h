@@ -1,28 +1,38 @@
-/* pipeline: the steps that every request takes between decoding and encoding.  * A protocol decodes
- * its request into a struct call_request (resources, consistency, whether it writes) and passes it
- * to call_submit. The pipeline then takes these steps, in this order:  *   ready         A member
- * without its whole state refuses with ERR_UNHEALTHY.   authenticate  The credential must be valid
- * now.   route         A request whose maximum staleness is exceeded becomes strict. REST and gRPC
- * requests for another region were forwarded before (regional.h).   read barrier  The request waits
- * for a read index, as its consistency demands.   authorize     Every resource is checked against
- * the permissions of this moment. A CALL_LOCAL                 write that is denied waits for a
- * read index, and is then checked again.   admit         Rate limits and overload. A call is
- * counted once, however often it runs.   validate      ops->run reads the state, and answers or
- * plans a write.   commit        call_commit proposes the write. If a compare fails, the request
- * runs again.   audit         Every write gets a line, and so does every refusal of a write at any
- * step.  * After every wait the request starts again at "ready", so ops->run is only ever called
- * for a valid, authorized caller on a complete state.  * Rules for ops->run: - It may be called
- * many times. It reads the state anew each time, and keeps no pointer into the   store when it
- * returns. - It ends in exactly one of these ways: it answers the call; call_refuse; call_commit;
- * call_suspend; call_yield; call_pass_or_await_read_barrier returns false; or it starts work of its
- * own,   which later answers or calls call_resume. - A write compares everything that it was
- * planned from and nothing else, because each compare is   a reason to run again. A precondition of
- * the client is checked by run, which reports the   failure itself. The pipeline never reports a
- * conflict. - A list omits the items for which call_may_access_list_item is false. An error is
- * never an empty   list. - A large answer is charged with call_reserve_response_memory while it is
- * built. - Work that can exceed the size of its input (schemas, rules, filters, diffs) counts its
- * steps in   one budget for the whole run, never in one for each item. docs/reference/limits.md
- * lists the   budgets. */
+/* pipeline: the steps that every request takes between decoding and encoding.
+ *
+ * A protocol decodes its request into a struct call_request (resources, consistency, whether it
+ * writes) and passes it to call_submit. The pipeline then takes these steps, in this order:
+ *
+ *   ready         A member without its whole state refuses with ERR_UNHEALTHY.
+ *   authenticate  The credential must be valid now.
+ *   route         A request whose maximum staleness is exceeded becomes strict. REST and gRPC
+ *                 requests for another region were forwarded before (regional.h).
+ *   read barrier  The request waits for a read index, as its consistency demands.
+ *   authorize     Every resource is checked against the permissions of this moment. A CALL_LOCAL
+ *                 write that is denied waits for a read index, and is then checked again.
+ *   admit         Rate limits and overload. A call is counted once, however often it runs.
+ *   validate      ops->run reads the state, and answers or plans a write.
+ *   commit        call_commit proposes the write. If a compare fails, the request runs again.
+ *   audit         Every write gets a line, and so does every refusal of a write at any step.
+ *
+ * After every wait the request starts again at "ready", so ops->run is only ever called for a
+ * valid, authorized caller on a complete state.
+ *
+ * Rules for ops->run:
+ * - It may be called many times. It reads the state anew each time, and keeps no pointer into the
+ *   store when it returns.
+ * - It ends in exactly one of these ways: it answers the call; call_refuse; call_commit;
+ *   call_suspend; call_yield; call_pass_or_await_read_barrier returns false; or it starts work of
+ *   its own, which later answers or calls call_resume.
+ * - A write compares everything that it was planned from and nothing else, because each compare is
+ *   a reason to run again. A precondition of the client is checked by run, which reports the
+ *   failure itself. The pipeline never reports a conflict.
+ * - A list omits the items for which call_may_access_list_item is false. An error is never an empty
+ *   list.
+ * - A large answer is charged with call_reserve_response_memory while it is built.
+ * - Work that can exceed the size of its input (schemas, rules, filters, diffs) counts its steps in
+ *   one budget for the whole run, never in one for each item. docs/reference/limits.md lists the
+ *   budgets. */
 #pragma once
 #include "node/call/call.h"
 
