@@ -406,6 +406,21 @@ class Routes(RowSender, unittest.TestCase):
             self.expect(one, answer.verdict == UNAVAILABLE or answer.status == 400, str(answer))
         self.report("no quorum for a level")
 
+    def test_with_the_corrupt_alarm(self) -> None:
+        prepared = [(one, self.prepare(one)) for one in ROWS if not routes.writes(one)]
+        path, alarm = "/v3/maintenance/alarm", dict(alarm="CORRUPT", memberID="1")
+        self.client.root("POST", path, dict(alarm, action="ACTIVATE"))
+        self.addCleanup(self.client.root, "POST", path, dict(alarm, action="DEACTIVATE"))
+        for one, words in prepared:
+            answer = self.request(one, "root", words)
+            refused = "corrupt cluster" in answer.text or (answer.status, answer.text) == (500, "")
+            self.expect(one, refused != (one in routes.WITH_CORRUPT_ALARM), str(answer))
+        self.report("corrupt")
+        view = self.client.http("root", "GET", "/v1/subscribe?prefix=&resolve=true", stream=True)
+        with contextlib.closing(view):
+            self.assertIn("corrupt cluster", view.read().text)
+        self.assertEqual(resolve_all(self.member, DNS_OWN), [("NOERROR", 1)] * len(routes.DNS))
+
     def test_a_consistency_level_changes_no_permission(self) -> None:
         for one in LEVEL_READS:
             words = self.prepare(one)

@@ -764,6 +764,16 @@ WITHOUT_QUORUM = Selection(
     eureka="(?!METADATA).*", flagd=".*", xds=".*", health=".*", grpc="Configs/(Get|List|Watch)",
     mcp="(?!list_secrets|propose_change|publish_draft).*")
 
+# The reads that work while the CORRUPT alarm is raised: discovery, renewals, watches of changes,
+# and what an operator needs to replace a member.
+WITH_CORRUPT_ALARM = Selection(
+    rest="REGION.* FIGURES MESH.* TIMELINE WATCH SAY CLUSTER.* DOCTOR JOIN_TOKENS SNAPSHOT QUOTAS "
+         "OFREP_EVENTS ME LOG(IN|OUT).* USERS? ROLES? SEAL SERVICE.* SD_PROMETHEUS OPENAPI STATUS "
+         "SUBSCRIBE", grpc="Configs/Watch",
+    etcd="/watch .*/lease/.* /cluster/.* /maintenance/.* /auth/.*",
+    vault="HEALTH SEAL_STATUS LEADER", consul="(AGENT|CATALOG|HEALTH|STATUS|QUER).* SESSION_RENEW",
+    eureka=".*", flagd=".*/EventStream", health=".*", xds=".*", mcp="list_services explain_service")
+
 
 def is_available(one):
     if re.search("consistency=linearizable|[?]consistent", one.path):

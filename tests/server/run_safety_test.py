@@ -34,6 +34,21 @@ class RunSafetyTest(SecretsCase):
         self.assertEqual(self.once(*cache, script="exit 1")[0], 1)
         self.assertEqual(self.once(*cache, offline=True)[:2], (0, "good -"))
 
+    def test_starts_from_the_cache_during_the_corrupt_alarm(self):
+        def alarm(action):
+            body = b'{"alarm": "CORRUPT", "memberID": "1", "action": "%s"}' % action
+            self.assertEqual(curl(self.node.url + "/v3/maintenance/alarm", body=body).status, 200)
+        cache = ("--cache-file", os.path.join(self.folder, "cache"))
+        self.config("host", "cached")
+        self.assertEqual(self.once(*cache)[0], 0)
+        self.config("host", "new")
+        alarm(b"ACTIVATE")
+        self.addCleanup(alarm, b"DEACTIVATE")
+        process = self.start(*cache, "--timeout", "1", script='echo "$HOST"; exec sleep 600')
+        self.assertEqual(process.stdout.readline(), "cached\n")
+        alarm(b"DEACTIVATE")
+        self.assertEqual(process.stdout.readline(), "new\n")
+
     def test_a_throttled_login_is_named_as_the_cause(self):
         with Node(args=["--login-failures-max", "1"]) as node:
             for words in "user add root:pw", "user grant-role root root", "auth enable":

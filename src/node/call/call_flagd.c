@@ -72,6 +72,8 @@ static void open_stream(struct call *call)
     if (e == ERR_OK)
         e = call_admit_stream(call, &f->request);
     if (e == ERR_OK && f->ask == FLAGD_SYNC)
+        e = call_check_corrupt_alarm(call);
+    if (e == ERR_OK && f->ask == FLAGD_SYNC)
         e = get_document(call, f->request.author, &document);
     if (e != ERR_OK) {
         audit_log_request_outcome(call, &f->request, e);

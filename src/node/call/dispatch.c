@@ -147,8 +147,9 @@ static bool retry_after_catching_up(struct call *call, const struct request *r, 
         return true;
     }
     held = hold_first_message(call, message);
-    held->request =
-        (struct call_request){ .ops = &ops, .consistency = CALL_LOCAL, .unmetered = true };
+    held->request = (struct call_request){
+        .ops = &ops, .consistency = CALL_LOCAL, .unmetered = true, .runs_if_corrupt = true
+    };
     /* Force a new read index. One that the stream got earlier may predate the permission that the
      * caller needs. */
     call->current = false;

@@ -182,6 +182,11 @@ static enum err authorize(struct call_request *request)
     return e;
 }
 
+enum err call_check_corrupt_alarm(const struct call *call)
+{
+    return alarm_any(&call->node->machine.alarms, ALARM_CORRUPT) ? ERR_CORRUPT_CLUSTER : ERR_OK;
+}
+
 /* True if the request counts against the rate limit of the prefix that contains item.key. It counts
  * only if the caller has some permission on or under the key, so that nobody can use up another
  * team's limit.
@@ -273,6 +278,8 @@ static void advance(struct call_request *request)
             !call_pass_or_await_read_barrier(request, CALL_AVAILABLE))
             return;
     }
+    if (e == ERR_OK && !request->runs_if_corrupt)
+        e = call_check_corrupt_alarm(request->call);
     if (e == ERR_OK && !request->unmetered)
         e = call_apply_rate_limits(request);
     if (e == ERR_OK)
@@ -706,6 +713,7 @@ void call_await_read_index(struct call *call, enum call_consistency consistency,
                                         .n_resources = 1,
                                         .consistency = consistency,
                                         .unmetered = true };
+    c->request.runs_if_corrupt = true; /* This only waits; the actual request follows. */
     call_submit(call, &c->request);
 }
 
@@ -713,7 +721,9 @@ void call_submit_read_barrier_request(struct call *call, struct call_request *re
                                       const struct call_ops *ops)
 {
     struct request who = { .type = REQUEST_TXN };
-    *request = (struct call_request){ .ops = ops, .consistency = CALL_STRICT, .unmetered = true };
+    *request = (struct call_request){
+        .ops = ops, .consistency = CALL_STRICT, .unmetered = true, .runs_if_corrupt = true
+    };
     /* Require a valid credential after the wait only if the caller has one now. This catches a
      * revocation during the wait, and still lets callers without a credential use public routes. */
     request->credential_optional = login_set_request_author(call, &who) != ERR_OK;

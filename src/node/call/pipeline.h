@@ -10,7 +10,8 @@
  *   read barrier  The request waits for a read index, as its consistency demands.
  *   authorize     Every resource is checked against the permissions of this moment. A CALL_LOCAL
  *                 write that is denied waits for a read index, and is then checked again.
- *   admit         Rate limits and overload. A call is counted once, however often it runs.
+ *   admit         The CORRUPT alarm, rate limits and overload. A call is counted once, however
+ *                 often it runs.
  *   validate      ops->run reads the state, and answers or plans a write.
  *   commit        call_commit proposes the write. If a compare fails, the request runs again.
  *   audit         Every write gets a line, and so does every refusal of a write at any step.
@@ -65,6 +66,10 @@ bool call_extend_quorum_wait(struct node *n, struct loop_timer *timer, int64_t l
 /* True if /health/ready reports the member as ready, or if the member is unready only because an
  * election has just begun. Requests wait for such an election instead of failing. */
 bool status_is_ready_or_electing(const struct node *n);
+
+/* Returns ERR_CORRUPT_CLUSTER while the CORRUPT alarm is raised. A stream must check this before it
+ * sends current values. */
+enum err call_check_corrupt_alarm(const struct call *call) MUST_CHECK;
 
 /* ---- describing a request ---- */
 
@@ -149,6 +154,9 @@ struct call_request {
     bool credential_optional;
     /* True for an unseal request. It needs no permissions, so it may run before they are loaded. */
     bool unseals;
+    /* True for service discovery, renewals and what an operator needs to repair the cluster. Other
+     * requests are refused while the CORRUPT alarm is raised. */
+    bool runs_if_corrupt;
     /* If set, a write with the server's own permissions (REQUEST_BY_NODE) keeps its `author` field.
      * By default, call_commit replaces the author with the caller. */
     bool keeps_author;

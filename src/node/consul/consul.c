@@ -638,6 +638,7 @@ static void submit(struct consul_query *q)
                                         .resources = &q->resource,
                                         .n_resources = 1,
                                         .consistency = consistency_of(&q->call) };
+    q->request.runs_if_corrupt = q->call.kind != CONSUL_KEYS || q->call.op == CONSUL_SESSION_RENEW;
     if (q->call.kind == CONSUL_KEYS)
         consul_kv_set_resources_to_authorize(q);
     else if (q->call.kind == CONSUL_WRITE)

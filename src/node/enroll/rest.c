@@ -148,6 +148,7 @@ void enroll_handle_rest(struct call *call)
                                         .writes = writes,
                                         /* Not rate limited, like other membership changes. */
                                         .unmetered = true,
+                                        .runs_if_corrupt = true,
                                         .credential_optional = is_public };
     call_submit(call, &c->request);
 }

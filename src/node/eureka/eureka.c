@@ -343,6 +343,7 @@ static void decode(struct call *call)
                            : CALL_LOCAL,
         .writes = writes,
         .unmetered = writes,
+        .runs_if_corrupt = true,
     };
     call_submit(call, &q->request);
 }

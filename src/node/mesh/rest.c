@@ -155,6 +155,7 @@ void mesh_handle_rest(struct call *call)
                                         .consistency = strict ? CALL_STRICT : otherwise,
                                         .writes = administers,
                                         .unmetered = is_public,
+                                        .runs_if_corrupt = true,
                                         .credential_optional = is_public };
     call_submit(call, &c->request);
 }

@@ -274,7 +274,9 @@ void services_handle_rest(struct call *call)
         call_refuse_http(call, ERR_UNHEALTHY, NULL);
         return;
     }
-    x->request = (struct call_request){ .resources = &x->resource, .n_resources = 1 };
+    x->request = (struct call_request){ .resources = &x->resource,
+                                        .n_resources = 1,
+                                        .runs_if_corrupt = true };
     if (s->verb < SERVICE_NAMES) {
         x->resource = registry_instance_acl_resource(s->ns, s->name, s->agent, s->id, &call->arena);
         x->request.ops = &write_ops;

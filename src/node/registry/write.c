@@ -307,6 +307,7 @@ static void submit(struct registry_work *w, struct call_request *request,
                                       .n_resources = 1,
                                       .consistency = consistency,
                                       .writes = true,
+                                      .runs_if_corrupt = true,
                                       .unmetered = w->write.op == CATALOG_CHECK_UPDATE };
     w->request = request;
     call_submit(w->call, request);

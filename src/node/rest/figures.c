@@ -99,9 +99,11 @@ void time_series_handle_rest(struct call *call)
     static const struct call_ops ops = { .run = handle_request };
     static const struct call_resource any_user = { .verb = CALL_USER };
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
-    *request = (struct call_request){
-        .ops = &ops, .resources = &any_user, .n_resources = 1, .consistency = CALL_LOCAL
-    };
+    *request = (struct call_request){ .ops = &ops,
+                                      .resources = &any_user,
+                                      .n_resources = 1,
+                                      .consistency = CALL_LOCAL,
+                                      .runs_if_corrupt = true };
     call_submit(call, request);
 }
 

@@ -89,7 +89,8 @@ void timeline_handle_rest(struct call *call)
                                         .context = x,
                                         .resources = &any_user,
                                         .n_resources = 1,
-                                        .consistency = CALL_LOCAL };
+                                        .consistency = CALL_LOCAL,
+                                        .runs_if_corrupt = true };
     call_submit(call, &x->request);
 }
 

@@ -495,6 +495,8 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     struct node *n = s->call->node;
     s->subscribed = true;
     enum err unavailable = region_check_has_complete_copy_of_configs(n->machine.region);
+    if (unavailable == ERR_OK && m->resolve)
+        unavailable = call_check_corrupt_alarm(s->call);
     if (m->topic == PUSH_OF_DELIVERIES)
         push_subscribe_to_delivery_stats(s, m);
     else if (m->topic == PUSH_OF_SERVICES)
@@ -752,6 +754,8 @@ void subscription_handle_rest(struct call *call)
         return;
     bool empty = rest->push->ask != PUSH_SUBSCRIBE && !rest->push->client.len && !rest->labels.len;
     enum err e = rate_limit_first_subscription(call, rest->request.author, rest->push);
+    if (e == ERR_OK && rest->push->resolve)
+        e = call_check_corrupt_alarm(call);
     if (e != ERR_OK) {
         call_refuse_http(call, e, NULL);
     } else if (empty && !call->method && !ws_wanted(&call->http)) {

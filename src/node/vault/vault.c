@@ -465,6 +465,7 @@ static void submit(struct vault_work *w, bool local)
                                          .consistency = local ? CALL_LOCAL : CALL_STRICT,
                                          .writes = w->request.method >= VAULT_POST,
                                          .unmetered = true,
+                                         .runs_if_corrupt = local,
                                          .unseals = local && w->route->op == VAULT_UNSEAL,
                                          .credential_optional = true };
     call_submit(w->call, &w->pipeline);
