@@ -30,8 +30,8 @@ int door_read_latest(const struct options *o, struct buf *path, json_t **out);
  * returns EXIT_UNREACHABLE. */
 int door_write(const struct options *o, struct buf *path, struct span body, bool print,
                json_t **out);
-/* Part of the message with which an older server refuses ?action=update. */
-#define DOOR_UNKNOWN_ACTION "POST requires ?action="
+/* Part of the message with which an older server refuses ?action=update. Do not reword it. */
+#define DOOR_UNKNOWN_ACTION "POST wants ?action="
 /* Sends a POST request and reads the response as door_read does. If the server refuses the request
  * with a message that contains `expected`, prints no error and sets *met to true. */
 int door_post_expecting(const struct options *o, struct buf *path, struct span body,
