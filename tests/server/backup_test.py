@@ -59,6 +59,13 @@ class BackupTest(unittest.TestCase):
             self.assertEqual(run("etcdctl", "--endpoints", restored.endpoint, "get", "kept"),
                              "kept\nyes\n")
 
+    def test_nothing_is_pruned_during_the_corrupt_alarm(self):
+        with Node(args=self.args("1")) as node:
+            curl(node.url + "/v3/maintenance/alarm",
+                 body=b'{"alarm": "CORRUPT", "memberID": "1", "action": "ACTIVATE"}')
+            await_backups(node, 4)
+            self.assertGreaterEqual(len(self.files()), 4)
+
     def test_stop_while_a_backup_waits_for_its_checkpoint(self):
         with Node() as node:
             for key in range(20):

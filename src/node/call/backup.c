@@ -185,9 +185,10 @@ static void backups_tick(struct node *n)
     b->found_s = b->newest_s;
     b->interval_s = n->params.backup_interval_s;
     b->wanted_bytes = member_bytes + (scans ? size : 0);
-    /* If the clock may be wrong, so may the new backup's timestamp. Write the backup anyway, but do
-     * not delete older ones to enforce --backup-keep. */
-    b->folder.keep = replica_clock_is_trusted(n) ? (size_t)n->params.backup_keep : SIZE_MAX;
+    /* If the clock may be wrong, so may the new backup's timestamp. During the CORRUPT alarm, so
+     * may its data. Write it anyway, but do not delete older ones to enforce --backup-keep. */
+    bool prunes = replica_clock_is_trusted(n) && !alarm_any(&n->machine.alarms, ALARM_CORRUPT);
+    b->folder.keep = prunes ? (size_t)n->params.backup_keep : SIZE_MAX;
     submit(b, scans ? scan_run : trim_run, scans ? scan_done : trim_done);
 }
 
