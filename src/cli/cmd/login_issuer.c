@@ -160,7 +160,7 @@ static bool serve_callback(struct flow *f, int fd, struct span *code)
     static const char yes[] = "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\nconnection: close\r\n"
                               "\r\nYou are logged in. This page may be closed.\n";
     static const char no[] = "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: "
-                             "close\r\n\r\nThis response belongs to a different login attempt.\n";
+                             "close\r\n\r\nThis request does not match the pending login.\n";
     static const char refused[] = "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\nconnection: "
                                   "close\r\n\r\nYou are not logged in: the terminal says why.\n";
     (void)tcp_write(fd, good ? SPAN(yes) : f->refused ? SPAN(refused) : SPAN(no));

@@ -52,7 +52,7 @@ bool import_fail_with_error(struct import_session *h, struct span name, const ch
 void import_encode_values_as_json(json_t *values, struct buf *out);
 
 /* One reader for each kind of source system. A reader that cannot read the whole source records the
- * reason in h->fault. */
+ * reason in h->error. */
 void import_read_postgres(struct import_session *h);
 void import_read_redis(struct import_session *h);
 void import_read_consul_kv(struct import_session *h);

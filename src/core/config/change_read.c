@@ -196,7 +196,7 @@ static void read_version(struct change_parser *r)
     r->x->has_version = true;
     if (v->type != JDOC_NUMBER || !jdoc_decimal_count(jdoc_decimal(v->text), &r->x->version))
         add_field_error(r, "if_version",
-                        "must be an integer; 0 means that the item must not exist");
+                        "must be a positive integer, or 0 if the item must not exist");
 }
 
 static void read_key(struct change_parser *r, const struct kind *k)

@@ -34,7 +34,7 @@ const char *probe_validate_options(const struct probe_options *options)
             return "a header needs a name of letters, digits and dashes";
         for (size_t k = 0; k < h.len; k++)
             if ((h.data[k] < ' ' && h.data[k] != '\t') || h.data[k] == 127)
-                return "a header must not contain a line break";
+                return "a header must not contain control characters";
     }
     return NULL;
 }

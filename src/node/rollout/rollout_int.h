@@ -68,7 +68,7 @@ struct rollout_gate_query {
 };
 /* Returns false, and logs the reason, if a configured Prometheus or hook URL is invalid. */
 bool rollout_gate_validate_configured_urls(struct node *n);
-/* Queries a gate. If it returns ROLLOUT_PENDING, the result is passed to the callback query->heard
+/* Queries a gate. If it returns ROLLOUT_PENDING, the result is passed to query->on_result
  * later. `is_preflight` is true when the gate is tested before the rollout starts. */
 struct rollout_gate_result
 rollout_gate_start_metric_or_webhook_query(struct node *n, struct rollout_gate_query *query,

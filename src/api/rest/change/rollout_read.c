@@ -54,7 +54,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
         return require(a, number_read(value, &k->limit) && k->limit && k->limit <= REST_PAGE_MAX,
                        "limit must be a number from 1 to 1000");
     if (clients && span_is(name, "offset"))
-        return require(a, number_read(value, &k->offset), "offset must be an integer");
+        return require(a, number_read(value, &k->offset), "offset must be an integer, 0 or more");
     if (list && span_is(name, "before"))
         return require(a, number_read(value, &k->before), "before must be the id of a rollout");
     if (list && span_is(name, "state"))
