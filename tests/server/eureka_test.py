@@ -60,6 +60,26 @@ class EurekaTest(unittest.TestCase):
         for path, count in (("vips/same", 1), ("svips/same", 1), ("vips/SAM", 0)):
             self.assertEqual(len(self.ask("GET", path).json["applications"]["application"]), count)
 
+    def test_conflicting_ids_are_refused(self):
+        def register(code, app, id, status="UP"):
+            body = dict(instance=info(app, "h", instanceId=id, status=status))
+            return self.ask("POST", "apps/" + app, body, code)
+
+        for pair in ((("fee", "h1"), ("fee", "fee:h1")),
+                     (("team", "team:bill:80"), ("bill", "team:bill:80")),
+                     (("fee", "h2", "DOWN"), ("fee", "h2:2"))):
+            for first, second in pair, pair[::-1]:
+                place = "apps/%s/%s" % first[:2]
+                register(204, *first)
+                before = self.told(place)
+                self.assertIn(b"change instanceId", register(409, *second).body)
+                self.assertEqual(self.told(place), before)
+                register(204, *first)
+                self.ask("DELETE", place)
+        register(204, "fee", "h3")
+        consul.Consul(port=self.consul_port).agent.check.ttl_fail("service:fee:h3")
+        register(204, "fee", "fee:h3")
+
     def test_a_disabled_port_0_stays_disabled(self):
         port = {"$": 0, "@enabled": "false"}
         place = self.register("tls", "h1", port=port, securePort={"$": 443, "@enabled": "true"})

@@ -2,6 +2,7 @@
 from base64 import b64decode
 
 from lib.discovery import SECONDS, DiscoveryTest, b64
+from lib.eureka import info
 from lib.hung_disk import hung_disk
 from lib.node import wait_until
 
@@ -14,7 +15,7 @@ def service(name, check="X", **more):
 class RegistryRaces(DiscoveryTest):
     args = ("--election-timeout-ms", "50000")
 
-    def race(self, *requests):
+    def race(self, *requests, method="PUT"):
         """Has the requests proposed in order before any is applied, and returns their statuses."""
         def pending():
             return self.metric("etcd_server_proposals_pending")
@@ -23,7 +24,7 @@ class RegistryRaces(DiscoveryTest):
         with hung_disk(self.node):
             for request in requests:
                 before = pending()
-                sent.append(self.send("PUT", *request))
+                sent.append(self.send(method, *request))
                 wait_until(lambda: pending() > before, SECONDS, "the request is proposed")
         return [request.result()[0] for request in sent]
 
@@ -51,6 +52,14 @@ class RegistryRaces(DiscoveryTest):
                              ("service:d", service("d", ""))):
             self.assertEqual(self.race(service("a", check), later), [200, 200])
             self.assertEqual(len(self.owners(check)), 1, check)
+
+    def test_a_eureka_instance_does_not_replace_another(self):
+        for pair in (("a", "a:b"), ("b", "a:b")), (("c", "h"), ("c", "c:h")):
+            requests = [("/eureka/apps/" + app, {"instance": info(app, "h", instanceId=id)})
+                        for app, id in pair]
+            self.assertEqual(self.race(*requests, method="POST"), [204, 409])
+            self.assertEqual([self.call("PUT", "/eureka/apps/%s/%s" % one)[0] for one in pair],
+                             [200, 404])
 
     def test_the_registration_of_a_second_user_is_reverted(self):
         a, b = self.add_writers("a", "b")

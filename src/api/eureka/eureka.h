@@ -149,6 +149,11 @@ const char *eureka_merge_request_metadata_into_record(const struct catalog_insta
                                                       const struct eureka_call *c,
                                                       struct arena *arena,
                                                       struct catalog_record *out);
+/* Different Eureka instances of one host can map to the same catalog ID or check ID. Returns an
+ * error message if storing `r` under the catalog ID `id` on the host `agent` would replace another
+ * Eureka instance that is not evicted, or take a check from one. Otherwise returns NULL. */
+const char *eureka_find_id_conflict(const struct catalog *c, struct span agent, struct span id,
+                                    const struct catalog_record *r, struct arena *arena);
 /* Finds an instance, even a hidden one, by its Eureka ID and sets *record. The instances of the
  * requesting host, whose address is `agent`, are searched first. Returns NULL if there is no such
  * instance. */

@@ -479,6 +479,48 @@ const char *eureka_merge_request_metadata_into_record(const struct catalog_insta
     return n > EUREKA_META_MAX ? "metadata must be an object of up to 256 strings" : NULL;
 }
 
+/* ---- ID conflicts ---- */
+
+/* True if `i` was registered through Eureka, with an app or Eureka ID other than that of the record
+ * `r`, whose catalog ID is `id`. */
+static bool is_other_eureka_instance(const struct catalog_instance *i, struct span id,
+                                     const struct catalog_record *r, struct arena *arena)
+{
+    struct catalog_record old;
+    if (!i || !i->record || !i->service)
+        return false;
+    catalog_read_instance_record(i, arena, &old);
+    return registered_via_eureka(&old) &&
+           (!span_equal(i->service->key, catalog_escape_name(r->name, arena)) ||
+            !span_equal(name_of(&old, i->agent->text, catalog_instance_id(i), arena),
+                        name_of(r, i->agent->text, id, arena)));
+}
+
+const char *eureka_find_id_conflict(const struct catalog *c, struct span agent, struct span id,
+                                    const struct catalog_record *r, struct arena *arena)
+{
+    const struct catalog_agent *a = catalog_find_agent(c, SPAN(CATALOG_NS), agent);
+    if (!a)
+        return NULL;
+    const struct catalog_instance *i = catalog_find_instance(a, id);
+    struct span taken =
+        is_other_eureka_instance(i, id, r, arena) && !is_evicted(i) ? id : SPAN_NONE;
+    /* Evicted instances count here, because losing its failed check would revive one. */
+    for (size_t k = 0, at; k < r->n_checks && !taken.len; k++) {
+        i = catalog_find_instance_by_check_id(c, a, r->checks[k].id, &at, arena);
+        if (i && !span_equal(catalog_instance_id(i), id) &&
+            is_other_eureka_instance(i, id, r, arena))
+            taken = r->checks[k].id;
+    }
+    if (!taken.len)
+        return NULL;
+    return arena_format(arena,
+                        "this instance needs the registry ID \"%.*s\", which another Eureka "
+                        "instance on the same host uses; change instanceId, or deregister the "
+                        "other instance",
+                        SPAN_ARG(taken));
+}
+
 /* ---- lookup by Eureka ID ---- */
 
 /* True if Eureka clients know the instance by this ID. Sets *r to its record. */

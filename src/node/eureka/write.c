@@ -198,6 +198,18 @@ static enum err build_record(struct eureka_query *q, const struct eureka_info *i
     return q->why ? ERR_BAD_REQUEST : ERR_OK;
 }
 
+/* Like build_record, but also refuses a record that conflicts with another instance on `host`. */
+static enum err build_unique_record(struct eureka_query *q, const struct eureka_info *info,
+                                    struct span host)
+{
+    enum err e = build_record(q, info);
+    if (e != ERR_OK)
+        return e;
+    q->why = eureka_find_id_conflict(registry_get_catalog_if_ready(q->owner->node), host, q->id,
+                                     &q->record, &q->owner->arena);
+    return q->why ? ERR_CONFLICT : ERR_OK;
+}
+
 /* True if service `s` has a rightful claim to the Eureka VIP address `vip`. One of its instances
  * must list `vip`, and the user who registered that instance must have permission to register a
  * service named `vip`. `escaped` is `vip` as written in store keys. */
@@ -356,7 +368,7 @@ static enum err build_registration(struct call *call, const struct catalog_insta
      * anyway, and setting it again could undo a concurrent request to end the maintenance. */
     bool stays = stored && stored->own == CATALOG_MAINTENANCE;
     write->text = stays ? SPAN_NONE : arena_copy(&call->arena, reason);
-    return build_record(q, &info);
+    return build_unique_record(q, &info, write->agent);
 }
 
 static void begin_register(struct eureka_query *q)
@@ -423,14 +435,13 @@ static enum err set_override(struct call *call, const struct catalog_instance *s
                              struct catalog_write *write)
 {
     struct eureka_info info;
-    (void)write;
     if (!stored)
         return ERR_INSTANCE_NOT_FOUND;
     eureka_info_from_instance(stored, &call->arena, &info);
     info.status = eureka_status_reported_by_instance(stored, &call->arena);
     info.overridden = wanted_override(eureka_of(call));
     info.forced_up = info.overridden == EUREKA_UP;
-    enum err e = build_record(eureka_of(call), &info);
+    enum err e = build_unique_record(eureka_of(call), &info, write->agent);
     /* Keep the stored status of the TTL check that represents the Eureka lease, so that an override
      * does not revive an expired instance. */
     struct catalog_check *lease = &eureka_of(call)->record.checks[0];

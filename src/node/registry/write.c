@@ -422,13 +422,21 @@ static bool plan_duplicate_removal(const struct registry_work *w, struct txn *ou
     return x.catalog && catalog_build_remove_duplicates_txn(&x, w->place.service, w->place.id, out);
 }
 
+/* True if a registration that has raced with another one for an ID must be reverted and planned
+ * again. Its `revise` callback has not seen the other instance, and may refuse to replace it. */
+static bool replans_after_race(const struct registry_work *w)
+{
+    return w->revise && w->write.op == CATALOG_REGISTER && !w->was_reverted;
+}
+
 /* Saves the keys of `t` for resolve_duplicates. A write is not reverted for a duplicate that
  * existed before it, because neither owner could then update its instance. */
 static void save_revertible_keys(struct registry_work *w, const struct txn *t)
 {
     struct txn removal;
     w->n_revertible = 0;
-    if (!w->commit.auth_enabled || !claims_ids(w) || plan_duplicate_removal(w, &removal))
+    bool may_revert = w->commit.auth_enabled || replans_after_race(w);
+    if (!may_revert || !claims_ids(w) || plan_duplicate_removal(w, &removal))
         return;
     w->revertible = ARENA_ARRAY(&w->call->arena, struct span, t->n_ops);
     for (const struct kv_op *op = t->ops; op < t->ops + t->n_ops; op++)
@@ -451,15 +459,17 @@ static void resolve_duplicates(struct registry_work *w)
     loop_timer_clear(w->call->node->loop, &w->timer);
     w->phase = REMOVING_DUPLICATES;
     struct request r = txn_to_request(&t, false);
-    if (call_authorize_kv_request(w->call, &r) != ERR_OK) {
-        struct catalog_write_context x = scope_of(w);
-        if (!catalog_build_revert_txn(&x, w->revertible, w->n_revertible, w->revision, &t)) {
-            succeed(w);
-            return;
-        }
+    struct catalog_write_context x = scope_of(w);
+    struct txn revert;
+    bool denied = call_authorize_kv_request(w->call, &r) != ERR_OK;
+    if ((denied || replans_after_race(w)) &&
+        catalog_build_revert_txn(&x, w->revertible, w->n_revertible, w->revision, &revert)) {
         w->phase = REVERTING;
+        r = txn_to_request(&revert, false);
+    } else if (denied) {
+        succeed(w);
+        return;
     }
-    r = txn_to_request(&t, false);
     call_commit(&w->commit, &r);
 }
 
