@@ -73,6 +73,31 @@ class NodesTest(DiscoveryTest):
             checks = self.must("GET", "health/checks/" + name)
             self.assertEqual([(c["Status"], c["Notes"]) for c in checks], [("critical", "disk")])
 
+    def test_a_status_from_the_catalog_keeps_the_ttl(self):
+        self.must("PUT", "agent/service/register", {"Name": "a", "Check": {"TTL": "1h"}})
+        node = self.must("GET", "catalog/service/a")[0]["Node"]
+        for status in "critical", "warning":
+            self.register(node, Address="127.0.0.1", Check={
+                "Name": "service:a", "ServiceID": "a", "Status": status, "Output": status})
+            check, = self.must("GET", "health/checks/a")
+            self.assertEqual((check["Status"], check["Output"]), (status, status))
+            self.must("PUT", "agent/check/pass/service:a")
+            self.assertEqual(self.must("GET", "health/checks/a")[0]["Status"], "passing")
+
+    def test_deregistering_a_maintenance_check_ends_the_maintenance(self):
+        self.must("PUT", "agent/service/register", {"Name": "a"})
+        node = self.must("GET", "catalog/service/a")[0]["Node"]
+        self.enable_auth()
+        reader = self.add_reader("reader", "confman/service/")
+        for path, check in (("service/maintenance/a", "_service_maintenance:a"),
+                            ("maintenance", "_node_maintenance")):
+            self.must("PUT", "agent/%s?enable=true" % path)
+            body = {"Node": node, "CheckID": check}
+            self.assertEqual(self.call("PUT", "catalog/deregister", body, reader)[0], 403)
+            for name, left in ("unknown", 1), (node, 0), (node, 0):
+                self.must("PUT", "catalog/deregister", {**body, "Node": name})
+                self.assertEqual(len(self.must("GET", "health/state/critical")), left)
+
     def test_the_ids_of_maintenance_checks_are_reserved(self):
         self.must("PUT", "agent/service/register", {"Name": "web"})
         entry = {"Node": "n", "Address": "192.0.2.1", "Service": {"Service": "web"}}

@@ -299,21 +299,25 @@ static bool consul_parse_id(struct consul_request_parser *r)
                                  r->call->op == CONSUL_SERVICE_DEREGISTER ? "service" : "check");
 }
 
+bool consul_parse_maintenance_check_id(struct span id, struct span *service_id)
+{
+    struct span prefix = SPAN("_service_maintenance:");
+    bool of_service = span_starts(id, prefix) && id.len > prefix.len;
+    if (!of_service && !span_is(id, "_node_maintenance"))
+        return false;
+    *service_id = of_service ? span_from(id, prefix.len) : SPAN_NONE;
+    return true;
+}
+
 /* Reads the ID of a check to deregister. Maintenance is represented as a check, so deregistering
  * that check ends the maintenance. */
 static bool consul_parse_check_id(struct consul_request_parser *r)
 {
     struct consul_call *c = r->call;
-    struct span prefix = SPAN("_service_maintenance:"), id = c->name;
-    if (span_is(c->name, "_node_maintenance")) {
-        c->op = CONSUL_AGENT_MAINTENANCE;
-        c->name = SPAN_NONE;
-    } else if (span_starts(c->name, prefix) && c->name.len > prefix.len) {
-        c->op = CONSUL_SERVICE_MAINTENANCE;
-        c->name = span_from(c->name, prefix.len);
-    } else {
+    struct span id = c->name;
+    if (!consul_parse_maintenance_check_id(id, &c->name))
         return consul_parse_id(r);
-    }
+    c->op = c->name.len ? CONSUL_SERVICE_MAINTENANCE : CONSUL_AGENT_MAINTENANCE;
     c->enable = false;
     c->maintenance_check = id;
     return true;

@@ -90,6 +90,9 @@ enum { CONSUL_READABLE_BYTES_MAX = 3000 };
 #define CONSUL_HOST_CHECK "serfHealth"
 /* True if the name is a valid node name, which can be part of a store key without escaping. */
 bool consul_is_valid_node_name(struct span name);
+/* True if `id` names the check that represents maintenance mode. Only then sets *service_id, which
+ * is empty for the maintenance of a node. */
+bool consul_parse_maintenance_check_id(struct span id, struct span *service_id);
 
 /* A parsed request. The spans point into the arena. */
 struct consul_call {

@@ -37,6 +37,13 @@ static void put_check(const struct catalog_write_context *x, struct catalog_reco
                       const struct catalog_check *check)
 {
     struct catalog_check *old = catalog_record_find_check(r, check->id), c = *check;
+    /* A check without a definition only reports a result. The client that registered the TTL still
+     * sends heartbeats, which would fail without it. */
+    if (old && old->ttl_ms && !old->target.len && !c.type.len) {
+        c.type = old->type;
+        c.ttl_ms = old->ttl_ms;
+        c.hide_after_ms = old->hide_after_ms;
+    }
     c.output = catalog_truncate_check_output(x, c.output);
     bool same = old && old->status == c.status && span_equal(old->output, c.output);
     c.since_ms = same ? old->since_ms : x->now_ms;

@@ -356,8 +356,8 @@ static void apply_statuses(const struct catalog_write_context *x, struct catalog
             catalog_change_check_status(&checks[i], &d->h, given->status, given->output, x->now_ms,
                                         x->arena);
         /* A check with neither a probe nor a TTL has no other source of output, so take the output
-         * from the registration. */
-        else if (!given->target.len && !given->ttl_ms)
+         * from the registration. A TTL check keeps its output unless the registration has one. */
+        else if (!given->target.len && (!given->ttl_ms || given->output.len))
             checks[i].output = given->output;
     }
     d->r.checks = checks;

@@ -390,6 +390,17 @@ static void on_removed(struct call *call, enum err e)
         finish(call, none ? ERR_OK : e);
 }
 
+/* Maintenance is listed as a check but not stored as one, so ending it takes another write. */
+static void on_check_removed(struct call *call, enum err e)
+{
+    struct catalog_write end = make_write(call, CATALOG_MAINTAIN, SPAN_NONE);
+    if (e == ERR_CHECK_NOT_FOUND &&
+        consul_parse_maintenance_check_id(consul_of(call)->call.entry->check_id, &end.id))
+        registry_submit_catalog_write(call, &end, on_removed);
+    else
+        on_removed(call, e);
+}
+
 /* Removes the node's instances one by one, and finally the node itself. */
 static void remove_next(struct call *call, enum err e)
 {
@@ -438,7 +449,7 @@ static void deregister(struct call *call)
         make_write(call, check ? CATALOG_CHECK_REMOVE : CATALOG_DEREGISTER, entry->service_id);
     request.check_id = entry->check_id;
     if (check || entry->service_id.len)
-        registry_submit_catalog_write(call, &request, on_removed);
+        registry_submit_catalog_write(call, &request, check ? on_check_removed : on_removed);
     else if (may_remove_node(call))
         end_next_session(consul_of(call), NULL);
     else
