@@ -84,9 +84,8 @@ static int exchange(struct client *c, const char *method, const char *path, stru
     if (status != EXIT_DONE)
         return status;
     if (!c->whole)
-        return cli_error(EXIT_UNREACHABLE,
-                         "%s: the response was cut off; a write may still have been applied",
-                         c->endpoint);
+        return cli_error(EXIT_UNREACHABLE, "%s: the response was cut off; %s", c->endpoint,
+                         c->sent_write ? "a write may still have been applied" : "try again");
     *answer = buf_all(&c->in);
     return EXIT_DONE;
 }
@@ -181,8 +180,7 @@ static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(v
     if (c->http != 200 && c->http != 0)
         return cli_print_http_error(c->options, c->http, c->request_id, &answer);
     return c->whole ? EXIT_DONE
-                    : cli_error(EXIT_UNREACHABLE,
-                                "%s: the response was cut off; a write may still have been applied",
+                    : cli_error(EXIT_UNREACHABLE, "%s: the response was cut off; try again",
                                 c->endpoint);
 }
 

@@ -51,6 +51,14 @@ class LargeListsTest(Rest):
                               text=True, check=True)
         self.assertIn("deletions: 130", done.stderr)
 
+    def test_an_export_is_refused_if_a_late_key_is_not_utf8(self):
+        query = "?environment=binary&format="
+        self.call("POST", f"/v1/import{query}json", body=dict.fromkeys(range(250), 1))
+        key = base64.b64encode(b"confman/config/binary/\xff").decode()
+        self.call("POST", "/v3/kv/put", body=dict(key=key))
+        for form in "json", "yaml":
+            self.problem(self.call("GET", "/v1/export" + query + form), 409)
+
     def test_an_export_is_refused_if_a_late_page_is_compacted(self):
         query, file = "?format=json&prefix=" + self.name(), {f"{i:03}": i for i in range(500)}
         then = self.call("POST", "/v1/import" + query, body=file).json["revision"]

@@ -32,7 +32,7 @@ struct drive {
 
 static inline void drive_export(struct drive *d, const struct reply *reply)
 {
-    struct rest_export *x = rest_export_open(&d->call, reply->revision, &d->arena);
+    struct rest_export *x = rest_export_open(&d->call, reply->revision, false, &d->arena);
     struct buf file;
     enum err e = ERR_OK;
     buf_open(&file, &d->heap);

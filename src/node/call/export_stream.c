@@ -36,12 +36,14 @@ static void on_call_ended(struct call *call)
 
 static const struct work_ops export_work = { .gone = on_call_ended };
 
-static struct export_stream *open_export(struct call *call, const struct reply *reply)
+static struct export_stream *open_export(struct call *call, const struct reply *reply,
+                                         bool streamed)
 {
     struct node *n = call->node;
     struct export_stream *x = ARENA_NEW(&call->arena, struct export_stream);
     x->call = call;
-    x->text = rest_export_open(call->rest, reply->revision, &call->arena);
+    x->buffered = !streamed;
+    x->text = rest_export_open(call->rest, reply->revision, streamed, &call->arena);
     buf_open(&x->file, &n->alloc);
     audit_log_if_export(call, ERR_OK);
     call_save_revision_and_consistency_headers(call);
@@ -86,7 +88,7 @@ static void begin_stream(struct call *call, const struct reply *reply)
     if (user_has_reached_fair_share(own, total, EXPORT_STREAMS_MAX))
         call_refuse_http(call, ERR_TOO_MANY_REQUESTS, NULL);
     else
-        open_export(call, reply)->user = arena_copy(&call->arena, user);
+        open_export(call, reply, true)->user = arena_copy(&call->arena, user);
 }
 
 bool export_stream_try_begin(struct call *call, const struct reply *reply)
@@ -94,8 +96,7 @@ bool export_stream_try_begin(struct call *call, const struct reply *reply)
     if (!call->rest || call->rest->route != ROUTE_EXPORT)
         return false;
     if (!rest_export_needs_streaming(call->rest, reply, &call->arena)) {
-        struct export_stream *x = open_export(call, reply);
-        x->buffered = true;
+        struct export_stream *x = open_export(call, reply, false);
         for (bool more = true; more && rest_export_is_small(x->text);)
             more = collect_next_page(x);
         return true;

@@ -464,13 +464,14 @@ void export_write_yaml_object(const struct jdoc *object, struct buf *out)
 
 /* ---- page by page ---- */
 
-struct rest_export *rest_export_open(struct rest_call *call, int64_t revision, struct arena *arena)
+struct rest_export *rest_export_open(struct rest_call *call, int64_t revision, bool streamed,
+                                     struct arena *arena)
 {
     struct rest_export *x = ARENA_NEW(arena, struct rest_export);
     x->call = call;
     x->arena = arena;
-    /* At an old revision, any key's version may be compacted. Find out before the 200 is sent. */
-    x->checks = call->format == FORMAT_ENV || call->revision > 0;
+    /* Any key may be invalid, or compacted at an old revision. Find out before the 200 is sent. */
+    x->checks = call->format == FORMAT_ENV || streamed;
     call->revision = call->revision > 0 ? call->revision : revision;
     call->after = SPAN_NONE;
     buf_open(&x->names, arena->alloc);

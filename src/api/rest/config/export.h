@@ -12,8 +12,10 @@ struct span rest_export_content_type(const struct rest_call *call);
 /*
  * Starts an export of the configs at `revision`, unless the call names its own revision.
  * The export is allocated in the arena, and updates the call's revision and page cursor.
+ * A `streamed` export validates all configs before it produces any output.
  */
-struct rest_export *rest_export_open(struct rest_call *call, int64_t revision, struct arena *arena);
+struct rest_export *rest_export_open(struct rest_call *call, int64_t revision, bool streamed,
+                                     struct arena *arena);
 void rest_export_close(struct rest_export *x);
 /*
  * Appends the next page of the export to `out`, and sets *over after the last page. Configs that
