@@ -122,6 +122,38 @@ class SurvivalTest(Retention):
             self.assertEqual(self.ask(server, "GET", "config/gone")["version"], 2)
             self.assertEqual(self.ask(server, "GET", "flags/f")["definition"], FLAG)
 
+    def test_a_past_read_is_complete_or_refused(self):
+        node = self.serve(Node(args=["--history-keep", "2"]))
+
+        def set_rules(n):
+            subprocess.run(["etcdctl", "--endpoints", node.endpoint, "put",
+                            "confman/flagset/default", '{"$evaluators":{"r":{"var":"%d"}}}' % n],
+                           check=True, capture_output=True)
+
+        self.ask(node, "PUT", "environments/prod", dict(parent="default"))
+        self.ask(node, "PUT", "flags/f", FLAG)
+        set_rules(1)
+        then = self.put(node, "app/limit", 1)
+        query = "?environment=prod&revision=%d" % then
+        flags = "flags" + query
+        before = self.ask(node, "GET", flags + "&rules=true")
+        self.ask(node, "DELETE", "flags/f")
+        set_rules(2)
+        self.compact(node)
+        self.assertEqual(self.ask(node, "GET", flags + "&rules=true"), before)
+        set_rules(3)
+        self.compact(node)
+        self.ask(node, "GET", flags + "&rules=true", status=410)
+        self.assertEqual(self.ask(node, "GET", flags)["flags"], before["flags"])
+        for parent in "a", "b":
+            self.ask(node, "PUT", "environments/" + parent, dict(parent="default"))
+            self.ask(node, "PUT", "environments/prod", dict(parent=parent))
+        self.compact(node)
+        for path, own in ("config", 200), ("config/app/limit", 404), ("flags", 200):
+            self.ask(node, "GET", path + query, status=410)
+            self.ask(node, "GET", path + query + "&own=true", status=own)
+        self.assertEqual(curl(f"{node.url}/spring/app/prod/{then}").status, 410)
+
     def test_as_many_as_are_asked_for(self):
         node = self.serve(Node(args=["--history-keep", "2"]))
         revisions = [self.put(node, "limit", i) for i in range(1, 6)]

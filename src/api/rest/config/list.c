@@ -56,7 +56,7 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
 {
     (void)detail;
     c->levels = rest_load_environment_chain(c, kv, arena);
-    if (c->levels > 1 &&
+    if (c->revision && !c->own &&
         !environment_ancestry_is_readable_at_revision(kv, c->revision, arena, c->chain, c->levels))
         return ERR_COMPACTED;
     const struct rollout_view *view = rest_get_active_rollouts_for_caller(c, kv, arena);

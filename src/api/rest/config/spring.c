@@ -266,7 +266,7 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
     for (size_t p = a->n_profiles; p-- > 0;) {
         c->environment = a->profiles[p];
         size_t levels = rest_load_environment_chain(c, kv, arena);
-        if (levels > 1 &&
+        if (c->revision &&
             !environment_ancestry_is_readable_at_revision(kv, c->revision, arena, c->chain, levels))
             return ERR_COMPACTED;
         for (size_t i = 0; i < levels; i++)

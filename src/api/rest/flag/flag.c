@@ -315,15 +315,13 @@ static struct kv_range level_range(const struct flag_call *f, size_t level, stru
     struct span key = flagset_key(arena, f->levels[level], f->prefix);
     struct kv_range r = { .key = key, .range_end = kv_prefix_end(key, arena) };
     r.revision = f->revision;
+    r.kept = true;
     r.count_only = f->ask != FLAG_LIST; /* whether they may be read; the rest is kept */
     r.limit = r.count_only ? 0 : FLAG_LIST_MAX + 1;
     if (!f->after.len || span_compare(f->after, f->prefix) < 0)
         return r;
     struct span last = flagset_key(arena, f->levels[level], f->after);
-    uint8_t *next = arena_alloc(arena, last.len + 1);
-    memcpy(next, last.data, last.len);
-    next[last.len] = 0; /* the first key behind it */
-    r.key = span_of(next, last.len + 1);
+    r.key = ARENA_JOIN(arena, last, span_of("", 1)); /* A zero byte gives the next possible key. */
     return r;
 }
 
@@ -381,6 +379,10 @@ enum err rest_plan_flag(struct rest_call *c, const struct kv *kv, struct arena *
     f->n_levels = f->own || f->history ? 1
                                        : environment_load_ancestry(kv, f->environment, f->revision,
                                                                    arena, f->levels);
+    if (f->ask == FLAG_LIST && !f->own &&
+        !environment_ancestry_is_readable_at_revision(kv, f->revision, arena, f->levels,
+                                                      f->n_levels))
+        return ERR_COMPACTED;
     memcpy(c->chain, f->levels, f->n_levels * sizeof(*c->chain));
     c->levels = f->n_levels;
     c->revision = f->history ? 0 : f->revision;
@@ -901,18 +903,22 @@ static bool may_read_shared_rules(const struct answering *a)
 }
 
 /* The shared rules that each environment of the chain has itself, nearest first. */
-static void rules_write(const struct answering *a, struct jsonw *w)
+static enum err rules_write(const struct answering *a, struct jsonw *w)
 {
+    enum err e = ERR_OK;
     jsonw_put_array(w, "rules");
     for (size_t i = 0; i < a->flag->n_levels; i++) {
-        const struct kv_version *v =
-            kv_get(a->kv, flagset_shared_key(a->arena, a->flag->levels[i]), a->flag->revision);
+        const struct kv_version *v;
+        struct span key = flagset_shared_key(a->arena, a->flag->levels[i]);
+        enum err read = kv_get_from_retained_history(a->kv, key, a->flag->revision, &v);
+        e = e == ERR_OK ? read : e;
         char why[FLAG_WHY_MAX];
         struct fval any;
         jsonw_raw(w, v && fval_read(kv_value(v), a->arena, &any, why) == ERR_OK ? kv_value(v)
                                                                                 : SPAN("{}"));
     }
     jsonw_array_end(w);
+    return e;
 }
 
 static void list(struct answering *a, const struct reply *reply, struct http_answer *out)
@@ -946,14 +952,17 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
     rest_mark_list_if_acl_filtered(w, a->call);
     bool merged =
         !a->flag->own && !a->flag->after.len && !a->flag->prefix.len && !a->flag->revision;
+    enum err e = ERR_OK;
     if (a->flag->rules && !a->call->filter) {
-        rules_write(a, w);
+        e = rules_write(a, w);
     } else if (merged && may_read_shared_rules(a)) {
         open_answering(a);
         jsonw_name(w, "$evaluators");
         fval_write(flagset_shared(a->set), w->out);
     }
     http_finish_json_response(w, 200, a->arena, out);
+    if (e != ERR_OK)
+        http_build_error(e, NULL, a->arena, out);
 }
 
 void rest_build_flag_response(const struct rest_call *call, const struct kv *kv,
