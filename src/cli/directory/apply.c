@@ -437,7 +437,7 @@ static int propose(struct directory_command *r, const char *proposal, int64_t *i
     int status = directory_send_request(r, "POST", directory_add_cli_options_to_url_query(r, path),
                                         body, &answer);
     *id = r->options.dry_run ? 0 : jdoc_get_uint(answer, "id", 0);
-    (void)directory_print_server_error(r, status);
+    status = directory_print_server_error(r, status);
     return r->uncertain ? cli_error(EXIT_PARTLY_APPLIED,
                                     "there was no definite response, so the %s may exist; see "
                                     "confman %s list before you apply again",

@@ -35,8 +35,10 @@ static int connect_both(struct migration *m)
         return EXIT_UNREACHABLE;
     int status = client_http(m->rest.client, "GET", "/v1/roles", SPAN_NONE, &answer);
     if (status == EXIT_REFUSED && client_http_status(m->rest.client)) {
-        (void)client_report_refusal(m->rest.client);
-        return cli_error(status, "import consul: --to needs the role root");
+        status = client_report_refusal(m->rest.client);
+        return client_http_status(m->rest.client) < 429
+                   ? cli_error(EXIT_REFUSED, "import consul: --to needs the role root")
+                   : status;
     }
     if (status != EXIT_DONE)
         return status;
