@@ -66,8 +66,7 @@ class EurekaTest(unittest.TestCase):
             return self.ask("POST", "apps/" + app, body, code)
 
         for pair in ((("fee", "h1"), ("fee", "fee:h1")),
-                     (("team", "team:bill:80"), ("bill", "team:bill:80")),
-                     (("fee", "h2", "DOWN"), ("fee", "h2:2"))):
+                     (("team", "team:bill:80"), ("bill", "team:bill:80"))):
             for first, second in pair, pair[::-1]:
                 place = "apps/%s/%s" % first[:2]
                 register(204, *first)
@@ -76,9 +75,20 @@ class EurekaTest(unittest.TestCase):
                 self.assertEqual(self.told(place), before)
                 register(204, *first)
                 self.ask("DELETE", place)
+        register(204, "fee", "h2", "DOWN")
+        register(409, "fee", "h2:2")
         register(204, "fee", "h3")
         consul.Consul(port=self.consul_port).agent.check.ttl_fail("service:fee:h3")
         register(204, "fee", "fee:h3")
+
+    def test_instances_with_similar_ids_can_report_any_status(self):
+        ids = "h:tax", "h:tax:2"
+        for statuses in ("UP", "UP"), ("DOWN", "UP"), ("DOWN", "DOWN"), ("UP", "DOWN"):
+            for id, status in zip(ids, statuses):
+                self.register("tax", "h", instanceId=id, status=status)
+            for id, status in zip(ids, statuses):
+                self.ask("PUT", "apps/TAX/" + id)
+                self.assertEqual(self.told("apps/TAX/" + id)["status"], status)
 
     def test_a_disabled_port_0_stays_disabled(self):
         port = {"$": 0, "@enabled": "false"}

@@ -149,6 +149,10 @@ const char *eureka_merge_request_metadata_into_record(const struct catalog_insta
                                                       const struct eureka_call *c,
                                                       struct arena *arena,
                                                       struct catalog_record *out);
+/* Gives the status check of `r` another ID if its usual one, "service:ID:2", is the heartbeat check
+ * of an instance "ID:2" on the host `agent`. A client must always be able to report DOWN. */
+void eureka_rename_status_check_if_taken(const struct catalog *c, struct span agent, struct span id,
+                                         struct catalog_record *r, struct arena *arena);
 /* Different Eureka instances of one host can map to the same catalog ID or check ID. Returns an
  * error message if storing `r` under the catalog ID `id` on the host `agent` would replace another
  * Eureka instance that is not evicted, or take a check from one. Otherwise returns NULL. */

@@ -496,6 +496,17 @@ static bool is_other_eureka_instance(const struct catalog_instance *i, struct sp
                         name_of(r, i->agent->text, id, arena)));
 }
 
+void eureka_rename_status_check_if_taken(const struct catalog *c, struct span agent, struct span id,
+                                         struct catalog_record *r, struct arena *arena)
+{
+    const struct catalog_agent *a = catalog_find_agent(c, SPAN(CATALOG_NS), agent);
+    if (!a || r->n_checks < 2)
+        return;
+    const struct catalog_instance *other = catalog_find_instance(a, joined(id, SPAN("2"), arena));
+    if (other && other->record)
+        r->checks[1].id = joined(SPAN("status"), id, arena);
+}
+
 const char *eureka_find_id_conflict(const struct catalog *c, struct span agent, struct span id,
                                     const struct catalog_record *r, struct arena *arena)
 {

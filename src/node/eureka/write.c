@@ -205,8 +205,9 @@ static enum err build_unique_record(struct eureka_query *q, const struct eureka_
     enum err e = build_record(q, info);
     if (e != ERR_OK)
         return e;
-    q->why = eureka_find_id_conflict(registry_get_catalog_if_ready(q->owner->node), host, q->id,
-                                     &q->record, &q->owner->arena);
+    const struct catalog *catalog = registry_get_catalog_if_ready(q->owner->node);
+    eureka_rename_status_check_if_taken(catalog, host, q->id, &q->record, &q->owner->arena);
+    q->why = eureka_find_id_conflict(catalog, host, q->id, &q->record, &q->owner->arena);
     return q->why ? ERR_CONFLICT : ERR_OK;
 }
 
