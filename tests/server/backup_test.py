@@ -66,6 +66,17 @@ class BackupTest(unittest.TestCase):
             await_backups(node, 4)
             self.assertGreaterEqual(len(self.files()), 4)
 
+    def test_save_warns_of_the_corrupt_alarm(self):
+        with Node() as node:
+            curl(node.url + "/v3/maintenance/alarm",
+                 body=b'{"alarm": "CORRUPT", "memberID": "1", "action": "ACTIVATE"}')
+            done = subprocess.run([confman_bin(), "snapshot", "save", self.top + "/saved",
+                                   "--endpoint", node.endpoint, "--output", "json"],
+                                  check=True, capture_output=True, text=True)
+        self.assertIn('"confirmed_current":false', done.stdout)
+        self.assertIn("CORRUPT alarm", done.stderr)
+        self.assertNotIn("quorum", done.stderr)
+
     def test_stop_while_a_backup_waits_for_its_checkpoint(self):
         with Node() as node:
             for key in range(20):

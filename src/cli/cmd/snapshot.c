@@ -91,8 +91,10 @@ static const char *skip_unready_endpoints(const struct options *o)
     return all;
 }
 
+enum source_state { SOURCE_UNCONFIRMED, SOURCE_CURRENT, SOURCE_CORRUPT_ALARM };
+
 /* A member that has answered a linearizable read has applied every write acknowledged before. */
-static bool confirm_is_current(struct client *c)
+static enum source_state read_source_state(struct client *c)
 {
     struct pb_range_request m = { .key = SPAN("health"), .count_only = true };
     struct buf request;
@@ -100,15 +102,17 @@ static bool confirm_is_current(struct client *c)
     buf_open(&request, &cli_heap);
     pb_range_request_encode(&m, &request);
     bool hushed = cli_mute_errors(true);
+    client_expect(c, ERR_CORRUPT_CLUSTER);
     int status = client_call(c, "/etcdserverpb.KV/Range", &request, &response);
+    bool alarm = client_expect(c, ERR_OK);
     cli_mute_errors(hushed);
     buf_close(&request);
-    return status == EXIT_DONE;
+    return status == EXIT_DONE ? SOURCE_CURRENT : alarm ? SOURCE_CORRUPT_ALARM : SOURCE_UNCONFIRMED;
 }
 
 /* Connects to an up-to-date member if there is one. Any other will do, because a backup is most
  * needed when the quorum is lost. The options must outlive *c, which may be NULL after an error. */
-static int connect_to_source(struct options *o, struct client **c, bool *current)
+static int connect_to_source(struct options *o, struct client **c, enum source_state *state)
 {
     const char *consistency = o->consistency;
     o->endpoint = skip_unready_endpoints(o);
@@ -119,7 +123,7 @@ static int connect_to_source(struct options *o, struct client **c, bool *current
         endpoint_reports_no_leader(o, client_endpoint(*c)))
         return status;
     o->consistency = NULL; /* it must not weaken the read */
-    *current = confirm_is_current(*c);
+    *state = read_source_state(*c);
     o->consistency = consistency;
     if (client_answered(*c))
         return EXIT_DONE;
@@ -131,13 +135,13 @@ static int connect_to_source(struct options *o, struct client **c, bool *current
 static int save(struct options *o, const char *path, const char *part)
 {
     struct client *c;
-    bool current = false;
+    enum source_state state = SOURCE_UNCONFIRMED;
     struct saving s = { .err = file_open(part, FILE_CREATE, &s.file) };
     if (s.err != ERR_OK)
         return cli_error(EXIT_REFUSED,
                          "snapshot save: %s; choose a directory that exists and is writable",
                          file_why());
-    int status = connect_to_source(o, &c, &current);
+    int status = connect_to_source(o, &c, &state);
     if (status == EXIT_DONE)
         status = option_flag(o, "etcd") ? take_etcd(c, &s)
                                         : client_download(c, "/v1/snapshot", take, &s);
@@ -148,7 +152,12 @@ static int save(struct options *o, const char *path, const char *part)
     if (status != EXIT_DONE && file_remove(part) != ERR_OK)
         cli_error(status, "%s", file_why());
     file_close(s.file);
-    if (status == EXIT_DONE && !current)
+    if (status == EXIT_DONE && state == SOURCE_CORRUPT_ALARM)
+        cli_error(EXIT_DONE,
+                  "warning: the CORRUPT alarm is raised, so the backup may contain wrong data. "
+                  "If the alarm lists the member at %s, save again from another member",
+                  client_endpoint(c));
+    if (status == EXIT_DONE && state == SOURCE_UNCONFIRMED)
         cli_error(EXIT_DONE,
                   "warning: the backup may lack acknowledged writes: the member at %s could not "
                   "confirm with a quorum that it is up to date. If the cluster still accepts "
@@ -158,7 +167,7 @@ static int save(struct options *o, const char *path, const char *part)
         client_close(c);
     if (status == EXIT_DONE && o->json)
         printf("{\"size_bytes\":%llu,\"confirmed_current\":%s}\n", (unsigned long long)s.size_bytes,
-               current ? "true" : "false");
+               state == SOURCE_CURRENT ? "true" : "false");
     else if (status == EXIT_DONE)
         printf("%s: %llu bytes\n", path, (unsigned long long)s.size_bytes);
     return status;
