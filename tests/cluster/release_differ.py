@@ -13,7 +13,7 @@ import urllib.parse
 from unittest import mock
 
 from lib import routes
-from lib.node import ROOT, confman_bin, wait_until
+from lib.node import ROOT, Node, confman_bin, wait_until
 from lib.protocols import LISTEN_FLAGS, add_listeners
 from lib.regions import Federation
 from lib.release import RELEASE, released_binary
@@ -22,6 +22,7 @@ from lib.route_client import SECONDS, Client
 from lib.route_setup import OWN, RowSender, create_resources, create_users, key_range
 from lib.routes import E, FLAG, ROWS, label
 from lib.seal import sealed_node
+from lib.web import curl
 
 # Patterns for the lines of differences(), each with its reason. Unless a difference only adds
 # something, it also belongs in the upgrade docs.
@@ -216,6 +217,21 @@ def differences(old, new):
                 yield f"{name}: {fields[field]!r} -> missing"
             elif stable(name, fields[field]) != stable(name, now[field]):
                 yield f"{name}: {fields[field]!r} -> {now[field]!r}"
+
+
+class CurrentCommandLine(unittest.TestCase):
+    def test_service_account_set_works_with_the_released_server(self):
+        """The release refuses ?action=update, which the CLI recognizes by DOOR_UNKNOWN_ACTION."""
+        with mock.patch.dict(os.environ, CONFMAN_BIN=released_binary()):
+            node = self.enterContext(Node())
+        for role in "a", "b":
+            curl(node.url + "/v3/auth/role/add", body=b'{"name": "%s"}' % role.encode())
+        for option, expected in (("--roles=a", (["a"], False)), ("--disabled", (["a"], True)),
+                                 ("--roles=b", (["b"], True))):
+            subprocess.run([confman_bin(), "service-account", "set", "ci", option,
+                            "--endpoint", node.endpoint], check=True, timeout=SECONDS)
+            account = curl(node.url + "/v1/service-accounts/ci").json
+            self.assertEqual((account["roles"], account["disabled"]), expected)
 
 
 class Release(unittest.TestCase):
