@@ -122,6 +122,9 @@ void provisional_writes_record_health_check_edit_time(struct provisional *p,
     struct provisional_write_time a = { accepted_ms, true };
     if (w->op == CATALOG_CHECK_ADD)
         note_arrival(p, event_id(key_parts, w->check->id, CHECK_DEFINED), a);
+    /* A catalog registration reports the status of its checks, even if that is unchanged. */
+    for (size_t k = 0; w->op == CATALOG_PUT && k < w->n_checks; k++)
+        note_arrival(p, event_id(key_parts, w->check[k].id, (int)w->check[k].status), a);
     if (w->op != CATALOG_REGISTER || w->anew)
         return;
     for (size_t k = 0; w->record && k < w->record->n_checks; k++)
