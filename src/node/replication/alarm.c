@@ -185,7 +185,7 @@ static void check_remote(struct replication *r, struct remote_region *x)
         return;
     if (s.forked)
         region_alarms_raise(r, TROUBLE_FORKED, x->name,
-                            "%s has different records with the same sequence numbers", name);
+                            "%s has other records under the same numbers", name);
     if (s.differs)
         region_alarms_raise(r, TROUBLE_DIFFERS, x->name,
                             "%s has applied the same records as this region, but has other data",
