@@ -112,6 +112,14 @@ class Routes(RowSender, unittest.TestCase):
             self.expect(one, answer.status in (400, 422), str(answer))
         self.report("unknown field")
 
+    def test_a_read_refuses_a_selector_that_it_does_not_support(self) -> None:
+        for path in ("config/a?version=1", "keys/a?version=1", "history/a?version=1",
+                     "config?key=a", "keys?key=a", "schemas?prefix=a", "quotas?prefix=a",
+                     "guards/a?revision=1", "environments?revision=1", "snapshot?revision=1",
+                     "secrets/a?versions=1"):
+            answer = self.client.http("root", "GET", "/v1/" + path).read()
+            self.assertEqual(answer.status, 400, path)
+
     def revisions(self):
         status = self.client.root("POST", "/v3/auth/status", {})
         return int(status["header"]["revision"]), status["authRevision"]
@@ -416,6 +424,8 @@ class Routes(RowSender, unittest.TestCase):
             refused = "corrupt cluster" in answer.text or (answer.status, answer.text) == (500, "")
             self.expect(one, refused != (one in routes.WITH_CORRUPT_ALARM), str(answer))
         self.report("corrupt")
+        for filtered in "/v1/keys", "/v1/config?environment=prod", "/v1/secrets?namespace=team":
+            self.assertIn("corrupt cluster", self.client.http("read", "GET", filtered).read().text)
         view = self.client.http("root", "GET", "/v1/subscribe?prefix=&resolve=true", stream=True)
         with contextlib.closing(view):
             self.assertIn("corrupt cluster", view.read().text)

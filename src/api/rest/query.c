@@ -140,6 +140,25 @@ static enum err check_write(const struct rest_call *c, const struct query *q, co
     return ERR_OK;
 }
 
+/* Rejects query parameters that would select other data than this read returns. */
+static enum err check_read(const struct rest_call *c, const struct query *q, const char **detail)
+{
+    bool has_prefix =
+        c->route == ROUTE_CONFIG_LIST || c->route == ROUTE_KEYS || c->route == ROUTE_WATCH;
+    bool has_past = has_prefix || c->route == ROUTE_CONFIG || c->route == ROUTE_KEY ||
+                    c->route == ROUTE_HISTORY;
+    if (c->version)
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "version is for conditional writes; read an old value with revision");
+    if (q->key.len && c->route != ROUTE_WATCH)
+        return http_refuse(detail, ERR_BAD_REQUEST, "this route does not support key");
+    if (q->prefix.len && !has_prefix)
+        return http_refuse(detail, ERR_BAD_REQUEST, "this route does not support prefix");
+    if (q->revision && !has_past)
+        return http_refuse(detail, ERR_BAD_REQUEST, "this route does not support revision");
+    return ERR_OK;
+}
+
 enum err rest_parse_query(const struct http_request *http, struct arena *arena,
                           struct rest_call *call, struct query *out, const char **detail)
 {
@@ -148,8 +167,9 @@ enum err rest_parse_query(const struct http_request *http, struct arena *arena,
     call->environment = SPAN("default");
     *detail = "a percent escape in the query is not valid";
     enum err e = http_query_each(http->query, arena, parse_query_param, &r);
-    if (e == ERR_OK && (call->writes || call->deletes))
-        e = check_write(call, out, detail);
+    if (e == ERR_OK)
+        e = call->writes || call->deletes ? check_write(call, out, detail)
+                                          : check_read(call, out, detail);
     if (e != ERR_OK)
         return e;
     if (!environment_name_is_valid(call->environment))

@@ -350,7 +350,7 @@ static enum err check_write_parameters(struct reading *r)
     if (r->action.len && !posts && !span_is(r->action, implied))
         return http_refuse(r->detail, ERR_BAD_REQUEST, "action needs the method POST");
     if (!posts && !r->call->writes && !r->call->deletes)
-        return ERR_OK;
+        return r->has_versions ? check_versions(r) : ERR_OK;
     if (r->all && !r->call->deletes)
         return http_refuse(r->detail, ERR_BAD_REQUEST, "all needs the method DELETE");
     if (r->has_prefix || (r->metadata && !r->all && !span_is(r->action, "configure")))
