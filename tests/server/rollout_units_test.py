@@ -215,6 +215,13 @@ class UnitsTest(unittest.TestCase):
             self.program("shop; host=h%d" % i)
         self.assertEqual(self.until("going", lambda r: r["clients"]["running"])["wave"], 1)
 
+    def test_departed_pollers_do_not_count_as_restarting(self):
+        for i in range(8):
+            self.call("GET", "/v1/config/app/a?$E", who="shop; restarts=true; host=gone%d" % i)
+        self.program("shop; restarts=true; host=h")
+        self.start(waves=[dict(count=1), {}])
+        self.until("done")
+
     def test_spring_is_judged_by_metrics(self):
         def read(application):
             return self.call("GET", "/spring/%s/%s" % (application, self.env),

@@ -268,6 +268,9 @@ static struct application *application_of(struct map *all, const struct rollout_
 {
     if (!rollout_client_takes_part_in_waves(x) || !(x->flags & ROLLOUT_RESTARTS))
         return NULL;
+    /* A silent polling client may have exited. It would count as restarting until it expires. */
+    if (x->flags & ROLLOUT_POLLS && x->flags & ROLLOUT_IS_SILENT)
+        return NULL;
     uint64_t hash = hash_bytes(x->client, 0);
     if (!map_get(all, hash))
         map_set(all, hash, ARENA_NEW(arena, struct application));
