@@ -47,6 +47,22 @@ class SealedMemberTest(SecretsCase):
         self.seal("unseal")
         self.await_line("start alone - second")
 
+    def test_a_change_that_cannot_be_applied_is_shown(self):
+        self.call("PUT", "/v1/environments/child", {"parent": "default"})
+        self.rotate("first")
+        self.config("password", self.reference())
+        runs = [self.start("--environment", name, name=name, endpoint=self.sealed.endpoint)
+                for name in ("default", "child")]
+        self.await_states(*[("running", False)] * 2)
+        self.seal("seal")
+        self.config("host", "new")
+        for run in runs:  # They report this after they have subscribed again.
+            self.assertIn("sealed", run.stderr.readline())
+        self.await_states(*[("behind", False)] * 2)
+        self.seal("unseal")
+        self.await_line("start child new first")
+        self.await_states(*[("running", False)] * 2)
+
     def states(self):
         return sorted(super().states())
 

@@ -71,6 +71,51 @@ static void note_due(struct subscription *u, int64_t runs)
         delivery_due(u->known, runs + 1);
 }
 
+/* True if the scope's subscribers are sent a change for this revision. They are not if it wrote
+ * only overridden configs. Returns false for a compacted revision. */
+static bool revision_changes_scope(struct node *n, const struct delivery_scope *s, int64_t revision,
+                                   struct arena *arena)
+{
+    const struct kv *kv = n->machine.kv;
+    struct kv_cursor at = { .revision = revision };
+    struct kv_change change;
+    const struct kv_change *changes[] = { &change };
+    struct buf text;
+    bool found = false;
+    if (revision < kv_compact_revision(kv))
+        return false;
+    buf_open(&text, &n->alloc);
+    while (!found && kv_history(kv, &at, &change, 1) && change.now->mod_revision == revision)
+        found = push_encode_changes(kv, s, changes, 1, arena, &text);
+    buf_close(&text);
+    return found;
+}
+
+/* Marks a client as out of date if it has read a change after `runs`, the revision that it has
+ * applied. A client that subscribes with `reads` gets its values from list requests, so this member
+ * may never have sent that change. Only each environment's last write below `prefix` is examined.
+ * Writes elsewhere must not count, because older clients do not acknowledge unchanged values. */
+static void note_unapplied_read(struct subscription *u, struct span prefix, int64_t runs)
+{
+    struct node *n = u->stream->call->node;
+    struct delivery_scope s = *u->view->scope;
+    struct push_range ranges[PUSH_RANGES_MAX];
+    struct arena scratch;
+    if (!u->known || runs >= u->seen || s.kind != DELIVERY_PREFIX || !span_starts(prefix, s.text))
+        return;
+    s.text = prefix;
+    arena_open(&scratch, &n->alloc);
+    size_t count = push_list_key_ranges(&s, &scratch, ranges);
+    for (size_t i = 0; i < count && delivery_wanted_revision(u->known) <= runs; i++) {
+        int64_t written = kv_revision_at(n->machine.kv, ranges[i].key, ranges[i].end, INT64_MAX);
+        /* The first range is the client's own environment, which nothing overrides. */
+        if (written > runs && written <= u->seen &&
+            (i == 0 || revision_changes_scope(n, &s, written, &scratch)))
+            delivery_due(u->known, written);
+    }
+    arena_close(&scratch);
+}
+
 /* Switches a subscription from live changes to reading history. It uses a single watcher, with a
  * key range that spans all of the subscription's ranges. */
 static void fall_behind(struct subscription *u, int64_t revision)
@@ -147,6 +192,8 @@ void subscription_resume_from_client_revision(struct subscription *subscription,
     resend_rollout_values(subscription);
     if (m->runs)
         note_due(subscription, m->runs);
+    if (m->runs && m->has_reads)
+        note_unapplied_read(subscription, m->reads, m->runs);
     if (revision == now)
         return;
     /* Finding the deleted secrets takes the state at `revision`, not only the later changes. */
