@@ -94,6 +94,22 @@ class RunSafetyTest(SecretsCase):
         self.assertEqual(self.once(*cache, "--map", self.id_ + "/password=", offline=True)[:2],
                          (0, "new -"))
 
+    def test_a_cached_secret_is_used_during_a_corrupt_alarm(self):
+        options = ("--cache-file", os.path.join(self.folder, "cache"),
+                   "--cache-key-file", make_key(self.folder))
+        alarm = dict(alarm="CORRUPT", memberID="1")
+        self.rotate("cached")
+        self.config("password", self.reference())
+        self.assertEqual(self.once(*options)[:2], (0, "- cached"))
+        self.rotate("newer")
+        self.call("POST", "/v3/maintenance/alarm", dict(alarm, action="ACTIVATE"))
+        try:
+            self.start(*options, "--timeout", "1")
+            self.await_line("start app - cached")
+        finally:
+            self.call("POST", "/v3/maintenance/alarm", dict(alarm, action="DEACTIVATE"))
+        self.await_line("start app - newer")
+
     def test_a_cached_secret_is_kept_when_the_config_that_leads_to_it_is_deleted(self):
         options = ("--cache-file", os.path.join(self.folder, "cache"),
                    "--cache-key-file", make_key(self.folder))

@@ -706,7 +706,10 @@ static int follow(struct running *r, struct arena *arena)
         warn_of_unknown_environment(r, arena);
         return EXIT_DONE;
     }
-    r->offline = e.code == CONFMAN_UNAVAILABLE && !confman_copy_changes(r->copy);
+    /* The CORRUPT alarm stops everyone's reads, so it is an outage and not a denial of access. */
+    bool outage =
+        e.code == CONFMAN_UNAVAILABLE || strcmp(e.reason, err_code(ERR_CORRUPT_CLUSTER)) == 0;
+    r->offline = outage && !confman_copy_changes(r->copy);
     if (confman_copy_state(r->copy) == CONFMAN_EMPTY && e.code == CONFMAN_DENIED && !what.prefix)
         return cli_error(EXIT_REFUSED, "run: %s; without --prefix, all configs are read", e.text);
     if (confman_copy_state(r->copy) == CONFMAN_EMPTY)
