@@ -204,6 +204,22 @@ class LibraryTest(SecretsCase):
 
 @pytest.mark.check
 class RunTest(SecretsCase):
+    def test_a_secret_that_a_rollout_refers_to_is_not_deleted(self):
+        path = "/v1/secrets/" + self.id_
+        self.rotate("first")
+        self.rotate("first", "unused")
+        self.config("password", "plain")
+        self.start()
+        self.await_states(("running", False))
+        rollout = self.call("POST", "/v1/rollouts", dict(
+            changes=[dict(key=self.id_ + "/password", value=self.reference())], bake_s=600))["id"]
+        answer = curl(self.node.url + path, "-X", "DELETE")
+        self.assertEqual(answer.status, 409)
+        self.assertEqual(answer.json["errors"][0]["referred_by"], "rollout %d" % rollout)
+        self.call("DELETE", "/v1/secrets/unused")
+        self.call("POST", "/v1/rollouts/%d:abort" % rollout, {})
+        self.call("DELETE", path)
+
     def test_default_is_behind(self):
         self.rotate("first")
         self.rotate("first", "named")

@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "core/config/config_int.h"
 #include "core/config/links.h"
+#include "core/config/rollout.h"
 #include "core/flag/flag.h"
 
 enum {
@@ -287,4 +288,37 @@ void links_find_secret_referrers(const struct config_callbacks *world, struct sp
         links_for_each_referrer(world->links, LINK_SECRET, false, name_space, path, arena,
                                 report_secret_referrer, &l);
     *out = l.faults;
+}
+
+struct secret_search {
+    struct span name_space, path;
+    bool found;
+};
+
+static void match_secret(void *context, const struct reference *r)
+{
+    struct secret_search *s = context;
+    if (r->secret && span_equal(r->name_space, s->name_space) && span_equal(r->key, s->path))
+        s->found = true;
+}
+
+int64_t rollout_find_secret_referrer(const struct rollout_index *rollouts, const struct kv *kv,
+                                     struct span name_space, struct span path, struct arena *arena)
+{
+    const struct rollout_set *set = rollouts ? rollout_active_set_excluding_ended(rollouts) : NULL;
+    struct secret_search search = { .name_space = name_space, .path = path };
+    for (size_t i = 0; set && i < set->n; i++) {
+        const struct rollout *r = set->items[i];
+        for (size_t k = 0; k < r->plan.n_changes; k++) {
+            const struct rollout_change *c = &r->plan.changes[k];
+            struct keys_buffer buffer;
+            const struct kv_version *v =
+                kv_get(kv, rollout_staged_value_key(r->id, false, c->key, &buffer), 0);
+            if (v && !c->flag)
+                config_for_each_reference(kv_value(v), v->type, arena, match_secret, &search);
+            if (search.found)
+                return r->id;
+        }
+    }
+    return 0;
 }

@@ -361,7 +361,8 @@ static bool removes_newest(const struct secret *s, const struct secret_ask *a)
 static bool check_references(struct call *call, const struct secret *s, const struct secret_ask *a)
 {
     struct http_answer out;
-    if (!removes_newest(s, a) || rest_secret_can_be_deleted(call->rest, &call->arena, &out))
+    if (!removes_newest(s, a) ||
+        rest_secret_can_be_deleted(call->rest, call->node->machine.kv, &call->arena, &out))
         return true;
     call_answer_http(call, &out);
     return false;

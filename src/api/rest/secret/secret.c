@@ -3,6 +3,7 @@
 #include "api/rest/secret/secret.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "core/config/rollout.h"
 
 enum { SETTING_NAME_SHOWN_MAX = 100 };
 
@@ -520,14 +521,24 @@ enum err rest_parse_seal_action_request(const struct http_request *http, struct 
     return e;
 }
 
-bool rest_secret_can_be_deleted(const struct rest_call *call, struct arena *arena,
-                                struct http_answer *out)
+bool rest_secret_can_be_deleted(const struct rest_call *call, const struct kv *kv,
+                                struct arena *arena, struct http_answer *out)
 {
     const struct secret_ask *a = call->secret;
     struct config_errors faults;
     if (call->consent.forced || call->route < 0)
         return true;
     links_find_secret_referrers(call->world, a->name_space, a->path, arena, &faults);
+    int64_t id =
+        rollout_find_secret_referrer(call->world->rollouts, kv, a->name_space, a->path, arena);
+    if (id) {
+        /* The error names no key, because the caller may lack permission to view the rollout. */
+        struct span name = arena_format_span(arena, "rollout %lld", (long long)id);
+        struct config_error error = { .by = "referred_by",
+                                      .name = name,
+                                      .message = ARENA_JOIN(arena, name, SPAN(" refers to it")) };
+        config_error_add(&faults, &error, arena);
+    }
     if (faults.n)
         faults_answer(ERR_REFERRED, NULL, &faults, arena, out);
     return !faults.n;

@@ -14,8 +14,8 @@ void rest_build_secret_request(const struct secret_ask *a, struct arena *arena,
  * True if the latest version of the requested secret can be deleted. If configs still refer to the
  * secret, returns false and sets *out to an error response that lists them.
  */
-bool rest_secret_can_be_deleted(const struct rest_call *call, struct arena *arena,
-                                struct http_answer *out);
+bool rest_secret_can_be_deleted(const struct rest_call *call, const struct kv *kv,
+                                struct arena *arena, struct http_answer *out);
 
 /*
  * Builds the response to a successful secret operation. The temporary buffer is wiped, but the
