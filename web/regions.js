@@ -394,10 +394,11 @@ async function showExposure(view) {
       clock(w.time, true),
     ]);
     const sole = x.sole_prefixes || [];
+    const stale = x.stale || x.age_ms;
     update(
       body,
       banner(
-        x.records || x.age_ms || x.conflicts || x.flag_overrides || sole.length ? "warn" : "good",
+        x.records || stale || x.conflicts || x.flag_overrides || sole.length ? "warn" : "good",
         `${plural(x.records, "acknowledged write")} would be lost` +
           (sole.length ? `, plus all keys below ${sole.join(", ")}, which only ${name} has.` : "."),
       ),
@@ -409,6 +410,9 @@ async function showExposure(view) {
         : null,
       x.age_ms
         ? hint(`${name} last responded ${duration(x.age_ms)} ago and may have written more.`)
+        : null,
+      x.stale && !x.age_ms
+        ? hint(`More may be lost: a quorum of ${name} has not confirmed this report.`)
         : null,
       rows.length ? table("Writes", ["Key", "Change", "By", "Time"], rows) : null,
       rows.length && !x.complete ? hint(`confman region what-if-lost ${name} lists more.`) : null,
@@ -435,7 +439,7 @@ const regionTable = (view, all, exposures) =>
         r.self ? "" : count(r.behind),
         x
           ? rowButton(
-              `${x.age_ms ? "at least " : ""}${plural(x.records, "write")}` +
+              `${x.stale || x.age_ms ? "at least " : ""}${plural(x.records, "write")}` +
                 (sole ? `, ${plural(sole, "prefix", "prefixes")}` : "") +
                 (x.flag_overrides ? `, ${plural(x.flag_overrides, "flag override")}` : "") +
                 (x.conflicts ? `, up to ${plural(x.conflicts, "conflict")}` : ""),

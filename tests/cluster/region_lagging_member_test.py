@@ -81,6 +81,23 @@ class LaggingMemberTest(unittest.TestCase):
         served = {name: s for name, s in statuses.items() if s < 500 and s != behind.get(name)}
         self.assertEqual(served, {})
 
+    def test_what_if_lost_is_complete_only_with_a_quorum(self):
+        def report(member):
+            return request(member.port, "GET", "/v1/regions/us:what-if-lost").json
+
+        self.federation.join()
+        self.share()
+        eventually(lambda: all(report(m).get("complete") for m in self.federation.members))
+        self.isolate_late_member()
+        self.links("cut", self.eu.members, self.us.members)
+        self.us.do("PUT", "keys/r/only", "1")
+        eventually(lambda: report(self.us.door)["complete"])
+        self.assertIn("r/only", self.us.cli("region", "what-if-lost", "us"))
+        for answer in report(self.late), report(self.eu.door):
+            self.assertEqual((answer["complete"], answer.get("stale")), (False, True))
+        self.us.door = self.late
+        self.assertIn("more may be lost", self.us.cli("region", "what-if-lost", "us"))
+
     def test_member_that_missed_the_join(self):
         self.isolate_late_member()
         self.eu.cli("region", "add", "eu", "--peer", self.eu.peers[0])

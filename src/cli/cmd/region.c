@@ -120,10 +120,14 @@ static void print_exposure(const json_t *a)
            jsonr_get_integer(a, "records"));
     if (jsonr_get_integer(a, "age_ms"))
         printf(", as of %lld ms ago; ask that region for the keys", jsonr_get_integer(a, "age_ms"));
-    else if (!jsonr_get_bool(a, "complete"))
+    else if (!jsonr_get_bool(a, "complete") && !jsonr_get_bool(a, "stale"))
         printf("; the list is incomplete: it is cut at --limit, and omits writes that the outbox "
                "lacks");
     putchar('\n');
+    if (jsonr_get_bool(a, "stale"))
+        printf("more may be lost: a quorum of %s has not confirmed this report; if possible, run "
+               "the command at that region's leader\n",
+               cell(a, "region"));
     const json_t *sole = json_object_get(a, "sole_prefixes");
     for (size_t i = 0; json_is_string(json_array_get(sole, i)); i++)
         printf("no other region has the prefix %s\n",

@@ -247,6 +247,9 @@ static void run(struct call_request *request)
 {
     struct call *call = request->call;
     enum region_verb verb = call->rest->regions->verb;
+    /* Only a read index proves that this member has all of its region's acknowledged writes. */
+    if (verb == REGIONS_WHAT_IF_LOST && !call_pass_or_await_read_barrier(request, CALL_AVAILABLE))
+        return;
     /* Leave the pipeline, because forwarding and operator tasks manage their own waits. */
     call_detach_request_without_response(request);
     if (!has_valid_peers(call))

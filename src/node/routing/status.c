@@ -181,7 +181,8 @@ static void on_exposure_result(void *context, const struct region_exposure *x)
     jsonw_put_number(w, "records", (int64_t)x->records);
     /* Only the region itself can count its conflicts and flag overrides, because they are stored in
      * keys that are not replicated. */
-    if (span_equal(q->call->rest->regions->name, regions_local_name(m->regions))) {
+    bool self = span_equal(q->call->rest->regions->name, regions_local_name(m->regions));
+    if (self) {
         jsonw_put_number(
             w, "conflicts",
             kv_count(m->kv, keys_prefix(KEYS_CONFLICT), keys_prefix_end(KEYS_CONFLICT)));
@@ -190,7 +191,10 @@ static void on_exposure_result(void *context, const struct region_exposure *x)
     }
     write_sole_prefixes(w, regions_current_table(m->regions), q->call->rest->regions->name);
     jsonw_put_number(w, "age_ms", x->age_ms);
-    jsonw_put_bool(w, "complete", x->complete);
+    /* Another region, or a member without a read index, may not know of the latest writes. */
+    bool stale = !self || !q->call->current;
+    jsonw_put_bool_if_set(w, "stale", stale);
+    jsonw_put_bool(w, "complete", x->complete && !stale);
     jsonw_put_array(w, "writes");
     for (size_t i = 0; i < x->n_writes; i++)
         write_exposed(w, &x->writes[i]);
