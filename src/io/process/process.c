@@ -56,9 +56,28 @@ void process_missing(const char *name)
     _exit(why == ENOENT ? 127 : 126);
 }
 
+int process_fork_child(void)
+{
+    sigset_t all, before;
+    pid_t parent = getpid();
+    /* Block signals until the child has reset the inherited handlers, which would discard them. */
+    sigfillset(&all);
+    sigprocmask(SIG_BLOCK, &all, &before);
+    pid_t id = fork();
+    if (id == 0) {
+        signal(SIGINT, SIG_DFL);
+        signal(SIGTERM, SIG_DFL);
+        prctl(PR_SET_PDEATHSIG, SIGTERM);
+        /* The parent may have exited already. Its ID is 0 if it is in another PID namespace. */
+        if (getppid() != parent && getppid() != 0)
+            _exit(128 + SIGTERM);
+    }
+    sigprocmask(SIG_SETMASK, &before, NULL);
+    return id;
+}
+
 static void become(char *const argv[], int log)
 {
-    prctl(PR_SET_PDEATHSIG, SIGTERM);
     setpgid(0, 0); /* the terminal's interrupt is for our parent, who tells us */
     dup2(log, 1);
     dup2(log, 2);
@@ -72,7 +91,7 @@ enum err process_start(char *const argv[], const char *log_path, int *id)
     if (log < 0)
         return ERR_IO;
     process_catch_stop();
-    *id = fork();
+    *id = process_fork_child();
     if (*id == 0)
         become(argv, log);
     close(log);
@@ -81,12 +100,9 @@ enum err process_start(char *const argv[], const char *log_path, int *id)
 
 enum err process_fork(int (*run)(void *context), void *context, int *id)
 {
-    *id = fork();
+    *id = process_fork_child();
     if (*id == 0) {
-        prctl(PR_SET_PDEATHSIG, SIGTERM);
         setpgid(0, 0);
-        signal(SIGINT, SIG_DFL);
-        signal(SIGTERM, SIG_DFL);
         _exit(run(context));
     }
     return *id < 0 ? ERR_IO : ERR_OK;
@@ -94,11 +110,8 @@ enum err process_fork(int (*run)(void *context), void *context, int *id)
 
 enum err process_run(char *const argv[], int *id)
 {
-    *id = fork();
+    *id = process_fork_child();
     if (*id == 0) {
-        prctl(PR_SET_PDEATHSIG, SIGTERM);
-        signal(SIGINT, SIG_DFL);
-        signal(SIGTERM, SIG_DFL);
         execvp(argv[0], argv);
         process_missing(argv[0]);
     }

@@ -13,3 +13,7 @@ _Noreturn void process_missing(const char *name);
  * others. blocked: its signal mask; NULL is an empty one. 0, or an errno. */
 int process_spawn_with_fds(const char *path, const char *const argv[], char *const environment[],
                            const int fds[3], const sigset_t *blocked, int *id);
+
+/* Like fork(2), but SIGINT and SIGTERM have their default action in the child from its start, and
+ * the child gets SIGTERM when the parent exits. */
+int process_fork_child(void);

@@ -55,10 +55,9 @@ int process_signal_of(const char *name)
 
 enum err process_spawn(char *const argv[], char *const environment[], int *id)
 {
-    *id = fork();
+    *id = process_fork_child();
     if (*id == 0) {
         sigset_t none;
-        prctl(PR_SET_PDEATHSIG, SIGTERM);
         for (int i = 0; i < PASSED_ON; i++) /* a shell cannot trap what it inherits as ignored */
             signal(passed_on[i].number, SIG_DFL);
         sigemptyset(&none);
