@@ -149,3 +149,21 @@ class LongRunningTest(DiscoveryTest):
         lock.terminate()
         lock.communicate(timeout=SECONDS)  # A surviving child would keep the pipes open.
         self.assertEqual(lock.returncode, 128 + signal.SIGTERM)
+
+    def test_lock_does_not_start_its_command_after_losing_the_lock(self):
+        def queue():
+            return self.must("POST", "/v3/kv/range", dict(
+                key=b64("a/"), range_end=b64("a0")))["kvs"]
+
+        holder = self.start("lock", "a", command=("--", "sh", "-c", "echo held; exec sleep 100"))
+        self.assertEqual(holder.stdout.readline(), "held\n")
+        renewals = self.metric(RENEWALS)
+        waiter = self.start("lock", "a", command=("--", "echo", "started"))
+        wait_until(lambda: len(queue()) == 2 and self.metric(RENEWALS) > renewals,
+                   SECONDS, "the waiter is in the queue")
+        waiter.send_signal(signal.SIGSTOP)
+        holder.terminate()
+        holder.wait(SECONDS)
+        self.must("POST", "/v3/lease/revoke", {"ID": queue()[0]["lease"]})
+        waiter.send_signal(signal.SIGCONT)
+        self.assertEqual((waiter.communicate(timeout=SECONDS)[0], waiter.returncode), ("", 1))

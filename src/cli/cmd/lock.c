@@ -113,6 +113,33 @@ static int wait_at_one_member(struct turn *t, const char *path, struct buf *requ
     return status;
 }
 
+static int report_lost_lease(struct turn *t)
+{
+    unsigned long long lease = (unsigned long long)t->lease;
+    t->lease = 0;
+    return cli_error(EXIT_REFUSED, "the lease %llx is lost, so the lock or leadership has ended",
+                     lease);
+}
+
+static bool stop_renewing(const struct lease_renewal *renewal, int64_t ttl_s)
+{
+    (void)renewal;
+    (void)ttl_s;
+    return false;
+}
+
+/* Renews the lease once. If this process was paused, the lease may have expired since the server
+ * granted the lock. The local clock cannot show that, because it can stop with a paused VM. */
+static int confirm_lease(struct turn *t)
+{
+    struct lease_renewal renewal = { .options = t->o,
+                                     .id = t->lease,
+                                     .expires_ms = loop_lasting_ms() + t->ttl_s * 1000,
+                                     .on_renewed = stop_renewing };
+    int status = lease_renewal_run(&renewal);
+    return status == EXIT_REFUSED ? report_lost_lease(t) : status;
+}
+
 /* Queues again if the member fails during the wait. Each attempt has its own lease, because the
  * failed member may still delete the key of the old one. */
 static int take_turn(struct turn *t, const char *path, struct buf *request, struct span *answer,
@@ -126,7 +153,7 @@ static int take_turn(struct turn *t, const char *path, struct buf *request, stru
             break;
         buf_reset(request);
     }
-    return status;
+    return status == EXIT_DONE ? confirm_lease(t) : status;
 }
 
 /* Until the command has ended, we are interrupted, or the lease is lost. */
@@ -139,10 +166,7 @@ static int hold(struct turn *t)
     while ((id = process_wait(&how)) >= 0) {
         if (id == t->keeper) {
             t->keeper = 0;
-            status = cli_error(EXIT_REFUSED,
-                               "the lease %llx is lost, so the lock or leadership has ended",
-                               (unsigned long long)t->lease);
-            t->lease = 0;
+            status = report_lost_lease(t);
         } else if (id == command && id) {
             return status == EXIT_DONE ? how : status;
         } else if (id) {
