@@ -17,14 +17,17 @@ bool cli_suppress_http_errors_containing(const char *text)
     return occurred;
 }
 
-/* Returns EXIT_UNREACHABLE if the server could not reach its leader or another region, or got no
- * response in time. Otherwise returns EXIT_REFUSED. */
+/* Returns EXIT_UNREACHABLE if the server is not ready, could not reach its leader or another
+ * region, or got no response in time. Otherwise returns EXIT_REFUSED. */
 static int exit_status_for(const struct options *o, int http_status, enum err e)
 {
     /* The region commands refuse or postpone a change while a region is away. */
     if (e == ERR_REGION_WAITING ||
         (e == ERR_REGION_UNREACHABLE && o->of && strcmp(o->of->name, "region") == 0))
         return EXIT_REFUSED;
+    /* For a membership change, this error means that the change would endanger the quorum. */
+    if (e == ERR_UNHEALTHY)
+        return o->of && strcmp(o->of->name, "member") == 0 ? EXIT_REFUSED : EXIT_UNREACHABLE;
     static const enum err unreachable[] = { ERR_NO_LEADER,          ERR_STOPPED,
                                             ERR_LEADER_CHANGED,     ERR_REGION_UNREACHABLE,
                                             ERR_QUORUM_UNREACHABLE, ERR_FLAG_OVERRIDE,

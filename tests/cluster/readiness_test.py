@@ -61,6 +61,17 @@ def test_a_member_that_receives_a_checkpoint_is_unhealthy(cluster: Cluster) -> N
     assert follower.metrics()["confman_snapshots_received_total"] == 0
 
 
+def test_commands_exit_with_3_at_a_member_without_data(tmp_path: Path) -> None:
+    cluster = Cluster(3)
+    with closing(cluster):
+        member = cluster.members[1].start()
+        wait_until(lambda: connects(member.port), SECONDS, "the member listens")
+        for args in ("service", "list"), ("snapshot", "save", tmp_path / "backup"):
+            done = subprocess.run([confman_bin(), *args, "--endpoint", member.endpoint],
+                                  capture_output=True, timeout=SECONDS, check=False)
+            assert done.returncode == 3, done.stderr
+
+
 def test_a_member_is_unhealthy_until_it_catches_up_after_a_partition(cluster: Cluster) -> None:
     leader, follower = cluster.leader(), cluster.followers()[0]
     cluster.separate([follower.number], cluster.members)
