@@ -792,6 +792,12 @@ class Health(Regions):
                                    if (r["name"], r["health"]) == (region.name, health)],
                           "%s is %s" % (region.name, health))[0]
 
+    def test_a_region_over_its_backend_quota_is_degraded(self):
+        eu, us = self.regions("--quota-backend-bytes", "2000000", eu=1, us=1)
+        eventually(lambda: us.ask("PUT", "keys/big", "x" * 400000).status == 507)
+        for seen_from in eu, us:
+            self.assertIn("no space", self.becomes(seen_from, us, "degraded"))
+
     def test_a_majority_decides_that_a_region_is_down(self):
         eu, us, ap = self.regions(eu=1, us=1, ap=1)
         self.becomes(eu, ap, "up")

@@ -50,6 +50,8 @@ static uint8_t own_fault(struct replication *r)
         return REGION_FAULT_WRONG_CLOCK;
     if (alarm_any(&n->machine.alarms, ALARM_CORRUPT))
         return REGION_FAULT_CORRUPT;
+    if (alarm_any(&n->machine.alarms, ALARM_NOSPACE))
+        return REGION_FAULT_NO_SPACE;
     if (region_now_ms(r) < r->overloaded_until_ms)
         return REGION_FAULT_OVERLOADED;
     return has_disconnected_voter(n) ? REGION_FAULT_MEMBER_DOWN : REGION_FAULT_NONE;
