@@ -8,6 +8,8 @@
 #include "cli/leader.h"
 #include "cli/message.h"
 
+#define UNKNOWN_OUTCOME "the write may still take effect; check before you repeat it"
+
 /* True if --consistency serializable would let the read succeed without a leader. Other reads, such
  * as those of secrets, always need a leader. */
 static bool can_read_stale(const struct options *o)
@@ -22,6 +24,7 @@ static bool can_read_stale(const struct options *o)
 int cli_report_timeout(const struct options *o, const char *endpoint, bool logging_in)
 {
     char page[READINESS_BYTES_MAX] = "";
+    bool writes = o->verb && o->verb->effect != VERB_READS;
     if (!o->quiet && strcmp(endpoint, CLIENT_PARENT) != 0)
         endpoint_fetch_readiness_page(o, endpoint, page);
     if (!readiness_page_reports_no_leader(page)) {
@@ -31,6 +34,8 @@ int cli_report_timeout(const struct options *o, const char *endpoint, bool loggi
         if (logging_in && strstr(page, "\nleader: "))
             cli_error(EXIT_UNREACHABLE,
                       "a login needs a quorum. To find the cause, run: confman doctor --user NAME");
+        if (!logging_in && !o->quiet && !dry_run_is_active() && writes)
+            cli_error(EXIT_UNREACHABLE, UNKNOWN_OUTCOME);
         return EXIT_UNREACHABLE;
     }
     cli_error(EXIT_UNREACHABLE,
@@ -44,9 +49,8 @@ int cli_report_timeout(const struct options *o, const char *endpoint, bool loggi
                          "in docs/runbooks/lost-quorum.md need no login");
     if (dry_run_is_active())
         return cli_error(EXIT_UNREACHABLE, "nothing was changed");
-    if (o->verb && o->verb->effect != VERB_READS)
-        return cli_error(EXIT_UNREACHABLE,
-                         "the write may still take effect; check before you repeat it");
+    if (writes)
+        return cli_error(EXIT_UNREACHABLE, UNKNOWN_OUTCOME);
     if (!can_read_stale(o))
         return EXIT_UNREACHABLE;
     return cli_error(EXIT_UNREACHABLE,

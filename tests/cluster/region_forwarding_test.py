@@ -388,6 +388,7 @@ class Refusals(unittest.TestCase):
         unknown.result()
         self.assertIn("in region us only", plain.result().stdout)
         self.assertIn("no answer in time", brief.result().stderr)
+        self.assertIn("may still take effect", brief.result().stderr)
         eventually(lambda: self.us.door.metrics()["confman_flag_overrides"] == 0)
 
     def test_an_outdated_region_does_not_deny_that_a_mount_exists(self):
