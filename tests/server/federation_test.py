@@ -148,6 +148,15 @@ class Doors(ThreeRegions):
         self.eu.cli("region", "share", "own/", "home", "eu", "us")
         self.assertIn("ap is not one of", self.eu.cli("region", "home", "own/", "ap", status=1))
 
+    def test_an_import_syncs_outside_the_home_region(self):
+        source = os.path.join(self.all.folder, "spring")
+        os.mkdir(source)
+        for value in "12":
+            with open(os.path.join(source, "shop.properties"), "w") as f:
+                f.write("limit=" + value)
+            self.assertIn("caught up", self.us.cli("import", "spring", source, "--below", "synced/",
+                                                   "--until-caught-up"))
+
     def test_a_transaction_with_a_service_is_not_forwarded(self):
         a = self.us.ask("POST", "txn", dict(changes=[
             dict(key="joint", value=1), dict(kind="register", service="joint", port=80)]))

@@ -62,6 +62,18 @@ struct import_state {
 
 /* ---- the marker key, which records the environments that this import mirrors ---- */
 
+/* The marker is written in the home region, and etcd's API forwards a call only on request. */
+static int call_home_region(struct import_state *m, const char *path, struct buf *request,
+                            struct span *answer)
+{
+    struct options home = *m->o;
+    if (!home.consistency)
+        home.consistency = "home";
+    int status = grpc_once(&home, path, request, &m->h.arena, answer);
+    cli_clear_session_token_unless_user_set(m->o);
+    return status;
+}
+
 static int read_marker(struct import_state *m)
 {
     char why[JSONR_WHY_MAX];
@@ -70,7 +82,7 @@ static int read_marker(struct import_state *m)
     struct span answer;
     buf_open(&request, &cli_heap);
     pb_range_request_encode(&(struct pb_range_request){ .key = span_text(m->mark) }, &request);
-    int status = grpc_once(m->o, "/etcdserverpb.KV/Range", &request, &m->h.arena, &answer);
+    int status = call_home_region(m, "/etcdserverpb.KV/Range", &request, &answer);
     buf_close(&request);
     if (status != EXIT_DONE)
         return status;
@@ -92,7 +104,7 @@ static int write_marker(struct import_state *m, const char *id)
     jsonr_write(m->owned, &value);
     pb_put_request_encode(
         &(struct pb_put_request){ .key = span_text(m->mark), .value = buf_all(&value) }, &request);
-    int status = grpc_once(m->o, "/etcdserverpb.KV/Put", &request, &m->h.arena, &answer);
+    int status = call_home_region(m, "/etcdserverpb.KV/Put", &request, &answer);
     if (status != EXIT_DONE)
         json_object_del(m->owned, id);
     buf_close(&value);
