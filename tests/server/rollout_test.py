@@ -925,6 +925,7 @@ class CommandTest(Base):
         self.assertIn("--now", self.cli("config", "set", *start[2:], status=1))
         self.cli("config", "set", *start[2:], "--now")
         self.assertIn("undone", self.cli("rollout", "status", self.number, "--wait", status=1))
+        self.assertIn("needs an ID", self.cli("rollout", "status", "--wait", status=2))
 
     def test_confman_run(self):
         """Only programs that use the key count, also through a reference. One that fails with the

@@ -361,6 +361,9 @@ static int run_rollout(const struct options *o, struct arena *arena)
         path_query(&path, "state", shows ? "active" : option_text(o, "state"));
         path_number(&path, "limit", option_number_if_declared(o, "limit"));
         status = request_and_print(o, &path, SPAN_NONE, print_list);
+    } else if (shows && o->n_args == 1) {
+        status =
+            cli_error(EXIT_USAGE, "rollout status: --wait needs an ID; see confman rollout list");
     } else {
         if (shows && option_given(o, "limit"))
             cli_error(EXIT_DONE, "warning: --limit has no effect on the status of one rollout");
