@@ -414,7 +414,7 @@ class Routes(RowSender, unittest.TestCase):
             self.expect(one, answer.verdict == UNAVAILABLE or answer.status == 400, str(answer))
         self.report("no quorum for a level")
 
-    def test_with_the_corrupt_alarm(self) -> None:
+    def test_with_the_corrupt_alarm(self):
         prepared = [(one, self.prepare(one)) for one in ROWS if not routes.writes(one)]
         path, alarm = "/v3/maintenance/alarm", dict(alarm="CORRUPT", memberID="1")
         self.client.root("POST", path, dict(alarm, action="ACTIVATE"))
