@@ -797,6 +797,8 @@ class Health(Regions):
         eventually(lambda: us.ask("PUT", "keys/big", "x" * 400000).status == 507)
         for seen_from in eu, us:
             self.assertIn("no space", self.becomes(seen_from, us, "degraded"))
+        self.assertEqual(us.ask("GET", "export?format=json").status, 200)
+        us.do("DELETE", "keys/big")
 
     def test_a_majority_decides_that_a_region_is_down(self):
         eu, us, ap = self.regions(eu=1, us=1, ap=1)

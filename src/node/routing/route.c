@@ -339,6 +339,9 @@ static bool shed(struct call *call)
         region_health_status(n, regions_local_name(n->machine.regions)).health !=
             REGION_IS_DEGRADED)
         return false;
+    /* Shedding does not help against the backend quota, and operators export before they delete. */
+    if (alarm_any(&n->machine.alarms, ALARM_NOSPACE) && !replica_is_out_of_disk_or_memory(n))
+        return false;
     if (!rest_should_shed_request_in_degraded_region(call->rest))
         return false;
     n->metrics.region_shed++;
