@@ -98,6 +98,20 @@ class LaggingMemberTest(unittest.TestCase):
         self.us.door = self.late
         self.assertIn("more may be lost", self.us.cli("region", "what-if-lost", "us"))
 
+    def test_what_if_lost_mentions_its_limit_without_a_quorum(self):
+        self.federation.join()
+        self.share()
+        self.links("cut", self.eu.members, self.us.members)
+        for key in "ab":
+            self.us.do("PUT", "keys/r/" + key, "1")
+        eventually(lambda: all(request(m.port, "GET", "/v1/keys/r/b").status == 200
+                               for m in self.us.members))
+        self.isolate_late_member()
+        self.us.door = self.late
+        report = self.us.cli("region", "what-if-lost", "us", "--limit", "1")
+        self.assertIn("more may be lost", report)
+        self.assertIn("cut at --limit", report)
+
     def test_member_that_missed_the_join(self):
         self.isolate_late_member()
         self.eu.cli("region", "add", "eu", "--peer", self.eu.peers[0])

@@ -114,17 +114,19 @@ static void print_exposure(const json_t *a)
         { "BY", "by %s", .field = "author" },
         { 0 },
     };
+    bool stale = jsonr_get_bool(a, "stale");
     if (json_array_size(json_object_get(a, "writes")))
         table_print(columns, NULL, json_object_get(a, "writes"), NULL);
     printf("transactions that only %s has: %lld", cell(a, "region"),
            jsonr_get_integer(a, "records"));
     if (jsonr_get_integer(a, "age_ms"))
         printf(", as of %lld ms ago; ask that region for the keys", jsonr_get_integer(a, "age_ms"));
-    else if (!jsonr_get_bool(a, "complete") && !jsonr_get_bool(a, "stale"))
-        printf("; the list is incomplete: it is cut at --limit, and omits writes that the outbox "
-               "lacks");
+    else if (stale ? jsonr_get_integer(a, "records") > 0 : !jsonr_get_bool(a, "complete"))
+        printf("; the list %s incomplete: it is cut at --limit, and omits writes that the outbox "
+               "lacks",
+               stale ? "may be" : "is");
     putchar('\n');
-    if (jsonr_get_bool(a, "stale"))
+    if (stale)
         printf("more may be lost: a quorum of %s has not confirmed this report; if possible, run "
                "the command at that region's leader\n",
                cell(a, "region"));
