@@ -415,7 +415,9 @@ async function showExposure(view) {
         ? hint(`More may be lost: a quorum of ${name} has not confirmed this report.`)
         : null,
       rows.length ? table("Writes", ["Key", "Change", "By", "Time"], rows) : null,
-      rows.length && !x.complete ? hint(`confman region what-if-lost ${name} lists more.`) : null,
+      rows.length && !x.complete
+        ? hint(`confman region what-if-lost ${name} may list more.`)
+        : null,
     );
   } catch (e) {
     update(body, failure(e, "the writes at risk"));
