@@ -318,7 +318,12 @@ enum err seal_put_root_keys(struct node *n, struct txn *t, const uint8_t by[CIPH
 
 void seal_commit_txn(struct call *call, const struct txn *t, bool by_node)
 {
-    struct request r = txn_to_request(t, by_node);
+    struct txn guarded = *t;
+    /* Creating a namespace's keys would bring back a mount that was disabled in the meantime. */
+    if (by_node && call->secret_responder)
+        txn_require_unchanged(&guarded, call->node->machine.kv,
+                              call->secret_responder->mount_key(call));
+    struct request r = txn_to_request(&guarded, by_node);
     call_commit((struct call_request *)call->work, &r);
 }
 

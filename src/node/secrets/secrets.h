@@ -183,6 +183,8 @@ void secrets_verify_transit_keys(struct node *n, struct secrets_verify_counts *c
 struct secrets_responder {
     void (*result)(struct call *call, struct secret_answer *a);
     void (*error)(struct call *call, enum err e, const char *detail);
+    /* Returns the store key of the request's mount record. */
+    struct span (*mount_key)(struct call *call);
 };
 
 /* Executes the secret operation in call->rest->secret: responds from the current state, or commits

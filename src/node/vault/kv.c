@@ -85,9 +85,14 @@ static void on_error(struct call *call, enum err e, const char *detail)
         call_refuse_http(call, e, detail);
 }
 
+static struct span mount_key(struct call *call)
+{
+    return arena_format_span(&call->arena, MOUNT_RECORDS "%s/", call_vault(call)->mount.path);
+}
+
 bool vault_dispatch_to_secret_store(struct vault_work *w, struct secret_ask *ask)
 {
-    static const struct secrets_responder responder = { on_result, on_error };
+    static const struct secrets_responder responder = { on_result, on_error, mount_key };
     w->call->secret_responder = &responder;
     w->rest.secret = ask;
     rest_build_secret_request(ask, w->arena, &w->rest.request);
