@@ -24,7 +24,7 @@ import pytest
 from lib import dns_client, routes
 from lib.cluster import Cluster
 from lib.node import ROOT, Node, confman_only, free_port, wait_until
-from lib.protocols import add_listeners, b64
+from lib.protocols import Exchange, add_listeners, b64
 from lib.route_client import (DENIED, LIMITED, SECONDS, SERVED, UNAVAILABLE, UNKNOWN, Client,
                               substitute)
 from lib.route_setup import (ABSENT, DNS_FOREIGN, DNS_OWN, FOREIGN, HIDDEN, OWN, RowSender,
@@ -119,6 +119,26 @@ class Routes(RowSender, unittest.TestCase):
                      "secrets/a?versions=1"):
             answer = self.client.http("root", "GET", "/v1/" + path).read()
             self.assertEqual(answer.status, 400, path)
+
+    def test_a_flag_subscription_follows_the_environment_header(self):
+        headers = {"Authorization": "Bearer " + self.client.keys["read"],
+                   "X-Confman-Environment": "prod"}     # The user cannot read "default".
+        with contextlib.closing(Exchange(self.client.ports["rest"], "GET",
+                                         "/v1/subscribe?flags=app.", None, headers,
+                                         SECONDS)) as call:
+            types = (json.loads(line[5:])["type"] for line in call.connection.getresponse()
+                     if line.startswith(b"data:"))
+            self.assertEqual([next(types), next(types)], ["welcome", "subscribed"])
+
+    def test_a_concurrent_write_does_not_revive_a_disabled_mount(self):
+        for number in range(20):
+            mount = "/v1/sys/mounts/raced%d" % number
+            self.client.root("POST", mount, dict(type="kv"), "vault")
+            calls = (self.client.http("root", "DELETE", mount, None, "vault"),
+                     self.client.http("root", "POST", "/v1/raced%d/a" % number, dict(a=1), "vault"))
+            self.assertEqual([call.read() for call in calls][0].status, 204)
+            self.assertEqual(self.client.http("root", "GET", mount, None, "vault").read().status,
+                             400)
 
     def revisions(self):
         status = self.client.root("POST", "/v3/auth/status", {})
