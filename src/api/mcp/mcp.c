@@ -320,8 +320,8 @@ static bool handle_message(struct message *m, const struct jdoc *root,
     m->meta = jdoc_get_typed(m->params, "_meta", JDOC_OBJECT);
     if (!m->method.len || !span_is(jdoc_get_text(root, "jsonrpc"), "2.0") ||
         !parse_id(m, root, &notifies)) {
-        respond_error(m, 400, INVALID_REQUEST,
-                      "a message must have jsonrpc: \"2.0\", a method and an id", NULL);
+        respond_error(m, 400, INVALID_REQUEST, "a message has jsonrpc: \"2.0\", method, and an id",
+                      NULL);
         return false;
     }
     if (!notifies)

@@ -502,7 +502,7 @@ bool vault_handle_approle_field_request(struct vault_work *w)
     if (w->request.method == VAULT_POST)
         return json_object_size(w->in) == 1 && vault_has_field(w->in, field)
                    ? update_role(w, r, w->in)
-                   : VAULT_BAD(w, "this path accepts only %s", field);
+                   : VAULT_BAD(w, "this path takes %s and nothing else", field);
     bool reads = w->request.method == VAULT_GET;
     json_t *all = vault_autorelease(
         w, vault_fields_with_defaults(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));

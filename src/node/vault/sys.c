@@ -197,7 +197,7 @@ bool vault_handle_tidy_request(struct vault_work *w)
 {
     w->out.status = 202;
     vault_warn(
-        w, "There is nothing to start: expired tokens and secret IDs are removed continuously.");
+        w, "There is nothing to start: expired tokens and secret IDs are removed all the time.");
     return true;
 }
 
