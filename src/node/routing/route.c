@@ -271,7 +271,7 @@ static void note_expected_type(struct call *call)
 static bool refuse_other_type(struct call *call)
 {
     const struct routing_call_state *x = call->regional;
-    if (!x || !x->crdt_type.len || span_equal(x->crdt_type, crdt_type_of(call)) ||
+    if (!x || !call->rest || !x->crdt_type.len || span_equal(x->crdt_type, crdt_type_of(call)) ||
         !routing_caller_is_authenticated(call))
         return false;
     call_refuse_http(call, ERR_PRECONDITION, "the key's prefix does not have the expected policy");
