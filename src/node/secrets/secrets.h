@@ -178,7 +178,7 @@ void secrets_verify_transit_keys(struct node *n, struct secrets_verify_counts *c
  * the namespace and the path. Such a secret keeps Vault's retention rules. */
 #define SECRETS_IMPORT_MARK "confman/vault/data/%s/imported/%s"
 
-/* Callbacks that encode the outcome of a secrets request. An API installs them in
+/* Callbacks for the API-specific parts of a secrets request. An API installs them in
  * call->secret_responder. */
 struct secrets_responder {
     void (*result)(struct call *call, struct secret_answer *a);
