@@ -106,6 +106,30 @@ class Leaving(unittest.TestCase):
         us.do("GET", "changes")
         xds(self, us).fetch(CLUSTERS)
 
+    def test_a_prefix_of_another_region_is_never_read_as_empty(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, us = both.join()
+        eu.cli("region", "share", "people/", "home", "eu")
+        eu.do("PUT", "keys/people/a1", "v")
+        both.settle()
+        api = self.enterContext(contextlib.closing(us.door.api()))
+        people = pb.RangeRequest(key=b"people/", range_end=b"people0")
+        missing = pb.TxnRequest(compare=[pb.Compare(key=b"people/a1", version=0)])
+        for read in (lambda: api.Range(people), lambda: list(api.RangeStream(people)),
+                     lambda: api.Txn(missing)):
+            self.assertRaisesRegex(grpc.RpcError, "does not share these keys", read)
+
+        eu.cli("user", "add", "ann:pw")
+        eu.cli("role", "add", "narrow")
+        eu.cli("role", "grant-permission", "narrow", "read", "people/a", "--prefix")
+        eu.cli("user", "grant-role", "ann", "narrow")
+        enable_auth(eu)
+        eventually(lambda: "root" in us.ask("GET", "users/root").json.get("roles", ()))
+        us.cli("auth", "enable")
+        ann = "Basic " + base64.b64encode(b"ann:pw").decode()
+        self.assertIn(b"people/a1", eu.do("GET", "keys?prefix=people/", authorization=ann).body)
+        self.assertEqual(us.ask("GET", "keys?prefix=people/", authorization=ann).status, 421)
+
     def test_nothing_is_derived_from_the_deleted_copy(self):
         both = self.enterContext(Federation(eu=1, us=1))
         eu, us = both.join()

@@ -574,6 +574,9 @@ struct span machine_members_now(const struct machine *m);
 /* Entries that are neither only move applied_index. */
 void machine_skip(struct machine *m, uint64_t index, uint64_t term);
 
+/* Refuses a read during the CORRUPT alarm, or of keys that this region does not store. */
+enum err machine_check_read_is_available(const struct machine *m,
+                                         const struct request *r) MUST_CHECK;
 /* Answers a read at the state as it is. Fills reply (also err). */
 void machine_read(const struct machine *m, const struct request *r, int64_t now_ms,
                   struct arena *arena, struct reply *reply);

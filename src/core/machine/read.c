@@ -80,6 +80,14 @@ static enum err answer(const struct machine *m, const struct request *r, int64_t
     return read_auth(m, r, arena, reply);
 }
 
+enum err machine_check_read_is_available(const struct machine *m, const struct request *r)
+{
+    enum err e = request_barred(&m->alarms, r);
+    if (e != ERR_OK || !m->region)
+        return e;
+    return machine_check_request_is_allowed_in_local_region(m, r, &(struct region_verdict){ 0 });
+}
+
 void machine_read(const struct machine *m, const struct request *r, int64_t now_ms,
                   struct arena *arena, struct reply *reply)
 {
@@ -95,10 +103,7 @@ void machine_read(const struct machine *m, const struct request *r, int64_t now_
     *reply = (struct reply){ .type = r->type, .revision = kv_revision(m->kv) };
     reply->err = machine_permits(m, r);
     if (reply->err == ERR_OK)
-        reply->err = request_barred(&m->alarms, r);
-    if (reply->err == ERR_OK && m->region)
-        reply->err =
-            machine_check_request_is_allowed_in_local_region(m, r, &(struct region_verdict){ 0 });
+        reply->err = machine_check_read_is_available(m, r);
     if (reply->err == ERR_OK)
         reply->err = answer(m, r, now_ms, arena, reply);
     CHECK(kv_revision(m->kv) == reply->revision);

@@ -3,7 +3,6 @@
 #include "node/call/filtered_list.h"
 #include "api/rest/filter.h"
 #include "base/check.h"
-#include "core/region/region.h"
 #include "node/call/call_int.h"
 
 enum err call_read_permitted_keys(const struct machine *m, struct span user,
@@ -43,10 +42,7 @@ void call_filter_list_by_permission(struct call *call, const struct request *r, 
     if (!permitted)
         return;
     /* The state machine stopped at the permission check, so its later checks have not run. */
-    reply->err = call_check_corrupt_alarm(call);
-    if (reply->err == ERR_OK)
-        reply->err =
-            machine_check_request_is_allowed_in_local_region(m, r, &(struct region_verdict){ 0 });
+    reply->err = machine_check_read_is_available(m, r);
     if (reply->err != ERR_OK)
         return;
     struct rest_filter *filter = ARENA_NEW(&call->arena, struct rest_filter);

@@ -123,7 +123,7 @@ static enum err open_parts(struct long_range *x, const struct request *r)
     size_t count = 1;
     enum err e = call_reauthorize_kv_request(x->call, r);
     if (e == ERR_OK)
-        e = request_barred(&n->machine.alarms, r);
+        e = machine_check_read_is_available(&n->machine, r);
     x->txn = r->type == REQUEST_TXN;
     if (x->txn)
         ops = ranges_of(n, &r->txn, &x->succeeded, &count);

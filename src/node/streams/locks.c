@@ -180,7 +180,7 @@ static enum err authorize_prefix_read(struct call *call, struct span name, struc
     *range = (struct request){ .type = REQUEST_RANGE, .plain = true };
     prefix_range(name, &n->turn, &range->range);
     enum err e = call_authorize_kv_request(call, range);
-    return e == ERR_OK ? request_barred(&n->machine.alarms, range) : e;
+    return e == ERR_OK ? machine_check_read_is_available(&n->machine, range) : e;
 }
 
 static void propose(struct contender *l, struct request *r, enum step step)
