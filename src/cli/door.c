@@ -124,17 +124,25 @@ static void warn_if_still_served(const struct options *o, struct buf *path)
     json_decref(copy);
 }
 
-int door_read_latest(const struct options *o, struct buf *path, json_t **out)
+/* Returns the options for a read in the home region that the command can do without. */
+static struct options optional_home_read(const struct options *o)
 {
     enum { HOME_TIMEOUT_MS = 2000 };
+    struct options home = *o;
+    home.consistency = "home";
+    home.quiet = true;
+    home.timeout_ms = o->timeout_ms < HOME_TIMEOUT_MS ? o->timeout_ms : HOME_TIMEOUT_MS;
+    return home;
+}
+
+int door_read_latest(const struct options *o, struct buf *path, json_t **out)
+{
     if (o->consistency)
         return door_read(o, "GET", path, SPAN_NONE, out);
     client_retry_when_rate_limited(); /* This read may use up the rate that the write needs. */
     struct options home = *o;
     home.consistency = "home";
-    struct options attempt = home;
-    attempt.quiet = true;
-    attempt.timeout_ms = o->timeout_ms < HOME_TIMEOUT_MS ? o->timeout_ms : HOME_TIMEOUT_MS;
+    struct options attempt = optional_home_read(o);
     size_t path_len = path->len;
     bool muted = cli_mute_errors(true);
     int status = door_read(&attempt, "GET", path, SPAN_NONE, out);
@@ -196,7 +204,7 @@ json_t *door_try_latest(const struct options *o, struct buf *path)
     return try_request(o, true, "GET", path, SPAN_NONE);
 }
 
-bool door_is_missing(const struct options *o, struct buf *path)
+static bool responds_with_404(const struct options *o, struct buf *path)
 {
     struct options quiet = *o;
     struct span answer;
@@ -208,6 +216,25 @@ bool door_is_missing(const struct options *o, struct buf *path)
     if (c)
         client_close(c);
     cli_mute_errors(hushed);
+    return missing;
+}
+
+bool door_is_missing(const struct options *o, struct buf *path)
+{
+    struct options home = optional_home_read(o);
+    struct buf probe;
+    if (!responds_with_404(o, path))
+        return false;
+    /* This region may be behind, and Vault's routes cannot be read in the home region. So fetch the
+     * home region's session token, with a read that is exempt from rate limits. The token makes the
+     * second lookup wait for replication. A cluster that is not a region sends no token. */
+    buf_open(&probe, &cli_heap);
+    buf_text(&probe, "/v1/roles/root");
+    json_decref(door_try(&home, "GET", &probe, SPAN_NONE));
+    buf_close(&probe);
+    client_retry_when_rate_limited();
+    bool missing = !*cli_get_session_token(o) || responds_with_404(o, path);
+    cli_clear_session_token_unless_user_set(o);
     return missing;
 }
 

@@ -40,7 +40,8 @@ int door_post_expecting(const struct options *o, struct buf *path, struct span b
 json_t *door_try(const struct options *o, const char *method, struct buf *path, struct span body);
 /* Like door_try, for a GET that is sent as by door_read_latest. */
 json_t *door_try_latest(const struct options *o, struct buf *path);
-/* True if a GET request ends with status 404. Prints nothing. */
+/* True if a GET request ends with status 404, even after this region has caught up with the home
+ * region, if that is reachable. Prints nothing. */
 bool door_is_missing(const struct options *o, struct buf *path);
 /* Warns if the named object does not exist, for writes in which the server would accept a mistyped
  * name. `collection` is its REST path up to the final slash. The warning suggests `confman KIND

@@ -106,6 +106,20 @@ class StaleCopy(unittest.TestCase):
         us.cli("secret", "import", "--from-vault", source.url, status=1)
         self.assertEqual(self.call(eu, "sys/policies/acl/kept", "GET")["policy"], "# here")
 
+    @pytest.mark.check
+    def test_an_object_that_has_not_arrived_is_not_reported_as_missing(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, us = both.join()
+        both.proxy.tell("delay", eu.door.number, us.door.number, 200)
+        for create, use in (("approle put a", "approle delete a"),
+                            ("user add u:pw", "approle put u"),
+                            ("secret put s a=1", "secret configure s max_versions=3"),
+                            ("secret put s a=1 --namespace n", "secret rotate --namespace n"),
+                            ("role add r", "role grant r a/ -e default --verbs read --dry-run")):
+            eu.cli(*create.split())
+            self.assertNotRegex(us.cli(*use.split()), "there is no|does not exist")
+        self.assertIn("there is no approle typo", us.cli("approle", "delete", "typo"))
+
     def test_a_sealed_server_imports_policies(self):
         eu, = self.enterContext(Federation(sealed=True, eu=1)).ready()
         source = self.enterContext(VaultWithOnePolicy())

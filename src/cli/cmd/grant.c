@@ -42,7 +42,7 @@ static bool is_missing_role(const struct options *o, const char *role)
     size_t i;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/roles");
-    json_t *list = door_try(o, "GET", &path, SPAN_NONE);
+    json_t *list = door_try_latest(o, &path);
     bool missing = json_is_array(json_object_get(list, "roles"));
     json_array_foreach(json_object_get(list, "roles"), i, one)
     {

@@ -355,7 +355,7 @@ static bool names_empty_namespace(const struct options *o)
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/secrets");
     path_query(&path, "namespace", option_text(o, "namespace"));
-    json_t *page = door_try(o, "GET", &path, SPAN_NONE);
+    json_t *page = door_try_latest(o, &path);
     bool empty = page && !json_array_size(json_object_get(page, "names")) &&
                  !json_object_get(page, "next") && !jsonr_get_bool(page, "filtered");
     json_decref(page);
