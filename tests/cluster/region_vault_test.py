@@ -7,7 +7,7 @@ from itertools import permutations
 import pytest
 
 from lib.region_secrets import vault
-from lib.regions import Federation, Region
+from lib.regions import Federation, Region, eventually
 
 pytestmark = pytest.mark.check
 
@@ -72,3 +72,18 @@ def test_a_new_secret_id_works_in_another_region(federation: Federation) -> None
         assert refusal.status == 400 and "x-confman-session" not in refusal.headers
     with federation.without(us):
         assert vault(us, "auth/approle/login", **login).status == 400
+
+
+def test_a_full_region_says_why_it_cannot_confirm_a_write() -> None:
+    with Federation(eu=1, us=1) as both:
+        eu, us = both.join()
+        call(eu, "secret/data/first", data={"a": 1})
+        both.settle()
+        us.door.stop()
+        us.door.args.append("--store-bytes-max=1")
+        us.door.start()
+        eventually(lambda: "no space" in us.door.log())
+        both.settle()
+        answer = vault(us, "secret/data/second", "POST", data={"a": 2})
+        assert answer.status == 504 and b"no space to receive" in answer.body, answer
+        assert call(eu, "secret/data/second", "GET")["data"] == {"a": 2}

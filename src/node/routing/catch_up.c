@@ -25,6 +25,12 @@ static void reject(struct call *call, enum err e)
 
 /* ---- outside the home region ---- */
 
+int64_t routing_catch_up_timeout_ms(struct node *n)
+{
+    /* A full region applies only urgent records, so a long wait would not help. */
+    return replica_refuses_writes_for_lack_of_space(n) ? SESSION_WAIT_MS : FORWARD_MS;
+}
+
 static void on_replicated(struct routing_call_state *x)
 {
     if (session_can_skip_wait_for_replication(x))
@@ -42,9 +48,7 @@ static void on_replicated(struct routing_call_state *x)
  * reported as a definite failure. */
 static void on_home_response(struct routing_call_state *x)
 {
-    /* A full region applies only urgent records, so a long wait would not help. */
-    int64_t wait_ms =
-        replica_refuses_writes_for_lack_of_space(x->call->node) ? SESSION_WAIT_MS : FORWARD_MS;
+    int64_t wait_ms = routing_catch_up_timeout_ms(x->call->node);
     x->answerer = SPAN_NONE;
     if (x->answer && (x->answer->status == 200 || x->answer->status == 404))
         routing_wait_until(x, session_can_skip_wait_for_replication, wait_ms, on_replicated);

@@ -122,6 +122,14 @@ static void on_replicated(struct routing_call_state *x)
         replica_retry_fits_in_write_turn(loop_now_ms(call->node->loop) - x->delegated_ms);
     if (x->answer && !session_can_skip_wait_for_replication(x))
         reply.err = ERR_HOME_SILENT;
+    /* The error is not ERR_NOSPACE, because that promises that nothing was written. */
+    if (x->answer && reply.err == ERR_HOME_SILENT && call_vault(call) &&
+        replica_refuses_writes_for_lack_of_space(call->node)) {
+        call_refuse_http(call, reply.err,
+                         "this region has no space to receive the write from the home region, "
+                         "which may have applied it: check there, and free space here");
+        return;
+    }
     if (reply.err == ERR_PRECONDITION && !x->fits_in_turn &&
         call->conflicts + 1 >= SLOW_ATTEMPTS_MAX)
         reply.err = ERR_TOO_MANY_REQUESTS;
@@ -148,8 +156,8 @@ static void on_replicated(struct routing_call_state *x)
 
 static void on_home_response(struct routing_call_state *x)
 {
-    routing_wait_until(x, session_can_skip_wait_for_replication, x->answer ? FORWARD_MS : 0,
-                       on_replicated);
+    routing_wait_until(x, session_can_skip_wait_for_replication,
+                       x->answer ? routing_catch_up_timeout_ms(x->call->node) : 0, on_replicated);
 }
 
 static bool is_logout_in_drained_region(const struct node *n, const struct request *r)

@@ -293,6 +293,8 @@ void routing_begin_global_quorum_request(struct routing_call_state *routing);
 
 /* ---- catch_up.c ---- */
 
+/* Returns how long a call waits for the home region's writes to be replicated to this region. */
+int64_t routing_catch_up_timeout_ms(struct node *n);
 bool routing_defer_until_caught_up_with_home(struct call *call, void (*resume)(struct call *call));
 bool routing_try_catch_up_with_home_for_login(struct call *call, void (*resume)(struct call *call));
 /* Handles a Vault write that was refused because the home is moving or has moved. Catches up with
