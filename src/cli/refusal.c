@@ -294,6 +294,10 @@ int cli_print_server_error(const struct options *o, int status, const char *code
         buf_format(&b, "user %.*s at %s: ", (int)strcspn(o->user, ":"), o->user, o->endpoint);
     if (e == ERR_AUTH_MGMT && !code && o->verb && explain_auth_error(o))
         buf_text(&b, explain_auth_error(o));
+    /* The APIs of etcd and Vault have no error code, and use this text for ERR_RATE_LIMITED too. */
+    else if (e == ERR_TOO_MANY_REQUESTS && !code)
+        buf_text(&b, "too many requests: a rate quota is exceeded, or the server is busy; try "
+                     "again later, and see confman quota list");
     else
         err_translate(skip_pointer(text, &b), &b);
     if (o->verb && !hints[e] && !strstr(text, "see errors"))

@@ -215,6 +215,12 @@ class RateTest(ServerTest):
         later = dict(refused.exception.trailing_metadata())["grpc-retry-pushback-ms"]
         self.assertTrue(0 < int(later) <= 1000, later)
 
+    def test_the_command_line_mentions_the_quota(self):
+        self.set("prefix", self.name(), "--rate", "1")
+        refusal = wait_until(lambda: cli(self.node, "put", self.name("k"), "v").stderr, 60,
+                             "a write is refused")
+        self.assertIn("rate quota", refusal)
+
     def test_user(self):
         self.set("user", "", "--rate", "1")     # who is not known
         self.assertIn("too many requests", self.refusal("get", "k"))
