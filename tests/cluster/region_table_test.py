@@ -423,6 +423,16 @@ class Failures(unittest.TestCase):
 
 @pytest.mark.check
 class Rejoin(unittest.TestCase):
+    def test_an_expelled_region_does_not_call_its_own_name_unknown(self) -> None:
+        eu, us, _ = self.enterContext(Federation(eu=1, us=1, ap=1)).join()
+        us.door.kill()
+        eu.cli("region", "remove", "us", "--force")
+        us.door.start().wait_ready(PATIENCE)
+        eventually(lambda: us.ask("GET", "regions/us:what-if-lost").status == 404)
+        for line in "what-if-lost us", "drain us --dry-run", "repair us":
+            self.assertIn("this region was removed", us.cli("region", *line.split(), status=1))
+        self.assertIn("no region of this name", us.cli("region", "what-if-lost", "mars", status=1))
+
     def test_a_rejoin_does_not_succeed_while_the_removal_is_pending(self) -> None:
         """eu cannot know whether ap, which it does not hear, has let the removal pass."""
         federation = self.enterContext(Federation(eu=1, us=1, ap=1))

@@ -28,6 +28,19 @@ static void audit(struct call *call, enum err e)
     audit_log_sensitive_read(call, "region", names, values, sizeof(names) / sizeof(*names), e);
 }
 
+bool routing_reject_if_own_region_was_removed(struct call *call, enum err e)
+{
+    const struct regions *regions = call->node->machine.regions;
+    if (e != ERR_REGION_UNKNOWN || !regions_local_region_removal_reason(regions) ||
+        !span_equal(call->rest->regions->name, regions_local_name(regions)))
+        return false;
+    call_refuse_http(
+        call, e,
+        "this region was removed from the federation. To bring it back, and recover "
+        "as conflicts any writes that the others lack, run here: confman region rejoin");
+    return true;
+}
+
 static void on_task_done(void *context, const struct region_result *result)
 {
     struct task *t = context;
@@ -35,6 +48,8 @@ static void on_task_done(void *context, const struct region_result *result)
     struct json_response a;
     call_pop_work_item(call, &t->work);
     audit(call, result->err);
+    if (!result->detail[0] && routing_reject_if_own_region_was_removed(call, result->err))
+        return;
     if (result->err != ERR_OK) {
         call_refuse_http(call, result->err, result->detail[0] ? result->detail : NULL);
         return;
@@ -200,7 +215,7 @@ static void answer_dry_run(struct call *call, bool here)
         if (a->verb == REGIONS_REJOIN)
             call_answer_dry_run(call, "whether that region exists; this one does not list it",
                                 NULL);
-        else
+        else if (!routing_reject_if_own_region_was_removed(call, ERR_REGION_UNKNOWN))
             routing_reject_call(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(a->name));
         return;
     }

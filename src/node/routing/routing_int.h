@@ -336,6 +336,9 @@ void mass_delete_limit_free_caller_counters(struct node *n);
 
 /* ---- admin.c, status.c, traffic.c, conflicts.c: REST handlers ---- */
 
+/* If `e` is ERR_REGION_UNKNOWN because the request names this region after its removal, rejects the
+ * call with that explanation and returns true. */
+bool routing_reject_if_own_region_was_removed(struct call *call, enum err e);
 void regions_respond_with_status_json(struct call *call);
 void regions_respond_data_loss_preview(struct call *call);
 void routing_handle_geodns_explain(struct call *call);

@@ -173,7 +173,8 @@ static void on_exposure_result(void *context, const struct region_exposure *x)
     struct json_response a;
     call_pop_work_item(q->call, &q->work);
     if (x->err != ERR_OK) {
-        call_end(q->call, x->err);
+        if (!routing_reject_if_own_region_was_removed(q->call, x->err))
+            call_end(q->call, x->err);
         return;
     }
     struct jsonw *w = json_response_begin(q->call, &a);
