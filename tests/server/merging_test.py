@@ -132,3 +132,7 @@ class Merging(unittest.TestCase):
         self.assertIn("policy local", self.eu.cli("value", "increase", "used/k", "--consistency",
                                                   "GLOBAL_QUORUM", status=1))
         self.assertEqual(self.eu.get("keys/used/k"), 1)
+
+    def test_a_dry_run_does_not_mention_a_transaction(self):
+        self.assertEqual(self.eu.cli("value", "increase", "counter/dry", "--dry-run"),
+                         "dry run: would increase counter counter/dry\n")

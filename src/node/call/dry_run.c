@@ -90,10 +90,13 @@ enum err call_check_write_without_proposing(struct call *call, const struct requ
         e = machine_check(&n->machine, r, &n->turn);
     if (e != ERR_OK || answer_if_ineffective(call, r))
         return e;
-    if (r->type == REQUEST_TXN && r->plain)
-        branch = kv_compares_hold(n->machine.kv, &r->txn)
-                     ? "the compares hold, so the success branch would run"
-                     : "a compare fails, so the failure branch would run";
+    bool is_txn = r->type == REQUEST_TXN && r->plain;
+    /* A REST write of a key is a transaction too, but its caller knows nothing of branches. */
+    if (is_txn && !kv_compares_hold(n->machine.kv, &r->txn))
+        branch = call->rest ? "the precondition fails, so nothing would be written"
+                            : "a compare fails, so the failure branch would run";
+    else if (is_txn && !call->rest)
+        branch = "the compares hold, so the success branch would run";
     call_answer_dry_run(
         call, takes_several_steps(call, r) ? "the steps after the first write" : NULL, branch);
     return ERR_OK;
