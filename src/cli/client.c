@@ -513,15 +513,23 @@ void client_clear_response(struct client *c)
     buf_reset(&c->text);
 }
 
+int client_report_cut_off(const struct client *c, bool may_write)
+{
+    const struct cli_verb *verb = c->options->verb;
+    may_write = may_write && !dry_run_is_active() && (!verb || verb->effect != VERB_READS);
+    return cli_error(EXIT_UNREACHABLE, "%s: the response was cut off; %s", c->endpoint,
+                     may_write ? "a write may still have been applied" : "try again");
+}
+
 static int ended(struct client *c, struct span *message)
 {
     *message = SPAN_NONE;
     if (c->code == 0)
         return EXIT_DONE;
     if (c->code < 0)
-        return cli_error(EXIT_UNREACHABLE,
-                         "%s: the call was cut off; a write may still have been applied",
-                         c->endpoint);
+        return client_report_cut_off(
+            c, !space_separated_list_contains("Authenticate Range Watch",
+                                              strrchr(c->sent.path, '/') + 1));
     int status = c->code == 14 || c->code == 4 ? EXIT_UNREACHABLE : EXIT_REFUSED;
     c->came = c->expected && span_starts(buf_all(&c->text), span_text(err_text(c->expected)));
     return c->came ? status : cli_print_grpc_error(c->options, status, buf_all(&c->text));

@@ -84,8 +84,7 @@ static int exchange(struct client *c, const char *method, const char *path, stru
     if (status != EXIT_DONE)
         return status;
     if (!c->whole)
-        return cli_error(EXIT_UNREACHABLE, "%s: the response was cut off; %s", c->endpoint,
-                         c->sent_write ? "a write may still have been applied" : "try again");
+        return client_report_cut_off(c, c->sent_write);
     *answer = buf_all(&c->in);
     return EXIT_DONE;
 }
@@ -179,9 +178,7 @@ static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(v
     struct span answer = buf_all(&c->in);
     if (c->http != 200 && c->http != 0)
         return cli_print_http_error(c->options, c->http, c->request_id, &answer);
-    return c->whole ? EXIT_DONE
-                    : cli_error(EXIT_UNREACHABLE, "%s: the response was cut off; try again",
-                                c->endpoint);
+    return c->whole ? EXIT_DONE : client_report_cut_off(c, false);
 }
 
 int client_download(struct client *c, const char *path, int (*take)(void *, struct span),

@@ -54,3 +54,5 @@ bool client_leave_silent_member(struct client *c);
  * Returns true if the request should be repeated, which happens at most once per request. */
 bool client_renew_token(struct client *c);
 int client_report_missing_dry_run(void);
+/* Reports an incomplete response. `may_write` is false if the request is known to be a read. */
+int client_report_cut_off(const struct client *c, bool may_write);

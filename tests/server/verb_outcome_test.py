@@ -3,14 +3,27 @@ import json
 import os
 import re
 import shlex
+import socketserver
 import tempfile
+import threading
 import unittest
 from unittest import mock
 
+from lib import http2
 from lib.fleet import ask
 from lib.node import ROOT, confman_only, free_port
 from lib.seal import sealed_node
 from lib.verbs import Fixture, verbs
+
+
+class ResetsEveryStream(socketserver.StreamRequestHandler):
+    def handle(self):
+        self.rfile.read(len(http2.PREFACE))
+        self.wfile.write(http2.frame(http2.SETTINGS, 0, 0))
+        while head := self.rfile.read(9):
+            self.rfile.read(int.from_bytes(head[:3]))
+            if head[3] == http2.HEADERS:
+                self.wfile.write(http2.frame(http2.RST, 0, int.from_bytes(head[5:]), b"\0\0\0\2"))
 
 
 @confman_only
@@ -27,6 +40,17 @@ class Outcomes(unittest.TestCase):
         if status:
             self.assertEqual(done.stdout, "")
         return done.stderr
+
+    def test_only_a_write_that_is_cut_off_may_have_been_applied(self):
+        server = self.enterContext(
+            socketserver.ThreadingTCPServer(("127.0.0.1", 0), ResetsEveryStream))
+        threading.Thread(target=server.serve_forever).start()
+        self.addCleanup(server.shutdown)
+        endpoint = "%s:%d" % server.server_address
+        for line in "get k", "lease list", "flag eval f", "put k v --dry-run", "put k v --user a:b":
+            self.assertIn("cut off; try again", self.stderr(line, 3, endpoint))
+        for line in "put k v", "config set k v":
+            self.assertIn("may still have been applied", self.stderr(line, 3, endpoint))
 
     def test_role_revoke_reports_access_that_remains(self):
         self.output("role add r")
