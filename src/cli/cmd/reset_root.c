@@ -59,7 +59,8 @@ static int await_server(const char *path, const char *refusal, int64_t wait_s)
     char why[REFUSAL_MAX] = "";
     const struct timespec pause = { .tv_nsec = POLL_MS * 1000000L };
     for (int64_t waited_ms = 0; waited_ms / 1000 < wait_s; waited_ms += POLL_MS)
-        if (access(path, F_OK) != 0 || read_refusal(refusal, why) || nanosleep(&pause, NULL) != 0)
+        if (access(path, F_OK) != 0 || read_refusal(refusal, why) || process_stop_was_requested() ||
+            nanosleep(&pause, NULL) != 0)
             break;
     if (unlink(path) != 0 && errno == ENOENT)
         return EXIT_DONE;

@@ -129,22 +129,36 @@ void process_end(int id)
     kill(id, SIGTERM);
 }
 
+bool process_stop_was_requested(void)
+{
+    return asked != 0;
+}
+
+static void on_child_exit(int number)
+{
+    (void)number; /* The handler exists only to end sigsuspend. */
+}
+
 int process_wait(int *status)
 {
-    int how;
-    for (;;) {
-        if (asked) {
-            asked = 0;
-            return 0;
-        }
-        int id = waitpid(-1, &how, 0);
-        if (id > 0) {
-            *status = WIFEXITED(how) ? WEXITSTATUS(how) : 128 + WTERMSIG(how);
-            return id;
-        }
-        if (errno != EINTR)
-            return -1;
-    }
+    struct sigaction wake = { .sa_handler = on_child_exit }, previous;
+    sigset_t all, before, waiting;
+    int how = 0, id = 0;
+    /* Signals are delivered only inside sigsuspend, so none can arrive between a check and the
+     * wait. */
+    sigfillset(&all);
+    sigprocmask(SIG_BLOCK, &all, &before);
+    sigaction(SIGCHLD, &wake, &previous);
+    waiting = before;
+    sigdelset(&waiting, SIGCHLD);
+    while (!asked && (id = waitpid(-1, &how, WNOHANG)) == 0)
+        sigsuspend(&waiting);
+    asked = 0;
+    sigaction(SIGCHLD, &previous, NULL);
+    sigprocmask(SIG_SETMASK, &before, NULL);
+    if (id > 0)
+        *status = WIFEXITED(how) ? WEXITSTATUS(how) : 128 + WTERMSIG(how);
+    return id;
 }
 
 void process_notify(const char *state)

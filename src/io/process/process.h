@@ -18,12 +18,15 @@ enum err process_fork(int (*run)(void *context), void *context, int *id) MUST_CH
  * be made; a command that cannot be run says so, and ends with status 127 (126: it is there). */
 enum err process_run(char *const argv[], int *id) MUST_CHECK;
 void process_catch_stop(void); /* SIGINT and SIGTERM are for process_wait from now on */
+/* True if SIGINT or SIGTERM was caught, and process_wait has not reported it yet. */
+bool process_stop_was_requested(void);
 void process_end(int id);      /* asks it to stop (SIGTERM) */
 /* This process ends (SIGALRM) when loop_lasting_ms says so much, whatever it is waiting for; asked
  * again, that time holds. */
 void process_end_at(int64_t lasting_ms);
 /* Waits for any of those started to end: its id, and in *status its exit status, or 128 and the
- * signal's number; 0: SIGINT or SIGTERM came for us; -1: none is left. */
+ * signal's number; 0: SIGINT or SIGTERM came for us; -1: none is left.
+ * The process must have no other thread that accepts signals. */
 int process_wait(int *status);
 
 /* ---- signals of a server ---- */
