@@ -80,6 +80,8 @@ static int read_answer(const struct options *o, const char *method, struct buf *
         status = cli_report_malformed_response();
     else if (status == EXIT_REFUSED && o->quiet && jsonr_read_response(answer, out, why) != ERR_OK)
         *out = problem_from_status(client_http_status(c));
+    if (status == EXIT_REFUSED && o->quiet)
+        status = cli_http_error_exit_status(o, client_http_status(c), answer);
     if (c && flags & REPORT_UNCERTAIN && client_write_is_uncertain(c, status))
         status = cli_error(EXIT_UNREACHABLE,
                            "there was no definite response, so the changes may have been "

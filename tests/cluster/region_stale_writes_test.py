@@ -167,6 +167,20 @@ class StaleCopy(unittest.TestCase):
                 self.assertIn("cannot be reached", output)
                 self.assertNotIn("may have been applied", output)
 
+    @pytest.mark.check
+    def test_exit_statuses_in_a_region_that_is_cut_off(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, us = both.join()
+        session = "--session", os.path.join(both.folder, "session")
+        with both.without(us):
+            eu.cli("config", "set", "k", "v", *session)
+            for line in "config get k", "get confman/config/default/k":
+                self.assertIn("the session has seen", us.cli(*line.split(), *session, status=1))
+            eventually(lambda: not is_connected(us, eu))
+            for line in "service-account set s", "config set k 1":
+                self.assertIn("cannot be read",
+                              us.cli(*line.split(), "--consistency", "home", status=3))
+
     def set_up_routes(self, home):
         """Creates what the rows of lib.routes expect to exist."""
         for path in ("environments/prod", "roles/read", "roles/some", "users/some"):

@@ -93,7 +93,7 @@ static int read_account(const struct options *o, const char *name, json_t **out)
     buf_format(&path, "/v1/service-accounts/%s", name);
     int status = door_read_latest(&quiet, &path, out);
     buf_close(&path);
-    if (status != EXIT_REFUSED)
+    if (status == EXIT_DONE || (status != EXIT_REFUSED && !*out))
         return status;
     if (jsonr_get_integer(*out, "status") == 404)
         status = EXIT_DONE;

@@ -112,8 +112,9 @@ static int fetch_pinned_ca(struct join *j, const char *endpoint)
     struct span ca =
         x509_find_cert(jsonr_get_text(answer, "certificates"), j->fingerprint, j->arena);
     buf_close(&path);
+    bool responded = answer != NULL;
     json_decref(answer);
-    if (status == EXIT_UNREACHABLE)
+    if (status == EXIT_UNREACHABLE && !responded)
         return status;
     if (status != EXIT_DONE)
         return cli_error(EXIT_UNREACHABLE,
