@@ -198,8 +198,10 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
                            replica_leader_id(n) ? SPAN("true") : SPAN("false"));
     http_answer_add_header(a, "x-consul-lastcontact", decimal(q->owner, (uint64_t)age_ms));
     /* A read of another region's catalog uses a local copy, so report it as stale. The same
-     * holds for a lookup that is served without a leader. */
-    bool is_stale = is_remote(q) || (mode == CONSUL_DEFAULT && !replica_leader_id(n));
+     * holds for a lookup that is served without a leader, or by a member that lags behind it. */
+    bool lags =
+        !replica_leader_id(n) || q->request.barrier_skipped || age_ms >= replica_lag_limit_ms(n);
+    bool is_stale = is_remote(q) || (mode == CONSUL_DEFAULT && lags);
     if (q->call.kind == CONSUL_STATE)
         http_answer_add_header(a, "x-consul-effective-consistency",
                                span_text(words[is_stale ? CONSUL_STALE : mode]));
