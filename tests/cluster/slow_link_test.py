@@ -169,6 +169,34 @@ def test_a_follower_behind_a_slow_link_is_stalled(cluster: Cluster) -> None:
     wait_until(lambda: get(follower.port, "/health/ready")[0] == 200, 30, "the follower recovers")
 
 
+@pytest.mark.check
+def test_a_provisional_write_wins_against_the_write_just_before_it(cluster: Cluster) -> None:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+
+    def register(member: Member, number: int, port: int) -> Request:
+        return Request(member.consul_port, "PUT", "/v1/agent/service/register",
+                       dict(Name="web", ID=str(number), Port=port))
+
+    slow_down(cluster, follower, 3250)
+    pending = []
+    for number in range(300):   # So many that the merge is a long event loop iteration.
+        assert register(leader, number, 1).result()[0] == 200
+        pending.append(register(follower, number, 2))
+    accepted = {str(i) for i, request in enumerate(pending) if request.result()[0] == 200}
+    assert accepted
+    lookup = "/v1/catalog/service/web"
+    assert get(follower.consul_port, lookup)[1]["x-consul-effective-consistency"] == "stale"
+    assert get(leader.consul_port, lookup)[1]["x-consul-effective-consistency"] == "leader"
+
+    def lost() -> set[str]:
+        instances = json.loads(get(leader.consul_port, lookup)[2])
+        return accepted - {i["ServiceID"] for i in instances if i["ServicePort"] == 2}
+
+    wait_until(lambda: not lost() or not follower.metrics()["confman_service_provisional_entries"],
+               90, "the follower has merged its writes")
+    assert not lost()
+
+
 def test_only_the_reads_of_clients_count_as_slow_reads(cluster: Cluster) -> None:
     """The followers' own requests for a read index are slow too, but no client waits for them."""
     leader, followers = cluster.leader(), cluster.followers()

@@ -265,7 +265,7 @@ TEST(eureka_delta_restores_an_old_instance_whose_deregistration_is_dropped)
     struct catalog_write write = {
         .op = CATALOG_DEREGISTER, .ns = SPAN(CATALOG_NS), .agent = SPAN("10.0.0.5"), .id = id
     };
-    provisional_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 10, 10 });
+    provisional_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 10, 10, 10 });
     EXPECT(provisional_writes_add_write(p, &write, &(struct provisional_origin){ 0 }) == ERR_OK);
     EXPECT(delta_contains(&w, &view, "DELETED"));
     provisional_writes_remove_committed(

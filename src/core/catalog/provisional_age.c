@@ -39,7 +39,18 @@ struct provisional_write_time
 provisional_writes_get_time_write_was_accepted(const struct provisional *p, struct span key,
                                                int64_t revision)
 {
-    return get_arrival(p, version_id(key, revision));
+    enum { ESTIMATE_ERROR_MS = 500 };
+    struct provisional_write_time a = get_arrival(p, version_id(key, revision));
+    const struct kv_version *v = kv_get(p->now.kv, key, 0);
+    if (a.exact || a.at_ms == PROVISIONAL_NEVER || !v || v->mod_revision != revision)
+        return a;
+    /* A follower can apply a write after its client has already sent the next one. So prefer the
+     * write's timestamp to an estimate, unless they differ so much that a clock must be wrong. */
+    int64_t stamped_ms =
+        p->now.clock_ms - (p->now.wall_ms - committed_write_accepted_at_unix_ms(v));
+    if (stamped_ms < a.at_ms && stamped_ms >= a.at_ms - ESTIMATE_ERROR_MS)
+        a.at_ms = stamped_ms;
+    return a;
 }
 
 /* ---- merged entries ---- */
@@ -315,33 +326,53 @@ void provisional_writes_on_accept_time_reply(struct provisional *p, struct span 
 
 /* ---- committed changes ---- */
 
-bool instance_versions_differ_only_in_health_checks(struct provisional *p,
-                                                    const struct kv_version *before,
-                                                    const struct kv_version *v)
+/* True if `v` stores this record, apart from the health checks. */
+static bool stores_record(struct provisional *p, const struct kv_version *v,
+                          const struct catalog_record *record)
 {
-    if (!before || span_starts(kv_value(v), SPAN(CATALOG_LATE)))
-        return false;
-    const struct kv_version *both[] = { before, v };
+    struct catalog_record both[2] = { *record };
     struct buf text[2];
-    bool same = true;
+    if (!catalog_decode_record(kv_value(v), &p->scratch, &both[1]))
+        return false;
     for (int i = 0; i < 2; i++) {
-        struct catalog_record r;
         buf_open(&text[i], p->alloc);
-        same = same && catalog_decode_record(kv_value(both[i]), &p->scratch, &r);
-        r.n_checks = 0;
-        if (same)
-            catalog_encode_record(&r, &text[i]);
+        both[i].n_checks = 0;
+        catalog_encode_record(&both[i], &text[i]);
     }
-    same = same && span_equal(buf_all(&text[0]), buf_all(&text[1]));
+    bool same = span_equal(buf_all(&text[0]), buf_all(&text[1]));
     buf_close(&text[0]);
     buf_close(&text[1]);
     return same;
 }
 
+bool instance_versions_differ_only_in_health_checks(struct provisional *p,
+                                                    const struct kv_version *before,
+                                                    const struct kv_version *v)
+{
+    struct catalog_record r;
+    return before && !span_starts(kv_value(v), SPAN(CATALOG_LATE)) &&
+           catalog_decode_record(kv_value(before), &p->scratch, &r) && stores_record(p, v, &r);
+}
+
+static bool has_effect_of_write(struct provisional *p, const struct kv_version *v,
+                                const struct provisional_entry *e)
+{
+    struct provisional_write b = provisional_write_decode_from_entry(p, e);
+    if (e->op == CATALOG_REGISTER)
+        return stores_record(p, v, b.write.record);
+    if (e->op == CATALOG_DEREGISTER)
+        return catalog_is_tombstone(kv_value(v));
+    struct span reason;
+    return catalog_decode_maintenance(kv_value(v), &p->scratch, &reason) == b.write.on;
+}
+
 /* Removes the provisional copy of a write that has now committed as the key version `v`. A copy
  * exists if the write's Raft proposal timed out, and the write was then accepted provisionally.
  * Later provisional writes to the key are marked as having seen `v`, so that they do not conflict
- * with it. */
+ * with it.
+ *
+ * A proposal is recognized by its timestamp, which another member's write can share. So if `v` has
+ * other content, the copy is kept and ordered after `v`. */
 static void match_own_proposal(struct provisional *p, struct provisional_instance_writes *g,
                                const struct kv_version *v, struct provisional_write_time *a)
 {
@@ -360,7 +391,12 @@ static void match_own_proposal(struct provisional *p, struct provisional_instanc
     }
     if (done == SIZE_MAX)
         return;
-    *a = (struct provisional_write_time){ g->entries.items[done]->accepted_ms, true };
+    struct provisional_entry *own = g->entries.items[done];
+    *a = (struct provisional_write_time){ own->accepted_ms, true };
+    if (!has_effect_of_write(p, v, own)) {
+        own->seen = v->mod_revision;
+        return;
+    }
     provisional_writes_remove_write(p, g, done);
     p->stats.merges++;
 }

@@ -29,7 +29,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct kv *kv = kv_open(&heap);
     struct catalog *c = catalog_open(&heap);
     struct provisional *p = provisional_writes_open(c, 1);
-    provisional_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 1000, 1000 });
+    provisional_writes_set_store_and_clocks(p,
+                                            (struct provisional_context){ kv, 1000, 1000, 1000 });
     enum err e = provisional_writes_decode_and_add_pending(p, span_of(data, size), 0, false);
     CHECK(e == ERR_OK || e == ERR_CORRUPT || e == ERR_JOURNAL_FULL);
     provisional_writes_encode_pending(p, 0, SIZE_MAX, &saved);

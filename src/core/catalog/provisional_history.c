@@ -10,13 +10,17 @@ int64_t provisional_write_accepted_at_unix_ms(const struct provisional *p,
     return p->now.wall_ms - (p->now.clock_ms - e->accepted_ms);
 }
 
+int64_t committed_write_accepted_at_unix_ms(const struct kv_version *v)
+{
+    struct span rest;
+    return kv_updated_ms(v) - catalog_parse_provisional_commit_delay_ms(kv_value(v), &rest);
+}
+
 bool provisional_write_predates_committed_version(const struct provisional *p,
                                                   const struct kv_version *v,
                                                   const struct provisional_entry *e)
 {
-    struct span rest;
-    return kv_updated_ms(v) - catalog_parse_provisional_commit_delay_ms(kv_value(v), &rest) >
-           provisional_write_accepted_at_unix_ms(p, e);
+    return committed_write_accepted_at_unix_ms(v) > provisional_write_accepted_at_unix_ms(p, e);
 }
 
 /* Returns the key's version before v, or NULL if there is none or it is compacted. */

@@ -221,6 +221,8 @@ provisional_writes_find_last_registration_version(struct provisional *p,
                                                   const struct kv_version *v);
 int64_t provisional_write_accepted_at_unix_ms(const struct provisional *p,
                                               const struct provisional_entry *e);
+/* Returns when the write of this version was accepted, by the proposing member's clock. */
+int64_t committed_write_accepted_at_unix_ms(const struct kv_version *v);
 /* True if the committed version `v` has a later timestamp than the provisional write `e`. The
  * timestamps come from the wall clocks of two members, so clock skew can make the result wrong. Use
  * this only as a fallback, when it is unknown how long ago the write of `v` was accepted. */

@@ -316,7 +316,7 @@ static struct catalog_write_context scope_of(struct provisional *p,
 
 static int64_t delay_ms(const struct provisional *p, int64_t accepted_wall_ms)
 {
-    return p->now.wall_ms > accepted_wall_ms ? p->now.wall_ms - accepted_wall_ms : 1;
+    return p->now.stamp_ms > accepted_wall_ms ? p->now.stamp_ms - accepted_wall_ms : 1;
 }
 
 /* Makes the writes of `t` visible in this member's catalog without committing them. Skips keys that
@@ -692,8 +692,8 @@ static void plan(struct provisional *p, struct provisional_instance_writes *g,
     p->authorizer = NULL;
     if (p->refused.entry)
         return;
-    g->merge_stamp = p->now.wall_ms;
-    g->merged_ms = p->now.clock_ms;
+    g->merge_stamp = p->now.stamp_ms;
+    g->merged_ms = p->now.clock_ms - (p->now.wall_ms - p->now.stamp_ms);
     int64_t check_late_ms = 0;
     for (size_t i = 0; i < g->entries.n; i++)
         if (is_check_edit(g->entries.items[i]) && g->entries.items[i]->fate == PROVISIONAL_WINS)

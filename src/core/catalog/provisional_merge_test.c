@@ -12,13 +12,15 @@ struct member {
     struct catalog *c;
     struct provisional *p;
     int64_t now_ms;
+    int64_t commit_delay_ms; /* how much older a committed write's timestamp is than now_ms */
+    bool proposes;           /* True if provisional writes were also proposed. */
 };
 
 static struct provisional *journal(struct member *m)
 {
     catalog_clear_blocking_query_wake_list(m->c);
     provisional_writes_set_store_and_clocks(
-        m->p, (struct provisional_context){ m->kv, m->now_ms, m->now_ms });
+        m->p, (struct provisional_context){ m->kv, m->now_ms, m->now_ms, m->now_ms });
     return m->p;
 }
 
@@ -30,7 +32,7 @@ static void commit(struct member *m, const struct txn *t)
     struct buf ages;
     size_t n;
     buf_open(&ages, &m->heap);
-    kv_begin(m->kv, m->now_ms, SPAN_NONE);
+    kv_begin(m->kv, m->now_ms - m->commit_delay_ms, SPAN_NONE);
     CHECK(kv_txn(m->kv, &txn, NULL, NULL, &m->arena, &result) == ERR_OK);
     kv_end(m->kv, &changes, &n);
     catalog_apply_kv_changes(m->c, m->kv, changes, n);
@@ -51,7 +53,8 @@ static void submit(struct member *m, struct catalog_write w, bool quorum)
                                        .agent = w.agent,
                                        .now_ms = m->now_ms,
                                        .arena = &m->arena };
-    struct provisional_origin origin = { .accepted_ms = m->now_ms };
+    struct provisional_origin origin = { .accepted_ms = m->now_ms,
+                                         .stamp = m->proposes ? m->now_ms : 0 };
     if (catalog_build_write_txn(&x, &w, &t) != ERR_OK)
         return;
     if (quorum)
@@ -81,12 +84,12 @@ static void register_at(struct member *m, uint16_t port, bool replace, bool quor
 
 static void open_member(struct member *m)
 {
+    *m = (struct member){ .now_ms = 1000 };
     alloc_heap(&m->heap);
     arena_open(&m->arena, &m->heap);
     m->kv = kv_open(&m->heap);
     m->c = catalog_open(&m->heap);
     m->p = provisional_writes_open(m->c, 1);
-    m->now_ms = 1000;
     register_at(m, 1, false, true);
     m->now_ms += 1000;
 }
@@ -356,4 +359,36 @@ TEST(provisional_history_is_limited_and_expires)
         EXPECT(m.c->overlay.history_bytes == 0);
     }
     close_member(&m);
+}
+
+/* Port 2 is registered provisionally. Port 3 is applied STEP_MS later, and its timestamp is
+ * `delay_ms` old by then. Returns the port after the merge. */
+static int merge_with_delayed_commit(int64_t delay_ms)
+{
+    struct member a, b;
+    open_member(&a);
+    open_member(&b);
+    a.proposes = true;
+    register_at(&a, 2, false, false);
+    a.commit_delay_ms = delay_ms;
+    register_at(&a, 3, false, true);
+    a.commit_delay_ms = 0;
+    b.now_ms = a.now_ms += 1000;
+    merge(&a, &b);
+    int port = summarize(&a) / 1000;
+    close_member(&a);
+    close_member(&b);
+    return port;
+}
+
+TEST(provisional_write_follows_an_earlier_write_that_is_applied_later)
+{
+    EXPECT(merge_with_delayed_commit(STEP_MS + 1) == 2);
+    EXPECT(merge_with_delayed_commit(STEP_MS - 1) == 3);
+    EXPECT(merge_with_delayed_commit(900) == 3); /* The proposer's clock is taken to be wrong. */
+}
+
+TEST(provisional_write_is_not_mistaken_for_another_with_the_same_timestamp)
+{
+    EXPECT(merge_with_delayed_commit(STEP_MS) == 2);
 }

@@ -24,7 +24,7 @@ static size_t fill(size_t writes, size_t step, size_t text_bytes, int64_t stamp)
                                    .id = span_text(id),
                                    .text = span_of(text, text_bytes) };
         catalog_clear_blocking_query_wake_list(c);
-        provisional_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 1, 1 });
+        provisional_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 1, 1, 1 });
         if (provisional_writes_add_write(p, &w, &(struct provisional_origin){ .stamp = stamp }) !=
             ERR_OK)
             break;
@@ -75,7 +75,7 @@ TEST(provisional_merge_omits_writes_after_its_read_index)
     struct kv *kv = kv_open(&heap);
     struct catalog *c = catalog_open(&heap);
     struct provisional *p = provisional_writes_open(c, 1);
-    provisional_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 1, 1 });
+    provisional_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 1, 1, 1 });
     EXPECT(provisional_writes_add_write(p, &w, &(struct provisional_origin){ .accepted_ms = 0 }) ==
            ERR_OK);
     provisional_writes_select_all_for_next_merge(p);
@@ -113,12 +113,14 @@ TEST(provisional_write_follows_a_copy_that_arrived_while_it_waited)
         c[i] = catalog_open(&heap);
         p[i] = provisional_writes_open(c[i], i + 1);
     }
-    provisional_writes_set_store_and_clocks(p[0], (struct provisional_context){ kv, 100, 100 });
+    provisional_writes_set_store_and_clocks(p[0],
+                                            (struct provisional_context){ kv, 100, 100, 100 });
     EXPECT(provisional_writes_add_write(
                p[0], &w, &(struct provisional_origin){ .accepted_ms = 100 }) == ERR_OK);
     provisional_writes_encode_pending(p[0], 0, SIZE_MAX, &copy);
     /* The copy took 10 ms, which the receiver estimates as 5 ms. */
-    provisional_writes_set_store_and_clocks(p[1], (struct provisional_context){ kv, 110, 110 });
+    provisional_writes_set_store_and_clocks(p[1],
+                                            (struct provisional_context){ kv, 110, 110, 110 });
     EXPECT(provisional_writes_decode_and_add_pending(p[1], buf_all(&copy), 5, false) == ERR_OK);
     EXPECT(catalog_find_instance_by_key(c[1], &at));
     w.op = CATALOG_DEREGISTER;

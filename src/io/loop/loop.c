@@ -69,16 +69,42 @@ int64_t loop_wall_now_ms(void)
     return (int64_t)t.tv_sec * 1000 + t.tv_nsec / 1000000;
 }
 
+static int64_t apply_anchor(const struct loop *loop, int64_t system_ms, int64_t lasting_ms)
+{
+    int64_t anchored_ms = lasting_ms + loop->anchor_ms;
+    bool far = system_ms > anchored_ms + loop->tolerance_ms ||
+               system_ms < anchored_ms - loop->tolerance_ms;
+    return loop->tolerance_ms && far ? anchored_ms : system_ms;
+}
+
+static int64_t read_clock_us(clockid_t clock)
+{
+    struct timespec t;
+    clock_gettime(clock, &t);
+    return (int64_t)t.tv_sec * 1000000 + t.tv_nsec / 1000;
+}
+
+struct loop_clocks loop_read_clocks(const struct loop *loop)
+{
+    enum { ATTEMPTS = 4, GAP_MAX_US = 100 };
+    int64_t lasting_us, system_us;
+    int attempts = 0;
+    do {
+        lasting_us = read_clock_us(CLOCK_BOOTTIME);
+        system_us = read_clock_us(CLOCK_REALTIME);
+    } while (++attempts < ATTEMPTS && read_clock_us(CLOCK_BOOTTIME) - lasting_us > GAP_MAX_US);
+    struct loop_clocks now = { .lasting_ms = lasting_us / 1000 };
+    now.system_ms = now.lasting_ms + (system_us - lasting_us + 999) / 1000;
+    now.wall_ms = apply_anchor(loop, now.system_ms, now.lasting_ms);
+    return now;
+}
+
 static void look_at_clock(struct loop *loop)
 {
     loop->now_ms = loop_clock_us() / 1000;
     loop->wall_ms = loop_wall_now_ms();
-    if (!loop->tolerance_ms)
-        return;
-    int64_t anchored_ms = loop_lasting_ms() + loop->anchor_ms;
-    if (loop->wall_ms > anchored_ms + loop->tolerance_ms ||
-        loop->wall_ms < anchored_ms - loop->tolerance_ms)
-        loop->wall_ms = anchored_ms;
+    if (loop->tolerance_ms)
+        loop->wall_ms = apply_anchor(loop, loop->wall_ms, loop_lasting_ms());
 }
 
 void loop_anchor_wall(struct loop *loop, int64_t base_ms, int64_t tolerance_ms)

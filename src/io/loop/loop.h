@@ -78,6 +78,16 @@ int64_t loop_coarse_clock_us(void);
  * asks this: a process that was stopped in a turn would go by when the turn began. */
 int64_t loop_lasting_ms(void);
 int64_t loop_wall_now_ms(void); /* the system's clock, now, on any thread */
+
+/* The clocks at one instant. Use this to convert a time between them: two separate readings can be
+ * far apart if the thread is preempted. */
+struct loop_clocks {
+    int64_t lasting_ms; /* as from loop_lasting_ms */
+    /* As from loop_wall_now_ms, but rounded so that a converted time is never too early. */
+    int64_t system_ms;
+    int64_t wall_ms; /* system_ms, corrected as by loop_anchor_wall */
+};
+struct loop_clocks loop_read_clocks(const struct loop *loop);
 uint64_t loop_random(void);     /* from the system, for seeds and ids */
 /* Ends the process at once, with status 1. */
 __attribute__((noreturn)) void loop_die(void);

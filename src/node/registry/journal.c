@@ -41,15 +41,16 @@ static size_t load_batch(struct node *n, struct span in)
     const uint8_t *batch = in.data;
     /* Read the clock directly. The loop's cached time is from before the Raft log was read, and
      * would make the entries look newer than they are. */
-    uint64_t written_ms, now = (uint64_t)loop_wall_now_ms();
+    struct loop_clocks clocks = loop_read_clocks(n->loop);
+    uint64_t written_ms, now = (uint64_t)clocks.system_ms;
     uint32_t crc, size;
     struct span entries;
     if (!span_u32(&in, &crc) || !span_u32(&in, &size) || !span_u64(&in, &written_ms) ||
         !span_take(&in, size, &entries) || crc != checksum(n, batch, size))
         return 0;
     int64_t since_ms = now > written_ms ? (int64_t)(now - written_ms) : 0;
-    enum err e = provisional_writes_decode_and_add_pending(registry_get_provisional_writes(n),
-                                                           entries, since_ms, true);
+    enum err e = provisional_writes_decode_and_add_pending(
+        registry_get_provisional_writes_at(n, clocks), entries, since_ms, true);
     return e == ERR_OK ? padded(HEAD + size) : 0;
 }
 
@@ -186,9 +187,11 @@ static void done(struct job *job)
 static void make_batch(struct node *n, uint64_t after, struct buf *out)
 {
     CHECK(out->len == 0); /* The header is patched at fixed offsets. */
+    struct loop_clocks now = loop_read_clocks(n->loop);
     buf_u64(out, 0);
-    buf_u64(out, (uint64_t)loop_wall_now_ms());
-    provisional_writes_encode_pending(registry_get_provisional_writes(n), after, SIZE_MAX, out);
+    buf_u64(out, (uint64_t)now.system_ms);
+    provisional_writes_encode_pending(registry_get_provisional_writes_at(n, now), after, SIZE_MAX,
+                                      out);
     size_t end = out->len;
     memset(buf_room(out, BLOCK), 0, BLOCK);
     out->len = 4;

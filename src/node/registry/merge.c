@@ -186,14 +186,15 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
     /* Tell the requesting member if we have not reached its applied index yet. Our reply may then
      * be incomplete, so it will repeat the request. */
     bool behind = n->machine.applied_index < a->applied;
-    struct provisional *writes = registry_get_provisional_writes(n);
-    int64_t wall_ms = loop_wall_now_ms();
+    struct loop_clocks now = loop_read_clocks(n->loop);
+    struct provisional *writes = registry_get_provisional_writes_at(n, now);
     buf_open(&ages, &n->alloc);
     provisional_writes_encode_accept_time_reply(writes, a->versions, &ages);
     if (peers_protocol_version(n, to) >= peer_since(f.type)) {
-        f.arrivals_dated = (struct peer_arrivals_dated){
-            .asked_ms = a->asked_ms, .wall_ms = wall_ms, .behind = behind, .ages = buf_all(&ages)
-        };
+        f.arrivals_dated = (struct peer_arrivals_dated){ .asked_ms = a->asked_ms,
+                                                         .wall_ms = now.system_ms,
+                                                         .behind = behind,
+                                                         .ages = buf_all(&ages) };
     } else {
         f.type = PEER_ARRIVALS;
         f.arrivals = (struct peer_arrivals){ .asked_ms = a->asked_ms,
@@ -210,10 +211,10 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
  *
  * The one-way time can only be measured by comparing the two wall clocks. The result is capped at
  * the round-trip time, which limits the error from a wrong clock. */
-static int64_t transit_ms(const struct peer_arrivals_dated *reply)
+static int64_t transit_ms(const struct peer_arrivals_dated *reply, struct loop_clocks now)
 {
-    int64_t now_ms = loop_wall_now_ms();
-    uint64_t round_trip_ms = (uint64_t)loop_lasting_ms() - reply->asked_ms;
+    int64_t now_ms = now.system_ms;
+    uint64_t round_trip_ms = (uint64_t)now.lasting_ms - reply->asked_ms;
     if (reply->wall_ms >= now_ms || round_trip_ms > MERGE_WAIT_MS)
         return 0;
     return reply->wall_ms > now_ms - (int64_t)round_trip_ms ? now_ms - reply->wall_ms
@@ -226,12 +227,13 @@ static int64_t transit_ms(const struct peer_arrivals_dated *reply)
  * The reply is ignored if the round trip took more than `limit_ms`. The limit is lower for a reply
  * without a timestamp, whose transit time is unknown. */
 static void receive_ages(struct node *n, uint64_t from, const struct peer_arrivals *a,
-                         int64_t since_ms, uint64_t limit_ms)
+                         struct loop_clocks now, int64_t since_ms, uint64_t limit_ms)
 {
     struct partition_peer *p = registry_find_peer_partition_recovery_state(n, from);
-    if (!p || (a->asked_ms && (uint64_t)loop_lasting_ms() - a->asked_ms > limit_ms))
+    if (!p || (a->asked_ms && (uint64_t)now.lasting_ms - a->asked_ms > limit_ms))
         return;
-    provisional_writes_on_accept_time_reply(registry_get_provisional_writes(n), a->ages, since_ms);
+    provisional_writes_on_accept_time_reply(registry_get_provisional_writes_at(n, now), a->ages,
+                                            since_ms);
     if (a->asked_ms && !a->behind)
         p->answered_ms = (int64_t)a->asked_ms;
 }
@@ -242,11 +244,12 @@ bool registry_handle_peer_write_timing_frame(struct node *n, uint64_t from,
     if (f->type == PEER_ARRIVALS_ASK) {
         send_ages(n, from, &f->arrivals_ask);
     } else if (f->type == PEER_ARRIVALS) {
-        receive_ages(n, from, &f->arrivals, 0, PARTITION_REPLY_MS);
+        receive_ages(n, from, &f->arrivals, loop_read_clocks(n->loop), 0, PARTITION_REPLY_MS);
     } else if (f->type == PEER_ARRIVALS_DATED) {
         const struct peer_arrivals_dated *d = &f->arrivals_dated;
         struct peer_arrivals a = { .asked_ms = d->asked_ms, .behind = d->behind, .ages = d->ages };
-        receive_ages(n, from, &a, transit_ms(d), MERGE_WAIT_MS);
+        struct loop_clocks now = loop_read_clocks(n->loop);
+        receive_ages(n, from, &a, now, transit_ms(d, now), MERGE_WAIT_MS);
     } else {
         return false;
     }

@@ -37,12 +37,20 @@ bool registry_provisional_write_queue_is_empty(const struct node *n)
     return provisional_writes_get_stats(state(n)->entries)->groups == 0;
 }
 
+struct provisional *registry_get_provisional_writes_at(struct node *n, struct loop_clocks now)
+{
+    struct provisional_context context = { .kv = registry_get_catalog_if_ready(n) ? n->machine.kv
+                                                                                  : NULL,
+                                           .clock_ms = now.lasting_ms,
+                                           .wall_ms = now.wall_ms,
+                                           .stamp_ms = loop_wall_ms(n->loop) };
+    provisional_writes_set_store_and_clocks(state(n)->entries, context);
+    return state(n)->entries;
+}
+
 struct provisional *registry_get_provisional_writes(struct node *n)
 {
-    struct provisional_context now = { registry_get_catalog_if_ready(n) ? n->machine.kv : NULL,
-                                       loop_lasting_ms(), loop_wall_ms(n->loop) };
-    provisional_writes_set_store_and_clocks(state(n)->entries, now);
-    return state(n)->entries;
+    return registry_get_provisional_writes_at(n, loop_read_clocks(n->loop));
 }
 
 static void arm_timer(struct node *n)

@@ -86,6 +86,11 @@ int64_t loop_wall_ms(const struct loop *loop)
     return loop->tolerance_ms && far ? anchored_ms : wall_ms;
 }
 
+struct loop_clocks loop_read_clocks(const struct loop *loop)
+{
+    return (struct loop_clocks){ loop_lasting_ms(), loop_wall_now_ms(), loop_wall_ms(loop) };
+}
+
 void loop_anchor_wall(struct loop *loop, int64_t base_ms, int64_t tolerance_ms)
 {
     loop->anchor_ms = base_ms;
