@@ -2,7 +2,7 @@
 # make run         install what is missing, build, and run one node with its data in ./data
 # make demo        the same, but three members with sample data and three small applications
 # make test        install what is missing, and run the unit, black-box and short cluster tests
-# make check       the rest of CI: linters, every suite under sanitizers, regions, the browser
+# make check       the rest of CI: linters, most suites under sanitizers, regions, the browser
 # make lint        the linters and type checkers alone, with clang's analyzer: 15 minutes
 # make tidy        the house rules: layers, purity, sizes, headers, complexity
 # make unit        the unit tests under AddressSanitizer and UBSan; T=kv_put runs those named so
@@ -282,6 +282,7 @@ soak: all
 	+@$(MAKE) --no-print-directory $(JOBS) build/release/linear build/release/perf build/release/subscribers \
 		build/release/driver
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=asan build/asan/confman
+	@tests/run.sh heavy
 	@CONFMAN_SOAK_SECONDS=$(or $(SECONDS),600) tests/py -m pytest -q -m soak
 	@s=$$(date +%s); SEQUENCE_SEEDS=$${SEQUENCE_SEEDS:-$$s-$$((s + 9))} \
 		SEQUENCE_STEPS=$${SEQUENCE_STEPS:-5000} MIXED_ROUNDS=$${MIXED_ROUNDS:-20} \

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Runs one stage of tests for the Makefile: run.sh test|check|conformance. Each step leaves its log
-# in build/STAGE, and the run ends with one line "N passed, N failed, N skipped".
+# Runs one stage of tests for the Makefile: run.sh test|check|heavy|conformance. Each step leaves its
+# log in build/STAGE, and the run ends with one line "N passed, N failed, N skipped".
 # run.sh totals FOLDER... prints that line for stages that have run.
 # shellcheck disable=SC2086 # $make, $pytest and $serial are commands with their options
 set -u
@@ -11,6 +11,13 @@ make="make -j$(nproc) --no-print-directory"
 # Tests of real servers mostly wait, so there are more workers than processors.
 pytest="tests/py -m pytest -q -n $(($(nproc) + 2)) --durations 10"
 priority=0
+# These suites generate load or start hundreds of processes, which is slow under the sanitizers.
+# `make check` runs them without sanitizers, and `make soak` with them.
+heavy=$(
+    printf 'tests/cluster/%s_test.py ' consul_timeout full_disk init_join init_restore production \
+        recipes region_faults region_join region_standby runbooks setup_guards write_turns
+    printf 'tests/server/%s_test.py ' docs fairness log_growth password_cache
+)
 
 totals() {
     for folder; do
@@ -27,16 +34,20 @@ step() {
     shift
     log=$logs/$name.log
     before=$(date +%s)
-    nice -n "$priority" "$@" >"$log" 2>&1 </dev/null
+    (
+        trap 'times >"$log.times"' EXIT
+        nice -n "$priority" "$@" >"$log" 2>&1 </dev/null
+    )
     status=$?
+    cpu=$(awk -F '[ms]' 'END { print int(($1 + $3) * 60 + $2 + $4) }' "$log.times")
     grep -E '^[0-9]+ passed, [0-9]+ failed(, [0-9]+ skipped)?$' "$log" | tail -n 1 |
         awk -v status="$status" '{ passed = $1; failed = $3; skipped = $5 } END {
             if (status && !failed) failed = 1
             print NR ? passed : !status, failed + 0, skipped + 0 }' >"$log.counts"
     read -r passed failed skipped <"$log.counts"
     cat "$log.counts" >>"$logs/counts"
-    printf '%-18s %4d s   %d passed, %d failed, %d skipped.\n' \
-        "$name" $(($(date +%s) - before)) "$passed" "$failed" "$skipped"
+    printf '%-18s %4d s, CPU %4d s   %d passed, %d failed, %d skipped.\n' \
+        "$name" $(($(date +%s) - before)) "$cpu" "$passed" "$failed" "$skipped"
     [ "$failed" != 0 ] || return 0
     grep -vE '^[0-9]+ passed, [0-9]+ failed|^  (CC|LD) ' "$log" | tail -n 150 | sed 's/^/    /'
     echo "    (the whole output is in $log)"
@@ -111,8 +122,8 @@ stage_check() {
     export WERROR=-Werror
     step build_asan $make MODE=asan build/asan/confman build/asan/driver || return
     step build_tools $make build/release/linear build/release/subscribers || return
-    step build_quick $make MODE=quick build/quick/confman || return
-    # The region and browser tests mostly wait, so they come first, beside the builds and analyses.
+    step build_quick $make MODE=quick build/quick/confman build/quick/driver || return
+    # The cluster and browser tests mostly wait, so they come first, beside the builds and analyses.
     {
         priority=10
         step build $make confman libconfman
@@ -121,10 +132,10 @@ stage_check() {
     builds=$!
     analyses &
     {
-        in_memory step sanitized_regions tests/sanitized.sh asan $pytest \
-            tests/cluster/region_*_test.py tests/server/verb_*_test.py
-        in_memory step sanitized tests/sanitized.sh asan $pytest \
-            --ignore-glob 'tests/cluster/region_*' --ignore-glob 'tests/server/verb_*'
+        in_memory step heavy env CONFMAN_NETWORK_THREADS=2 CONFMAN_BIN=build/quick/confman \
+            CONFMAN_DRIVER=build/quick/driver $pytest $heavy
+        others=$(printf -- '--ignore %s ' $heavy)
+        in_memory step sanitized tests/sanitized.sh asan $pytest -n $(($(nproc) + 3)) $others
     } &
     step browser env CONFMAN_BIN=build/quick/confman tests/py -m pytest -q tests/web
     wait "$builds"
@@ -133,6 +144,11 @@ stage_check() {
     in_memory step races tests/sanitized.sh tsan $pytest -n 2 -m races
     in_memory step sdk tests/sdk/run.sh
     wait
+}
+
+stage_heavy() {
+    step build_asan $make MODE=asan build/asan/confman build/asan/driver &&
+        in_memory step sanitized tests/sanitized.sh asan $pytest $heavy
 }
 
 # Third-party clients and servers, one after another. A failure does not stop the rest.
@@ -165,17 +181,17 @@ totals)
     shift
     totals "$@"
     ;;
-test | check | conformance)
+test | check | heavy | conformance)
     logs=build/$stage
     rm -rf "$logs"
     mkdir -p "$logs"
     started=$(date +%s)
     "stage_$stage"
-    echo "make $stage took $(($(date +%s) - started)) s"
+    echo "stage $stage took $(($(date +%s) - started)) s"
     totals "$logs"
     ;;
 *)
-    echo "usage: tests/run.sh test|check|conformance|totals" >&2
+    echo "usage: tests/run.sh test|check|heavy|conformance|totals" >&2
     exit 2
     ;;
 esac
