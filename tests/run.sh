@@ -1,6 +1,6 @@
 #!/bin/sh
-# Runs one stage of tests for the Makefile: run.sh test|check|heavy|conformance. Each step leaves its
-# log in build/STAGE, and the run ends with one line "N passed, N failed, N skipped".
+# Runs one stage of tests for the Makefile: run.sh test|check|heavy|conformance. Each step leaves
+# its log in build/STAGE, and the run ends with one line "N passed, N failed, N skipped".
 # run.sh totals FOLDER... prints that line for stages that have run.
 # shellcheck disable=SC2086 # $make, $pytest and $serial are commands with their options
 set -u

@@ -28,8 +28,8 @@ struct provisional_context {
     const struct kv *kv; /* the committed store; NULL while the catalog is not ready */
     int64_t clock_ms;    /* monotonic, and keeps running during suspend */
     int64_t wall_ms;     /* Unix time at the same instant as clock_ms */
-    /* The timestamp that a proposal gets now. It is the start of the event loop iteration, so it can
-     * be well before wall_ms. */
+    /* The timestamp that a proposal gets now. It is the start of the event loop iteration, so it
+     * can be well before wall_ms. */
     int64_t stamp_ms;
 };
 
