@@ -178,10 +178,12 @@ def test_a_provisional_write_wins_against_the_write_just_before_it(cluster: Clus
                        dict(Name="web", ID=str(number), Port=port))
 
     slow_down(cluster, follower, 3250)
-    pending = []
+    pending, start = [], time.monotonic()
     for number in range(300):   # So many that the merge is a long event loop iteration.
         assert register(leader, number, 1).result()[0] == 200
         pending.append(register(follower, number, 2))
+        # Spreads the writes over more than the delay, so that some arrive during the merge.
+        time.sleep(max(0, start + number * 0.016 - time.monotonic()))
     accepted = {str(i) for i, request in enumerate(pending) if request.result()[0] == 200}
     assert accepted
     lookup = "/v1/catalog/service/web"

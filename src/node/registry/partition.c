@@ -339,11 +339,20 @@ static void each_second(struct node *n)
 
 /* ---- state changes ---- */
 
+/* True if a slow link makes this member apply writes long after their commit. Their times of
+ * arrival would then make them look newer than provisional writes that followed them. */
+static bool applies_late(struct node *n)
+{
+    return !registry_provisional_write_queue_is_empty(n) &&
+           replica_staleness_ms(n) >= n->params.election_timeout_ms / 2;
+}
+
 static void changed(struct node *n, const struct machine_done *d)
 {
     if (!registry_supports_writes_without_quorum(n) && registry_provisional_write_queue_is_empty(n))
         return;
-    bool fresh = replica_is_caught_up(n) && !may_be_delayed(n, state(n)->merging.since_ms);
+    bool fresh = replica_is_caught_up(n) && !applies_late(n) &&
+                 !may_be_delayed(n, state(n)->merging.since_ms);
     provisional_writes_on_kv_changes_committed(registry_get_provisional_writes(n), d->own, d->n_own,
                                                fresh, &state(n)->ages);
     send_ages(n);
