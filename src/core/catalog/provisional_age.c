@@ -35,15 +35,18 @@ static void note_arrival(struct provisional *p, uint64_t id, struct provisional_
         map_set(&p->arrivals, id, (void *)((uintptr_t)(a.at_ms + BIAS) << 1 | a.exact));
 }
 
-struct provisional_write_time
-provisional_writes_get_time_write_was_accepted(const struct provisional *p, struct span key,
-                                               int64_t revision)
+struct provisional_write_time provisional_writes_get_time_write_was_accepted(struct provisional *p,
+                                                                             struct span key,
+                                                                             int64_t revision)
 {
     enum { ESTIMATE_ERROR_MS = 500 };
     struct provisional_write_time a = get_arrival(p, version_id(key, revision));
     const struct kv_version *v = kv_get(p->now.kv, key, 0);
     if (a.exact || a.at_ms == PROVISIONAL_NEVER || !v || v->mod_revision != revision)
         return a;
+    /* An edit of checks keeps the registration's time, so the edit's timestamp does not count. */
+    if (span_starts(key, SPAN(CATALOG_SERVICES)))
+        v = provisional_writes_find_last_registration_version(p, v);
     /* A follower can apply a write after its client has already sent the next one. So prefer the
      * write's timestamp to an estimate, unless they differ so much that a clock must be wrong. */
     int64_t stamped_ms =

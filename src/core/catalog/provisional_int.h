@@ -155,9 +155,9 @@ struct provisional_write_time {
     int64_t at_ms;
     bool exact; /* true if the time comes from the member that accepted the write */
 };
-struct provisional_write_time
-provisional_writes_get_time_write_was_accepted(const struct provisional *p, struct span key,
-                                               int64_t revision);
+struct provisional_write_time provisional_writes_get_time_write_was_accepted(struct provisional *p,
+                                                                             struct span key,
+                                                                             int64_t revision);
 /* Remembers that the provisional write `e` is committed. Other members query us before they merge
  * their copies of `e`, and our reply tells them not to commit it again. */
 void provisional_write_mark_committed(struct provisional *p, const struct provisional_entry *e);

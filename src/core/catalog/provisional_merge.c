@@ -12,7 +12,7 @@ enum { GRACE_MS = 5000 };
 
 /* True if the key's committed value comes from a write that was accepted after the provisional
  * write e. */
-static bool was_written_later(const struct provisional *p, struct span key,
+static bool was_written_later(struct provisional *p, struct span key,
                               const struct provisional_entry *e)
 {
     const struct kv_version *v = kv_get(p->now.kv, key, 0);
@@ -374,8 +374,7 @@ static bool is_final_removal(const struct provisional_instance_writes *g,
  * - If the maintenance mode was set after `e`, removes the maintenance write from `t`.
  * - If the instance ID was written after `e` under another service name, returns false. The caller
  *   must then drop `e`. */
-static bool keep_later_writes(const struct provisional *p,
-                              const struct provisional_instance_writes *g,
+static bool keep_later_writes(struct provisional *p, const struct provisional_instance_writes *g,
                               const struct provisional_entry *e,
                               const struct catalog_key_parts *own, struct txn *t)
 {

@@ -392,3 +392,44 @@ TEST(provisional_write_is_not_mistaken_for_another_with_the_same_timestamp)
 {
     EXPECT(merge_with_delayed_commit(STEP_MS) == 2);
 }
+
+/* As above, but then a check is added, with a timestamp that is `check_delay_ms` old. A merged
+ * check can be older than the registration. */
+static int merge_after_check_edit(int64_t delay_ms, int64_t check_delay_ms)
+{
+    struct member a, b;
+    struct catalog_check c = check_of(true, CATALOG_PASSING);
+    open_member(&a);
+    open_member(&b);
+    register_at(&a, 2, false, false);
+    a.commit_delay_ms = delay_ms;
+    register_at(&a, 3, false, true);
+    register_at(&b, 3, false, true);
+    /* The edit is planned at b, whose catalog does not show the provisional write. */
+    struct catalog_write_context x = { .catalog = b.c,
+                                       .kv = b.kv,
+                                       .ns = SPAN(CATALOG_NS),
+                                       .agent = SPAN("10.0.0.1"),
+                                       .arena = &b.arena };
+    struct txn t;
+    CHECK(catalog_build_add_check_txn(&x, SPAN("1"), &c, &t) == ERR_OK);
+    a.commit_delay_ms = check_delay_ms;
+    commit(&a, &t);
+    a.commit_delay_ms = 0;
+    b.now_ms = a.now_ms += 1000;
+    merge(&a, &b);
+    int port = summarize(&a) / 1000;
+    close_member(&a);
+    close_member(&b);
+    return port;
+}
+
+TEST(provisional_check_edit_does_not_make_a_registration_older)
+{
+    EXPECT(merge_after_check_edit(0, STEP_MS + 1) == 3);
+}
+
+TEST(provisional_check_edit_does_not_make_a_registration_newer)
+{
+    EXPECT(merge_after_check_edit(STEP_MS + 1, 0) == 2);
+}
