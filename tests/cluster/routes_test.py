@@ -140,6 +140,19 @@ class Routes(RowSender, unittest.TestCase):
             self.assertEqual(self.client.http("root", "GET", mount, None, "vault").read().status,
                              400)
 
+    def test_concurrently_written_metadata_does_not_outlive_its_mount(self):
+        for number in range(10):
+            mount, base = "/v1/sys/mounts/raced/%d" % number, "/v1/raced/%d" % number
+            metadata = base + "/metadata/b"
+            self.client.root("POST", mount, dict(type="kv-v2"), "vault")
+            self.client.root("POST", base + "/data/a", dict(data=dict(a=1)), "vault")
+            calls = (self.client.http("root", "DELETE", mount, None, "vault"),
+                     self.client.http("root", "POST", metadata, dict(max_versions=3), "vault"))
+            self.assertEqual([call.read() for call in calls][0].status, 204)
+            self.client.root("POST", mount, dict(type="kv-v2"), "vault")
+            answer = self.client.http("root", "GET", metadata, None, "vault").read()
+            self.assertEqual(answer.status, 404)
+
     def revisions(self):
         status = self.client.root("POST", "/v3/auth/status", {})
         return int(status["header"]["revision"]), status["authRevision"]

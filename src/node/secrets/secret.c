@@ -244,7 +244,8 @@ static enum err add_version(struct node *n, const struct secret_ask *a, struct s
 }
 
 /* Writes the secret. A new version is conditional on the namespace's keys being unchanged, because
- * older keys are deleted once no secret needs them (node/secrets/rewrap.c). */
+ * older keys are deleted once no secret needs them (node/secrets/rewrap.c). So is a new record,
+ * which must not outlive its mount: disabling a mount deletes the keys. */
 static void write_record(struct call *call, struct secret_work *w)
 {
     struct node *n = call->node;
@@ -257,7 +258,7 @@ static void write_record(struct call *call, struct secret_work *w)
     w->secret.custom =
         call->secret_responder ? arena_copy(&call->arena, w->secret.custom) : SPAN_NONE;
     txn_require_mod_revision(&t, call->rest->request.range.key, w->mod_revision);
-    if (w->added.number)
+    if (w->added.number || !w->mod_revision)
         txn_require_unchanged(&t, n->machine.kv,
                               secret_seal_key(call->rest->secret->name_space, &n->turn));
     txn_put(&t, call->rest->request.range.key, &b);
