@@ -44,7 +44,7 @@ static enum err check_common(struct asking *a)
 {
     struct span header;
     if (a->wants && a->push->kind == DELIVERY_FLAGS && !a->has_environment &&
-        http_header_find(a->http, "x-confman-environment", &header))
+        http_header_find(a->http, "x-confman-environment", &header) && header.len)
         take_common(a, SPAN("environment"), arena_copy(a->arena, header));
     if (!environment_name_is_valid(a->push->environment))
         return http_refuse(a->detail, ERR_BAD_REQUEST, ENVIRONMENT_RULE);
