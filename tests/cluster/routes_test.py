@@ -134,8 +134,9 @@ class Routes(RowSender, unittest.TestCase):
         for number in range(20):
             mount = "/v1/sys/mounts/raced%d" % number
             self.client.root("POST", mount, dict(type="kv"), "vault")
+            path = "/v1/raced%d/a" if number % 2 else "/v1/sys/import/raced%d"
             calls = (self.client.http("root", "DELETE", mount, None, "vault"),
-                     self.client.http("root", "POST", "/v1/raced%d/a" % number, dict(a=1), "vault"))
+                     self.client.http("root", "POST", path % number, dict(secrets={}), "vault"))
             self.assertEqual([call.read() for call in calls][0].status, 204)
             self.assertEqual(self.client.http("root", "GET", mount, None, "vault").read().status,
                              400)

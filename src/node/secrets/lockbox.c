@@ -16,7 +16,7 @@ bool secrets_ensure_ca_wrapping_key(struct call *call, enum err *e)
         return true;
     if (*e != ERR_OK || secrets_store_get(call->node, ring.at))
         return false;
-    *e = ring_add_key(call, &ring, true);
+    *e = ring_add_key(call, &ring, true, SPAN_NONE);
     return *e == ERR_OK;
 }
 

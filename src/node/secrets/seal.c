@@ -318,12 +318,7 @@ enum err seal_put_root_keys(struct node *n, struct txn *t, const uint8_t by[CIPH
 
 void seal_commit_txn(struct call *call, const struct txn *t, bool by_node)
 {
-    struct txn guarded = *t;
-    /* Creating a namespace's keys would bring back a mount that was disabled in the meantime. */
-    if (by_node && call->secret_responder)
-        txn_require_unchanged(&guarded, call->node->machine.kv,
-                              call->secret_responder->mount_key(call));
-    struct request r = txn_to_request(&guarded, by_node);
+    struct request r = txn_to_request(t, by_node);
     call_commit((struct call_request *)call->work, &r);
 }
 
@@ -443,7 +438,8 @@ enum err ring_rewrap(struct node *n, const struct key_ring *r, const struct secr
     return e;
 }
 
-enum err ring_add_key(struct call *call, const struct key_ring *r, bool by_node)
+enum err ring_add_key(struct call *call, const struct key_ring *r, bool by_node,
+                      struct span mount_key)
 {
     struct node *n = call->node;
     struct secret_keys keys, out;
@@ -464,6 +460,8 @@ enum err ring_add_key(struct call *call, const struct key_ring *r, bool by_node)
         txn_require_unchanged(&t, n->machine.kv,
                               SPAN(SECRET_SEAL)); /* fails if the root keys have changed */
         txn_require_unchanged(&t, n->machine.kv, r->at);
+        if (mount_key.len)
+            txn_require_unchanged(&t, n->machine.kv, mount_key);
         keys_put(n, &t, r->at, &out);
         seal_commit_txn(call, &t, by_node);
     }

@@ -325,7 +325,9 @@ static void put_secret(struct call *call, struct secret_work *w)
     if (data.data != a->data.data)
         cipher_wipe((void *)(uintptr_t)data.data, data.len);
     if (e == ERR_NOT_FOUND) {
-        e = ring_add_key(call, &ring, true);
+        e = ring_add_key(call, &ring, true,
+                         call->secret_responder ? call->secret_responder->mount_key(call)
+                                                : SPAN_NONE);
         if (e == ERR_OK)
             return;
     }
@@ -518,7 +520,7 @@ static void rotate(struct call *call, struct secret_work *w)
         return;
     w->step = STEP_WRITE;
     if (e == ERR_OK)
-        e = ring_add_key(call, &ring, false);
+        e = ring_add_key(call, &ring, false, SPAN_NONE);
     if (e != ERR_OK)
         fail_request(call, e);
 }

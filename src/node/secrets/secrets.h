@@ -79,8 +79,10 @@ struct key_ring {
 };
 struct key_ring ring_of_namespace(struct node *n, struct span name);
 /* Starts a write that adds a key to the ring. With by_node, the write does not need the caller's
- * permissions. */
-enum err ring_add_key(struct call *call, const struct key_ring *r, bool by_node) MUST_CHECK;
+ * permissions. For a write through a Vault mount, pass the store key of the mount's record. A new
+ * ring would otherwise bring back a mount that is disabled at the same time. */
+enum err ring_add_key(struct call *call, const struct key_ring *r, bool by_node,
+                      struct span mount_key) MUST_CHECK;
 /* Reads the key ring stored under `at`; out->n is 0 if there is none yet. Fails with ERR_CORRUPT or
  * ERR_FORMAT. */
 enum err seal_read_ring(struct node *n, struct span at, struct secret_keys *out) MUST_CHECK;

@@ -159,7 +159,8 @@ static bool ensure_namespace_key(struct vault_work *w, const struct vault_mount 
     txn_require_unchanged(w->txn, w->node->machine.kv, ring.at);
     if (secrets_store_get(w->node, ring.at))
         return true;
-    w->waits = vault_check_err(w, ring_add_key(w->call, &ring, true));
+    struct span mount_key = arena_format_span(w->arena, MOUNT_RECORDS "%s/", m->path);
+    w->waits = vault_check_err(w, ring_add_key(w->call, &ring, true, mount_key));
     return vault_write_and_rerun(w, NULL);
 }
 
