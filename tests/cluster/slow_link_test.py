@@ -173,7 +173,7 @@ def test_a_follower_behind_a_slow_link_is_stalled(cluster: Cluster) -> None:
 def test_a_provisional_write_wins_against_the_write_just_before_it(cluster: Cluster) -> None:
     leader, follower = cluster.leader(), cluster.followers()[0]
 
-    def register(member: Member, number: int, port: int) -> Request:
+    def register(member, number, port):
         return Request(member.consul_port, "PUT", "/v1/agent/service/register",
                        dict(Name="web", ID=str(number), Port=port))
 
