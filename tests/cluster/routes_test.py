@@ -132,14 +132,17 @@ class Routes(RowSender, unittest.TestCase):
 
     def test_a_concurrent_write_does_not_revive_a_disabled_mount(self):
         for number in range(20):
-            mount = "/v1/sys/mounts/raced%d" % number
+            # An import uses a nested mount, because it would create a missing top-level one.
+            name = ("raced%d" if number % 2 else "imported/raced%d") % number
+            path = ("/v1/%s/a" if number % 2 else "/v1/sys/import/%s") % name
+            mount = "/v1/sys/mounts/" + name
+            before = self.client.root("GET", "/v1/sys/mounts", None, "vault")["data"].keys()
             self.client.root("POST", mount, dict(type="kv"), "vault")
-            path = "/v1/raced%d/a" if number % 2 else "/v1/sys/import/raced%d"
             calls = (self.client.http("root", "DELETE", mount, None, "vault"),
-                     self.client.http("root", "POST", path % number, dict(secrets={}), "vault"))
+                     self.client.http("root", "POST", path, dict(secrets={}), "vault"))
             self.assertEqual([call.read() for call in calls][0].status, 204)
-            self.assertEqual(self.client.http("root", "GET", mount, None, "vault").read().status,
-                             400)
+            after = self.client.root("GET", "/v1/sys/mounts", None, "vault")["data"].keys()
+            self.assertEqual(after, before)
 
     def test_concurrently_written_metadata_does_not_outlive_its_mount(self):
         for number in range(10):
