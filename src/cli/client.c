@@ -718,7 +718,8 @@ static struct h2_stream *begin_grpc(struct client *c, const char *path)
     n = client_add_header(more, n, "x-confman-session", span_text(cli_get_session_token(o)));
     n = client_add_header(more, n, "consistency", span_text(level));
     n = client_add_header(more, n, "confirm_deletions", span_text(deletions));
-    c->resumes = strstr(path, ".Watch/") || strstr(path, ".Lock/Lock") || strstr(path, "/Campaign");
+    c->resumes =
+        space_separated_list_contains("Watch Lock Campaign Observe", strrchr(path, '/') + 1);
     return grpc_request_with(c->h2, span_text(c->authority), span_text(path), c->tls != NULL, more,
                              n);
 }

@@ -164,14 +164,16 @@ int client_report_refusal(const struct client *c)
     return cli_print_http_error(c->options, c->http, c->request_id, &answer);
 }
 
-static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(void *, struct span),
+static int get(struct client *c, const char *path, bool follows, int (*take)(void *, struct span),
                void *context)
 {
+    enum { FOLLOW_QUIET_S = 1 << 30 };
     int status;
     do {
         status = begin_http(c, "GET", path, true);
+        c->resumes = follows; /* This must follow the login, which resets the field. */
         if (status == EXIT_DONE)
-            status = download(c, quiet_s, take, context);
+            status = download(c, follows ? FOLLOW_QUIET_S : DOWNLOAD_QUIET_S, take, context);
     } while (status == EXIT_DONE && move_after_refusal(c, "GET"));
     if (status != EXIT_DONE)
         return status;
@@ -184,13 +186,11 @@ static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(v
 int client_download(struct client *c, const char *path, int (*take)(void *, struct span),
                     void *context)
 {
-    return get(c, path, DOWNLOAD_QUIET_S, take, context);
+    return get(c, path, false, take, context);
 }
 
 int client_follow(struct client *c, const char *path, int (*take)(void *, struct span),
                   void *context)
 {
-    enum { FOLLOW_QUIET_S = 1 << 30 };
-    c->resumes = true;
-    return get(c, path, FOLLOW_QUIET_S, take, context);
+    return get(c, path, true, take, context);
 }

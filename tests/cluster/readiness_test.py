@@ -179,6 +179,37 @@ def test_commands_that_watch_leave_a_failed_member(
         write_and_await(b"value-2")
 
 
+@pytest.mark.parametrize("fault", ["cut off", "paused", "killed"])
+def test_streams_with_a_password_leave_a_failed_member(
+        cluster: Cluster, request: pytest.FixtureRequest, fault: str) -> None:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+
+    def run(*lines: str) -> None:
+        for line in lines:
+            subprocess.run([confman_bin(), *line.split(), "--endpoint", leader.endpoint,
+                            "--timeout", str(SECONDS)], check=True)
+
+    run("put e/1 first", "service register web 1111", "user add root:pw",
+        "user grant-role root root", "auth enable")
+    both = follower.endpoint + "," + leader.endpoint
+    services, leaders = (
+        follow(request, follower, *line.split(), "--user", "root:pw", endpoints=both)
+        for line in ("service watch web", "elect e"))
+    wait_until(lambda: "1111" in services() and "first" in leaders(), SECONDS, "both streams run")
+    if fault == "paused":
+        follower.pause()
+        request.addfinalizer(follower.resume)
+    elif fault == "killed":
+        follower.kill()
+    else:
+        cluster.separate([follower.number], cluster.members)
+    run("service register web 2222 --user root:pw")
+    wait_until(lambda: ":2222" in services(), SECONDS, "service watch resumes")
+    run("put e/1 next-leader --user root:pw")
+    wait_until(lambda: "next-leader" in leaders(), SECONDS, "the observer resumes")
+    assert leaders().count("first") == 1
+
+
 @pytest.mark.parametrize("fault", ["cut off", "killed"])
 def test_a_waiting_lock_leaves_a_failed_member(
         cluster: Cluster, request: pytest.FixtureRequest, fault: str) -> None:

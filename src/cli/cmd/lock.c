@@ -7,6 +7,7 @@
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/lease_renewal.h"
+#include "cli/connection.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -257,14 +258,12 @@ static int stand(const struct options *o, struct arena *arena)
     return give_up(&t, status);
 }
 
-static int observe(const struct options *o)
+/* Prints each leader. *printed is the revision of the last one, which a new stream repeats. */
+static int print_leaders(const struct options *o, struct client *c, int64_t *printed)
 {
     struct pb_leader_request m = { .name = span_text(o->args[0]) };
-    struct client *c = client_open(o);
     struct arena arena;
     struct buf request;
-    if (!c)
-        return EXIT_UNREACHABLE;
     arena_open(&arena, &cli_heap);
     buf_open(&request, &cli_heap);
     pb_leader_request_encode(&m, &request);
@@ -275,16 +274,35 @@ static int observe(const struct options *o)
         status = client_next(c, true, &message);
         if (status != EXIT_DONE || !message.data)
             break;
-        if (pb_leader_response_decode(message, &arena, &r) != ERR_OK || !r.kv)
+        if (pb_leader_response_decode(message, &arena, &r) != ERR_OK || !r.kv) {
             status = cli_report_malformed_response();
-        else
+        } else if (r.kv->mod_revision != *printed) {
             print_turn(o, r.kv->key, &r.kv->value);
+            *printed = r.kv->mod_revision;
+        }
         arena_reset(&arena);
     }
     buf_close(&request);
     arena_close(&arena);
-    client_close(c);
     return status;
+}
+
+/* With several endpoints, reconnects after a member fails, as long as any accepts a connection. */
+static int observe(const struct options *o)
+{
+    int64_t printed = 0;
+    bool started = false;
+    for (struct client *c; (c = client_open(o)); nanosleep(&(struct timespec){ 1, 0 }, NULL)) {
+        int status = client_log_in(c);
+        if (status == EXIT_DONE) {
+            started = true;
+            status = print_leaders(o, c, &printed);
+        }
+        client_close(c);
+        if (status != EXIT_UNREACHABLE || !started || !strchr(connection_endpoints(o), ','))
+            return status;
+    }
+    return EXIT_UNREACHABLE;
 }
 
 static int run_elect(const struct options *o, struct arena *arena)
