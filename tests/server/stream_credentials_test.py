@@ -193,6 +193,30 @@ class SimpleTokens(StreamTest):
 class ExpiredSimpleTokens(StreamTest):
     args: tuple[str, ...] = ("--auth-token-ttl", "3")
 
+    def test_observers_and_waiting_calls_outlive_their_token(self) -> None:
+        self.enable_auth()
+        job = {"name": b64("job")}
+        held = self.must("POST", "/v3/lock/lock", job)
+        token = self.login("root")
+        channel = self.enterContext(grpc.insecure_channel(self.node.endpoint))
+        observe = channel.unary_stream("/v3electionpb.Election/Observe")
+        leaders: Iterator[bytes] = observe(b"\n\x03job", metadata=[("token", token)], timeout=20)
+        next(leaders)
+        campaign = self.send("POST", "/v3/election/campaign", {**job, "value": b64("new")}, token)
+        keys = {"key": b64("job/"), "range_end": b64("job0")}
+        wait_until(lambda: self.must("POST", "/v3/kv/range", keys)["count"] == "2", SECONDS,
+                   "the campaign waits")
+        time.sleep(3.1)  # Asking whether a simple token has expired would renew it.
+        with self.assertRaisesRegex(grpc.RpcError, "invalid auth token"):
+            next(observe(b"\n\x03job", metadata=[("token", token)], timeout=20))
+        self.root = self.login("root")
+        self.must("POST", "/v3/lock/unlock", {"key": held["key"]})
+        self.assertEqual(campaign.result()[0], 200)
+        self.assertIn(b"new", next(leaders))
+        self.must("POST", "/v1/logout", {}, token)
+        with self.assertRaisesRegex(grpc.RpcError, "invalid auth token"):
+            next(leaders)
+
     def test_a_watch_that_outlives_its_token_can_be_revoked(self) -> None:
         self.enable_auth()
         watches = {}

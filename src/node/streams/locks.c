@@ -335,10 +335,10 @@ static enum err admit_contender(struct call *call, const struct request *r)
     size_t bytes = r->election.name.len + r->election.key.len + r->election.value.len;
     if (bytes > (size_t)n->params.request_bytes_max)
         return ERR_REQUEST_TOO_LARGE;
-    bool looks = r->type == REQUEST_LOCK || r->type == REQUEST_CAMPAIGN;
+    bool looks =
+        r->type == REQUEST_LOCK || r->type == REQUEST_CAMPAIGN || r->type == REQUEST_OBSERVE;
     /* A holder's calls are not limited, or its waiters could keep it from releasing the lock. */
-    if ((looks || r->type == REQUEST_OBSERVE) &&
-        n->state.streams->locks.n >= (size_t)n->params.lock_waiters_max) {
+    if (looks && n->state.streams->locks.n >= (size_t)n->params.lock_waiters_max) {
         n->metrics.locks_refused++;
         return ERR_TOO_MANY_REQUESTS;
     }
@@ -572,10 +572,14 @@ static void observe(struct contender *l)
 {
     struct call *call = l->call;
     struct node *n = call->node;
-    struct request r;
+    struct request r = { .type = REQUEST_RANGE, .plain = true };
+    prefix_range(buf_all(&l->name), &n->turn, &r.range);
     enum err e = denial_of(l);
+    /* Like a watch, an observer outlives the expiry of its token, so authorize its user. */
     if (e == ERR_OK)
-        e = authorize_prefix_read(call, buf_all(&l->name), &r);
+        e = authorize_user_kv_request(n, stream_get_user(call, &l->user), &r);
+    if (e == ERR_OK)
+        e = machine_check_read_is_available(&n->machine, &r);
     if (e != ERR_OK) {
         call_end(call, e);
         return;
