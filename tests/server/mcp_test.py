@@ -89,6 +89,33 @@ class McpTest(ServerTest):
             self.assertIn(why, result["content"][0]["text"])
         self.assertIn('no tool "rm"', self.ask("tools/call", name="rm")["message"])
 
+    def call(self, tool, **arguments):
+        return self.ask("tools/call", name=tool, arguments=arguments)
+
+    def publish(self, key, value):
+        draft = self.call("propose_change", title="t", changes=[dict(key=key, value=value)])
+        self.assertFalse(self.call("publish_draft", id=draft["structuredContent"]["id"])["isError"])
+
+    def test_returned_cursors_are_accepted(self):
+        for value in (1, 2):
+            self.publish("cursor", value)
+        for tool, cursor, arguments in (("list_drafts", "before", {}),
+                                        ("config_history", "revision", dict(key="cursor"))):
+            both, first = (self.call(tool, limit=n, **arguments)["structuredContent"]
+                           for n in (2, 1))
+            second = self.call(tool, limit=1, **arguments, **{cursor: first["next_" + cursor]})
+            self.assertFalse(second["isError"], second)
+            self.assertEqual(second["structuredContent"]["items"], both["items"][1:])
+
+    def test_the_advice_for_a_large_result_fits_the_tool(self):
+        self.publish("huge", "x" * 300000)
+        for tool, argument, advice in (("read_config", "key", []),
+                                       ("config_history", "key", ["limit"]),
+                                       ("find_configs", "prefix", ["prefix", "limit"])):
+            text = self.call(tool, **{argument: "huge"})["content"][0]["text"]
+            self.assertEqual([a for a in ("prefix", "limit", "page_size") if a in text], advice)
+            self.assertIn("REST API", text)
+
     def test_a_large_write_reports_success(self):
         for key, value in (("large/text", "x" * 300000), ("large/list", [1] * 150000)):
             draft = self.ask("tools/call", name="propose_change",

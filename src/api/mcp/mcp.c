@@ -429,8 +429,7 @@ static void result_write(const struct mcp_call *call, const struct http_answer *
         text = text.len > MCP_ANSWER_MAX ? summarize(text, arena) : text;
     } else if (text.len > MCP_ANSWER_MAX || response->problem == ERR_ANSWER_TOO_LARGE) {
         good = false;
-        text = SPAN("The result is too large for one response. Use a longer prefix, or a smaller "
-                    "limit or page_size.");
+        text = span_text(mcp_too_large_message(call->tool, arena));
     } else if (call->error_if_empty &&
                (span_starts(text, SPAN("[]")) || span_starts(text, SPAN("{\"items\":[]")))) {
         good = false;

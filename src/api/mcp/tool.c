@@ -203,6 +203,17 @@ static void add_hints(struct span tool, const struct jdoc *given, struct mcp_cal
                                "service as \"name\" and the namespace as \"ns\"";
 }
 
+const char *mcp_too_large_message(const char *tool, struct arena *arena)
+{
+    const struct tool t = { .name = tool };
+    return arena_format(arena,
+                        "The result is too large for one response. Use %s%s%sconfman's command "
+                        "line or REST API.",
+                        argument_of(&t, SPAN("prefix")) ? "a longer prefix, or " : "",
+                        argument_of(&t, SPAN("limit")) ? "a smaller limit, or " : "",
+                        argument_of(&t, SPAN("page_size")) ? "a smaller page_size, or " : "");
+}
+
 bool mcp_tool_call_to_rest(struct span name, const struct jdoc *given, struct arena *arena,
                            struct mcp_call *call, struct http_request *rest_request,
                            const char **why)
