@@ -135,7 +135,8 @@ const char *cli_get_session_token(const struct options *o);
 void cli_update_session_token(const struct options *o, const struct http_header *headers, size_t n);
 /* Makes the next few REST requests that exceed a rate limit wait a second and try again. */
 void client_retry_when_rate_limited(void);
-/* Warns, once, if a response says that this region does not have the forwarded write yet. */
+/* Warns, once, if a response says that a write is provisional, or that this region does not have
+ * the forwarded write yet. */
 void cli_warn_if_not_replicated(const struct http_header *headers, size_t n);
 /* Forgets the session token, unless the user gave one with --session. Call this between a read and
  * a write that is forwarded to the home region.

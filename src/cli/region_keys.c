@@ -67,12 +67,16 @@ void cli_warn_if_not_replicated(const struct http_header *headers, size_t n)
     static bool warned;
     struct http_request answer = { .headers = headers, .header_count = n };
     struct span state;
+    bool provisional = http_header_find(&answer, "x-confman-provisional", &state);
     if (warned || dry_run_is_active() ||
-        !http_header_find(&answer, "x-confman-replication", &state))
+        !(provisional || http_header_find(&answer, "x-confman-replication", &state)))
         return;
     warned = true;
-    fputs("warning: the change has taken effect in the home region, but this region has not "
-          "received it and still serves the old state; see confman region status\n",
+    fputs(provisional
+              ? "warning: the change is provisional: this member could not commit it yet, so other "
+                "members may not show it; see confman status\n"
+              : "warning: the change has taken effect in the home region, but this region has not "
+                "received it and still serves the old state; see confman region status\n",
           stderr);
 }
 

@@ -65,6 +65,21 @@ class PartitionTest(unittest.TestCase):
             return None
         return {e["Service"]["ID"]: e["Service"]["Port"] for e in entries}
 
+    def test_the_command_line_warns_of_provisional_writes(self):
+        a, b, c = self.members
+
+        def service(*words):
+            return subprocess.run([confman_bin(), "service", *words, "--endpoint", c.endpoint,
+                                   "--token", self.token], check=True, capture_output=True,
+                                  text=True)
+        committed = service("register", "web", "80")
+        self.assertEqual(committed.stderr, "")
+        self.cluster.separate([c.number], [a.number, b.number])
+        for done in (service("register", "web", "81"),
+                     service("deregister", committed.stdout.strip())):
+            self.assertIn("warning: the change is provisional", done.stderr)
+            self.assertNotIn("provisional", done.stdout)
+
     def test_merge_keeps_later_writes(self):
         a, _, c = self.members
         majority, minority = self.client(a).agent, self.client(c).agent
