@@ -45,6 +45,15 @@ class EurekaTest(unittest.TestCase):
     def told(self, place):
         return self.ask("GET", place).json["instance"]
 
+    def test_other_namespaces_are_refused(self):
+        self.ask("POST", "apps/SPACED?ns=other", dict(instance=info("spaced", "h1")), 400)
+        place = self.register("spaced", "h1")
+        for method in ("GET", "PUT", "DELETE"):
+            self.ask(method, place + "?ns=other", None, 400)
+        self.ask("PUT", place + "/metadata?ns=other")
+        self.assertEqual(self.told(place + "?ns=")["metadata"]["ns"], "other")
+        self.ask("DELETE", place + "?ns=default")
+
     def test_comes_back_as_it_was_told(self):
         place = self.register("same", "h1")
         got, want = self.told(place), info("same", "h1", actionType="ADDED")

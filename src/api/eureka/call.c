@@ -151,6 +151,10 @@ static enum err read_parameter(void *context, struct span name, struct span valu
             return ERR_BAD_REQUEST;
         *q->detail = BAD_ESCAPE; /* restore the default error message */
         q->pairs[c->n_pairs++] = (struct catalog_pair){ name, value };
+    } else if (span_is(name, "ns") && value.len && !span_is(value, CATALOG_NS)) {
+        *q->detail =
+            "Eureka's API serves only the namespace default; remove ns, or use the REST API";
+        return ERR_BAD_REQUEST;
     } else if (span_is(name, "lastDirtyTimestamp")) {
         *q->detail = "lastDirtyTimestamp must be a number of milliseconds";
         return read_number(value, &c->dirty_ms) ? ERR_OK : ERR_BAD_REQUEST;
