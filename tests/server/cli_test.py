@@ -1,6 +1,7 @@
 """The command line: the binary as a client of its own doors."""
 import json
 import os
+import select
 import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -232,6 +233,14 @@ class CliTest(ServerTest):
         self.assertEqual(json.loads(two.stdout.readline())["value"], "two")
         seen.stdout.readline()
         self.assertEqual(seen.stdout.readline(), "two\n")
+
+    def test_an_observer_prints_leaders_with_the_same_revision(self):
+        name = self.name("e")
+        self.cli("txn", stdin=f"\nput {name}/a one\nput {name}/b two\n\n")
+        seen = self.start("elect", name, "--json")
+        self.cli("del", json.loads(seen.stdout.readline())["key"])
+        self.assertTrue(select.select([seen.stdout], [], [], 20)[0])
+        self.assertEqual(json.loads(seen.stdout.readline())["value"], "two")
 
     def test_endpoint_flag(self):
         k = self.name("k")

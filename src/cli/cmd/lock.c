@@ -258,8 +258,13 @@ static int stand(const struct options *o, struct arena *arena)
     return give_up(&t, status);
 }
 
-/* Prints each leader. *printed is the revision of the last one, which a new stream repeats. */
-static int print_leaders(const struct options *o, struct client *c, int64_t *printed)
+struct last_leader {
+    struct buf key;
+    int64_t revision;
+};
+
+/* Prints each leader except the last one printed, which a new stream repeats. */
+static int print_leaders(const struct options *o, struct client *c, struct last_leader *last)
 {
     struct pb_leader_request m = { .name = span_text(o->args[0]) };
     struct arena arena;
@@ -276,9 +281,12 @@ static int print_leaders(const struct options *o, struct client *c, int64_t *pri
             break;
         if (pb_leader_response_decode(message, &arena, &r) != ERR_OK || !r.kv) {
             status = cli_report_malformed_response();
-        } else if (r.kv->mod_revision != *printed) {
+        } else if (r.kv->mod_revision != last->revision ||
+                   !span_equal(r.kv->key, buf_all(&last->key))) {
             print_turn(o, r.kv->key, &r.kv->value);
-            *printed = r.kv->mod_revision;
+            last->revision = r.kv->mod_revision;
+            buf_reset(&last->key);
+            buf_span(&last->key, r.kv->key);
         }
         arena_reset(&arena);
     }
@@ -288,15 +296,14 @@ static int print_leaders(const struct options *o, struct client *c, int64_t *pri
 }
 
 /* With several endpoints, reconnects after a member fails, as long as any accepts a connection. */
-static int observe(const struct options *o)
+static int observe(const struct options *o, struct last_leader *last)
 {
-    int64_t printed = 0;
     bool started = false;
     for (struct client *c; (c = client_open(o)); nanosleep(&(struct timespec){ 1, 0 }, NULL)) {
         int status = client_log_in(c);
         if (status == EXIT_DONE) {
             started = true;
-            status = print_leaders(o, c, &printed);
+            status = print_leaders(o, c, last);
         }
         client_close(c);
         if (status != EXIT_UNREACHABLE || !started || !strchr(connection_endpoints(o), ','))
@@ -307,7 +314,13 @@ static int observe(const struct options *o)
 
 static int run_elect(const struct options *o, struct arena *arena)
 {
-    return o->n_args == 2 ? stand(o, arena) : observe(o);
+    if (o->n_args == 2)
+        return stand(o, arena);
+    struct last_leader last = { 0 };
+    buf_open(&last.key, &cli_heap);
+    int status = observe(o, &last);
+    buf_close(&last.key);
+    return status;
 }
 
 /* ---- confman lock ---- */
