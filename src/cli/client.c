@@ -170,6 +170,7 @@ int client_poll(struct client *c, bool for_ever)
     buf_open(&plain, &cli_heap);
     long n = receive(c, &plain);
     enum err e = n > 0 && plain.len ? h2_feed(c->h2, buf_all(&plain)) : ERR_OK;
+    c->speaks_http2 |= n > 0 && plain.len && e == ERR_OK && !c->wants_tls;
     buf_close(&plain);
     if (n == TCP_AGAIN && !for_ever && c->expected == ERR_TIMEOUT) {
         c->came = check_idle_stream(c) == EXIT_DONE;
@@ -562,6 +563,11 @@ static int take_token(struct client *c)
 }
 
 enum { GRPC_UNAUTHENTICATED = 16 };
+
+bool client_reached_server(const struct client *c)
+{
+    return c->speaks_http2;
+}
 
 bool client_server_was_busy(const struct client *c)
 {

@@ -15,6 +15,8 @@ void client_close(struct client *c);
 #define CLIENT_PARENT "parent:"
 /* True if the server has finished the last call and its stream is closed. */
 bool client_answered(const struct client *c);
+/* True if a server has sent valid HTTP/2, so the port and the TLS options are right. */
+bool client_reached_server(const struct client *c);
 /* True if the last gRPC call was refused because of a rate limit or overload. */
 bool client_server_was_busy(const struct client *c);
 /* True if a long-running command should reconnect after its last gRPC call was refused: the server

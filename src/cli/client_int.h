@@ -13,6 +13,7 @@ struct client {
     struct tls_context *tls_context;
     struct tls *tls;
     struct h2 *h2;
+    bool speaks_http2;     /* valid HTTP/2 has arrived */
     bool heard, wants_tls; /* data has arrived; it was TLS on a plain connection */
     struct h2_stream *stream;
     struct grpc_reader reader;

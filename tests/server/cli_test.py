@@ -2,7 +2,9 @@
 import json
 import os
 import select
+import socketserver
 import subprocess
+import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
@@ -241,6 +243,16 @@ class CliTest(ServerTest):
         self.cli("del", json.loads(seen.stdout.readline())["key"])
         self.assertTrue(select.select([seen.stdout], [], [], 20)[0])
         self.assertEqual(json.loads(seen.stdout.readline())["value"], "two")
+
+    def test_an_observer_does_not_retry_a_wrong_port(self):
+        with socketserver.TCPServer(("127.0.0.1", 0), socketserver.BaseRequestHandler) as other:
+            threading.Thread(target=other.serve_forever, daemon=True).start()
+            endpoint = "127.0.0.1:%d" % other.server_address[1]
+            try:
+                done = self.run_cli("elect", "e", "--endpoint", endpoint + "," + endpoint)
+            finally:
+                other.shutdown()
+        self.assertEqual(done.returncode, 3, done.stderr)
 
     def test_endpoint_flag(self):
         k = self.name("k")

@@ -302,8 +302,8 @@ static int observe(const struct options *o, struct last_leader *last)
     for (struct client *c; (c = client_open(o)); nanosleep(&(struct timespec){ 1, 0 }, NULL)) {
         int status = client_log_in(c);
         if (status == EXIT_DONE) {
-            started = true;
             status = print_leaders(o, c, last);
+            started |= client_reached_server(c);
         }
         client_close(c);
         if (status != EXIT_UNREACHABLE || !started || !strchr(connection_endpoints(o), ','))
