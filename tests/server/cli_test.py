@@ -6,11 +6,12 @@ import socketserver
 import subprocess
 import threading
 import unittest
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 
-from lib.node import ServerTest, confman_bin, target, wait_until
+from lib.node import Node, ServerTest, confman_bin, target, wait_until
 
 COMMANDS = ("put", "get", "del", "watch", "txn", "lease", "status", "compact", "lock", "elect",
             "alarm", "defrag", "hash")
@@ -253,6 +254,19 @@ class CliTest(ServerTest):
             finally:
                 other.shutdown()
         self.assertEqual(done.returncode, 3, done.stderr)
+
+    def test_an_observer_that_fails_over_waits_for_a_busy_member(self):
+        with Node() as first, Node(args=("--lock-waiters-max", "1")) as busy:
+            for node in first, busy:
+                self.cli("put", "e/%d" % node.port, "v", "--endpoint", node.endpoint)
+            other, seen = (self.start("elect", "e", "--json", "--endpoint", endpoints)
+                           for endpoints in (busy.endpoint, first.endpoint + "," + busy.endpoint))
+            self.assertTrue(other.stdout.readline() and seen.stdout.readline())
+            first.stop()
+            wait_until(lambda: b"\nconfman_locks_refused_total 0" not in urllib.request.urlopen(
+                "http://%s/metrics" % busy.endpoint).read(), 20, "the observer is refused")
+            other.kill()
+            self.assertIn("e/%d" % busy.port, seen.stdout.readline())
 
     def test_endpoint_flag(self):
         k = self.name("k")

@@ -300,11 +300,14 @@ static int observe(const struct options *o, struct last_leader *last)
 {
     bool started = false;
     for (struct client *c; (c = client_open(o)); nanosleep(&(struct timespec){ 1, 0 }, NULL)) {
+        bool resuming = started;
         int status = client_log_in(c);
         if (status == EXIT_DONE) {
             status = print_leaders(o, c, last);
             started |= client_reached_server(c);
         }
+        if (resuming && client_server_was_busy(c))
+            status = EXIT_UNREACHABLE;
         client_close(c);
         if (status != EXIT_UNREACHABLE || !started || !strchr(connection_endpoints(o), ','))
             return status;
