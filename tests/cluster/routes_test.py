@@ -130,6 +130,13 @@ class Routes(RowSender, unittest.TestCase):
                      if line.startswith(b"data:"))
             self.assertEqual([next(types), next(types)], ["welcome", "subscribed"])
 
+    def test_an_empty_environment_header_is_ignored(self):
+        headers = {"Authorization": "Bearer " + self.client.keys["root"],
+                   "X-Confman-Environment": ""}
+        with contextlib.closing(Exchange(self.client.ports["rest"], "GET", "/v1/subscribe?flags=",
+                                         None, headers, SECONDS)) as call:
+            self.assertEqual(call.connection.getresponse().status, 200)
+
     def test_a_concurrent_write_does_not_revive_a_disabled_mount(self):
         for number in range(20):
             # An import uses a nested mount, because it would create a missing top-level one.
