@@ -31,6 +31,7 @@ from lib.http2 import END_HEADERS, END_STREAM, HEADERS, PREFACE, frame, literal
 from lib.mesh_kit import (CLUSTERS, ENDPOINTS, LISTENERS, PATIENCE, ROUTES, Api, Stream, field,
                           seal_options, values)
 from lib.node import ROOT, Node, ServerTest, confman_bin, confman_only, free_port, wait_until
+from lib.seal import sealed_node
 from lib.protocols import add_listeners
 
 PEM = serialization.Encoding.PEM
@@ -398,6 +399,22 @@ class Authority(unittest.TestCase):
 
     def trust(self):
         return self.nobody.must("GET", "/v1/mesh/trust")
+
+    def test_a_renewal_does_not_need_the_password(self):
+        with sealed_node() as node:
+            def cli(line):
+                subprocess.run([confman_bin(), *line.split(), "--endpoint", node.endpoint],
+                               cwd=node.folder, check=True, capture_output=True)
+
+            for line in ("user add root:pw", "user grant-role root root", "auth enable"):
+                cli(line)
+            cli("mesh init --user root:pw")
+            cli("mesh admit web --user root:pw")
+            chains = set()
+            for password in "pw", "outdated":
+                cli("service certificate --service web --once --dir web --user root:" + password)
+                chains.add(pathlib.Path(node.folder, "web/now/identity.pem").read_text())
+            self.assertEqual(len(chains), 2)
 
     def test_an_error_after_the_admission_says_so_and_can_be_retried(self):
         alarm = dict(alarm="NOSPACE", memberID="5")

@@ -27,6 +27,14 @@ enum {
 
 /* ---- requests to members ---- */
 
+enum request_flag {
+    /* With TLS, the service's certificate replaces the credentials in the options. */
+    AS_SERVICE = 1,
+    /* The request is public or carries its own proof. It must not depend on a login, which needs a
+     * quorum and a password that is still valid. */
+    NEEDS_NO_LOGIN = 2,
+};
+
 bool cert_renewer_has_valid_cert(const struct cert_renewer *k)
 {
     return k->held.until_s > loop_wall_now_ms() / 1000;
@@ -47,24 +55,39 @@ void cert_renewer_disconnect(struct cert_renewer *k)
     k->client = NULL;
 }
 
-/* Sends a request to the current member. If as_service is set and the connection uses TLS, the
- * service's certificate authenticates it; otherwise the credentials in the options do. */
-static int request_member(struct cert_renewer *k, bool as_service, const char *path,
-                          struct span body, json_t **answer)
+static unsigned as_service_if_valid(const struct cert_renewer *k)
 {
-    char why[JSONR_WHY_MAX];
-    struct span text = SPAN_NONE;
-    if (k->as_service != as_service)
+    return cert_renewer_has_valid_cert(k) ? AS_SERVICE : 0;
+}
+
+/* Sets the options for the next request. Closes the connection if it has other credentials. */
+static void select_credentials(struct cert_renewer *k, unsigned flags)
+{
+    bool as_service = flags & AS_SERVICE;
+    if (k->as_service != as_service || (k->skipped_login && !(flags & NEEDS_NO_LOGIN)))
         cert_renewer_disconnect(k);
     k->as_service = as_service;
     k->request_options = *k->options;
     k->request_options.endpoint = k->members[k->member];
-    k->request_options.quiet = true;
+    k->request_options.quiet = k->request_options.basic_fallback = true;
     if (as_service && cert_renewer_connects_with_tls(k, k->request_options.endpoint)) {
         k->request_options.cert = k->chain_file;
         k->request_options.key = k->key_file;
         k->request_options.token = "";
     }
+    if (!k->client)
+        k->skipped_login = flags & NEEDS_NO_LOGIN && k->options->user && !k->request_options.token;
+    if (k->skipped_login)
+        k->request_options.token = "";
+}
+
+/* Sends a request to the current member. */
+static int request_member(struct cert_renewer *k, unsigned flags, const char *path,
+                          struct span body, json_t **answer)
+{
+    char why[JSONR_WHY_MAX];
+    struct span text = SPAN_NONE;
+    select_credentials(k, flags);
     /* Suppress error messages if the outage was already reported (`away`). Suppress them on a
      * reused connection too, where an error may only mean that the member has closed it. */
     cli_mute_errors(k->away || k->client);
@@ -82,6 +105,8 @@ static int request_member(struct cert_renewer *k, bool as_service, const char *p
     struct span detail = jsonr_get_text(*answer, "detail");
     if (detail.len)
         snprintf(k->why, sizeof(k->why), "%.*s", SPAN_ARG(detail));
+    else if (status == EXIT_REFUSED)
+        snprintf(k->why, sizeof(k->why), "the member refuses the login or the request");
     if (http_status >= 500)
         status = EXIT_UNREACHABLE;
     json_decref(*answer);
@@ -90,7 +115,7 @@ static int request_member(struct cert_renewer *k, bool as_service, const char *p
     return status;
 }
 
-static int request_any_member(struct cert_renewer *k, bool as_service, const char *path,
+static int request_any_member(struct cert_renewer *k, unsigned flags, const char *path,
                               json_t *body, json_t **answer)
 {
     struct buf text;
@@ -107,7 +132,7 @@ static int request_any_member(struct cert_renewer *k, bool as_service, const cha
     for (size_t tries =
              k->away && cert_renewer_has_valid_cert(k) ? 1 : k->n_members + (k->client != NULL);
          tries && status == EXIT_UNREACHABLE; tries--) {
-        status = request_member(k, as_service, path, buf_all(&text), answer);
+        status = request_member(k, flags, path, buf_all(&text), answer);
         if (status == EXIT_UNREACHABLE)
             k->member = (k->member + 1) % k->n_members;
     }
@@ -119,7 +144,7 @@ static int request_any_member(struct cert_renewer *k, bool as_service, const cha
 int cert_renewer_send_request(struct cert_renewer *k, const char *path, json_t *body,
                               json_t **answer)
 {
-    return request_any_member(k, cert_renewer_has_valid_cert(k), path, body, answer);
+    return request_any_member(k, as_service_if_valid(k), path, body, answer);
 }
 
 /* ---- certificates ---- */
@@ -164,7 +189,7 @@ static bool store_credentials(struct cert_renewer *k, const json_t *answer)
     return sidecar_load_tls_credentials(k->dir, &k->memory, &k->held);
 }
 
-static int request_certificate(struct cert_renewer *k, bool as_service, const char *proof,
+static int request_certificate(struct cert_renewer *k, unsigned flags, const char *proof,
                                json_t *value, json_t **answer)
 {
     json_t *body =
@@ -172,7 +197,7 @@ static int request_certificate(struct cert_renewer *k, bool as_service, const ch
                   k->request.data, k->request.len);
     if (value)
         json_object_set(body, proof, value);
-    return request_any_member(k, as_service, "/v1/mesh/certificate", body, answer);
+    return request_any_member(k, flags, "/v1/mesh/certificate", body, answer);
 }
 
 /* Renews the certificate. The service proves its identity by signing the request with its old key.
@@ -187,9 +212,10 @@ static int renew_with_old_cert(struct cert_renewer *k, json_t **answer)
     base64_encode(x509_sign(k->held.key, k->request, &k->scratch), false, &signature);
     json_t *old = json_pack("{s:s%,s:s%}", "chain", k->held.chain.data, k->held.chain.len,
                             "signature", signature.data, signature.len);
-    int status = request_certificate(k, cert_renewer_has_valid_cert(k), "old", old, answer);
+    int status =
+        request_certificate(k, as_service_if_valid(k) | NEEDS_NO_LOGIN, "old", old, answer);
     if (status == EXIT_UNREACHABLE && cert_renewer_has_valid_cert(k))
-        status = request_certificate(k, false, "old", old, answer);
+        status = request_certificate(k, NEEDS_NO_LOGIN, "old", old, answer);
     json_decref(old);
     buf_close(&signature);
     return status;
@@ -205,7 +231,7 @@ static int request_with_join_token(struct cert_renewer *k, json_t **answer)
             EXIT_DONE)
         return EXIT_USAGE;
     json_t *token = text.len ? json_stringn((const char *)text.data, text.len) : NULL;
-    int status = request_certificate(k, false, "token", token, answer);
+    int status = request_certificate(k, 0, "token", token, answer);
     json_decref(token);
     return status;
 }
@@ -263,9 +289,10 @@ static void poll_trust(struct cert_renewer *k)
         cert_renewer_disconnect(k);
         k->member = (k->member + 1) % k->n_members;
     }
-    int status = cert_renewer_send_request(k, path, NULL, &answer);
+    int status =
+        request_any_member(k, as_service_if_valid(k) | NEEDS_NO_LOGIN, path, NULL, &answer);
     if (status == EXIT_UNREACHABLE && cert_renewer_has_valid_cert(k)) {
-        status = request_any_member(k, false, path, NULL, &answer);
+        status = request_any_member(k, NEEDS_NO_LOGIN, path, NULL, &answer);
         if (status == EXIT_DONE && json_object_get(answer, "roots"))
             /* The poll failed with the service's certificate but succeeded without it. The
              * certificate may have been revoked, so renew it now. */
