@@ -1,10 +1,12 @@
 """Commands that run for a long time survive temporary failures and report final ones."""
+import contextlib
 import signal
 import subprocess
 
 import pytest
 
 from lib.discovery import SECONDS, DiscoveryTest, b64
+from lib.events import Events
 from lib.node import Node, confman_bin, wait_until
 from lib.web import curl
 
@@ -39,6 +41,19 @@ class LongRunningTest(DiscoveryTest):
         for process in running, self.start("service", "watch", "web"):
             self.assertIn("permission denied", process.communicate(timeout=SECONDS)[1])
             self.assertEqual(process.returncode, 1)
+
+    @pytest.mark.check
+    def test_a_rollout_wait_does_not_keep_trying_a_changed_password(self):
+        self.must("PUT", "/v1/config/app/a", {"value": "old"})
+        self.enterContext(contextlib.closing(Events(
+            self.node.port, "/v1/subscribe?prefix=app/",
+            {"Authorization": "Bearer " + self.login("root"), "X-Confman-Client": "app"}))).next()
+        wait = self.start("rollout", "start", "app/a", "new", "--bake", "10m", "--wait")
+        self.assertTrue(wait.stdout.readline())  # The first poll has succeeded.
+        self.must("POST", "/v1/users/ann?action=password", {"password": "changed"})
+        self.assertIn("may still be running", wait.communicate(timeout=2 * SECONDS)[1])
+        # A login that overlaps the change of the password may count as a failure too.
+        self.assertIn(self.metric("confman_logins_failed_total"), (1, 2))
 
     def test_service_watch_reports_a_removal_during_a_reconnect(self):
         ids = [self.must("POST", "/v1/register", dict(service="web", port=port, ttl_s=0))

@@ -245,13 +245,22 @@ static int wait_for_rollout(const struct options *o, long long id, bool exists, 
         json_decref(r);
         buf_reset(path);
         buf_format(path, "/v1/rollouts/%lld", id);
-        cli_mute_errors(failures < POLL_FAILURES_MAX);
-        status = door_read(o, "GET", path, SPAN_NONE, &r);
+        /* Only the last attempt prints its error. The others do not repeat a wrong password, which
+         * would lock the user out. */
+        if (failures < POLL_FAILURES_MAX) {
+            r = door_try(o, "GET", path, SPAN_NONE);
+            status = r ? EXIT_DONE : EXIT_UNREACHABLE;
+        } else {
+            status = door_read(o, "GET", path, SPAN_NONE, &r);
+        }
+        exists = exists || r;
         failures = status == EXIT_DONE ? 0 : failures + 1;
         if (r && !o->json)
             print_new_events(r, &last);
     }
-    cli_mute_errors(false);
+    if (exists && status != EXIT_DONE)
+        fprintf(stderr,
+                "warning: the rollout may still be running; see confman rollout status %lld\n", id);
     if (r && o->json) {
         door_print(r, false);
         putchar('\n');
