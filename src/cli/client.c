@@ -453,6 +453,11 @@ static bool can_renew_login(const struct client *c)
     return o->context && o->context->login_is_renewable && o->of && strcmp(o->of->name, "logout");
 }
 
+static bool password_was_refused(const struct client *c)
+{
+    return span_is(buf_all(&c->text), err_text(ERR_AUTH_FAILED));
+}
+
 /* Replaces c's token by logging in at the same member, as --user or the context's user. */
 static bool renew_login(struct client *c)
 {
@@ -470,6 +475,7 @@ static bool renew_login(struct client *c)
         c->uses_login = false;
         c->uses_password = true;
     }
+    c->refused_user = password_was_refused(login) ? user.user : NULL;
     client_close(login);
     return renewed;
 }
@@ -631,9 +637,10 @@ static struct {
 
 void client_remember_wrong_password(const struct client *c)
 {
-    if (!span_is(buf_all(&c->text), err_text(ERR_AUTH_FAILED)))
+    const char *user = password_was_refused(c) ? c->options->user : c->refused_user;
+    if (!user)
         return;
-    refused_login.user = c->options->user;
+    refused_login.user = user;
     snprintf(refused_login.endpoint, sizeof(refused_login.endpoint), "%s", c->endpoint);
 }
 

@@ -1,5 +1,7 @@
 """Commands that run for a long time survive temporary failures and report final ones."""
 import contextlib
+import os
+import pathlib
 import signal
 import subprocess
 
@@ -42,13 +44,33 @@ class LongRunningTest(DiscoveryTest):
             self.assertIn("permission denied", process.communicate(timeout=SECONDS)[1])
             self.assertEqual(process.returncode, 1)
 
+    def start_with_stored_login(self, *args):
+        password = pathlib.Path(self.node.folder, "password")
+        password.write_text("pw", encoding="ascii")
+        env = dict(os.environ, CONFMAN_CONTEXTS=str(password.with_name("contexts")))
+        for words in (("context", "add", "c", "--endpoint", self.node.endpoint, "--user", "ann",
+                       "--password-file", password), ("context", "use", "c"), ("login",)):
+            subprocess.run([confman_bin(), *words], env=env, check=True, capture_output=True)
+        process = self.enterContext(subprocess.Popen(
+            [confman_bin(), *args], env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+            text=True))
+        self.addCleanup(process.kill)
+        return process
+
     @pytest.mark.check
     def test_a_rollout_wait_does_not_keep_trying_a_changed_password(self):
+        self.change_password_during_rollout(self.start)
+
+    @pytest.mark.check
+    def test_a_rollout_wait_does_not_keep_renewing_a_stored_login(self):
+        self.change_password_during_rollout(self.start_with_stored_login)
+
+    def change_password_during_rollout(self, start):
         self.must("PUT", "/v1/config/app/a", {"value": "old"})
         self.enterContext(contextlib.closing(Events(
             self.node.port, "/v1/subscribe?prefix=app/",
             {"Authorization": "Bearer " + self.login("root"), "X-Confman-Client": "app"}))).next()
-        wait = self.start("rollout", "start", "app/a", "new", "--bake", "10m", "--wait")
+        wait = start("rollout", "start", "app/a", "new", "--bake", "10m", "--wait")
         self.assertTrue(wait.stdout.readline())  # The first poll has succeeded.
         self.must("POST", "/v1/users/ann?action=password", {"password": "changed"})
         self.assertIn("may still be running", wait.communicate(timeout=2 * SECONDS)[1])
