@@ -69,7 +69,7 @@ static void select_credentials(struct cert_renewer *k, unsigned flags)
     k->as_service = as_service;
     k->request_options = *k->options;
     k->request_options.endpoint = k->members[k->member];
-    k->request_options.quiet = k->request_options.basic_fallback = true;
+    k->request_options.quiet = true;
     if (as_service && cert_renewer_connects_with_tls(k, k->request_options.endpoint)) {
         k->request_options.cert = k->chain_file;
         k->request_options.key = k->key_file;
