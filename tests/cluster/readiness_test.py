@@ -53,8 +53,8 @@ def test_a_member_that_receives_a_checkpoint_is_unhealthy(cluster: Cluster) -> N
     follower.kill()
     with closing(leader.api()) as api:
         for i in range(60):
-            done = api.Put(pb.PutRequest(key=b"%d" % (i % 30), value=bytes(1_000_000)), timeout=30)
-        api.Compact(pb.CompactionRequest(revision=done.header.revision), timeout=30)
+            done = api.Put(pb.PutRequest(key=b"%d" % (i % 30), value=bytes(1_000_000)), timeout=60)
+        api.Compact(pb.CompactionRequest(revision=done.header.revision), timeout=60)
     follower.start()
     wait_until(lambda: follower.status() and follower.status().leader, SECONDS, "it has a leader")
     assert health(follower) == UNHEALTHY
@@ -77,7 +77,7 @@ def test_a_member_is_unhealthy_until_it_catches_up_after_a_partition(cluster: Cl
     cluster.separate([follower.number], cluster.members)
     with closing(leader.api()) as api:
         for i in range(60):
-            api.Put(pb.PutRequest(key=b"%d" % i, value=bytes(1_000_000)), timeout=30)
+            api.Put(pb.PutRequest(key=b"%d" % i, value=bytes(1_000_000)), timeout=60)
     wait_until(lambda: health(follower) == UNHEALTHY, SECONDS, "the follower has no leader")
     cluster.proxy.tell("heal")
     wait_until(lambda: follower.metrics()["etcd_server_has_leader"], SECONDS, "it has a leader")

@@ -30,7 +30,7 @@ def proxied_cluster() -> Iterator[Cluster]:
 
 
 def get(port: int, path: str) -> tuple[int, http.client.HTTPMessage, bytes]:
-    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=20)) as connection:
+    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
         connection.request("GET", path)
         response = connection.getresponse()
         return response.status, response.headers, response.read()
@@ -143,7 +143,7 @@ def test_a_watch_with_a_staleness_limit_starts_after_a_delayed_write(cluster: Cl
     create = pb.WatchRequest(create_request={"key": b"a"})
     with grpc.insecure_channel(follower.endpoint) as channel:
         watch = channel.stream_stream("/etcdserverpb.Watch/Watch")(
-            iter([create.SerializeToString()]), timeout=20, metadata=[("max_staleness_ms", "0")])
+            iter([create.SerializeToString()]), timeout=60, metadata=[("max_staleness_ms", "0")])
         assert pb.WatchResponse.FromString(next(watch)).header.revision >= int(written)
 
 

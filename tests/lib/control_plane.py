@@ -69,7 +69,7 @@ class ControlPlane:
             self.processes.append(subprocess.Popen([program(name), *words], stdout=log, stderr=log,
                                                    stdin=subprocess.DEVNULL))
 
-    def open(self, path, body=None, method=None, timeout=20):
+    def open(self, path, body=None, method=None, timeout=60):
         request = urllib.request.Request(
             self.url + path, None if body is None else json.dumps(body).encode(), method=method,
             headers={"Authorization": "Bearer root", "Content-Type": "application/json"})

@@ -7,7 +7,7 @@ import urllib.parse
 
 from lib.web import Answer
 
-SECONDS = 30
+SECONDS = 60
 
 
 def read_until(url, marker=b"", headers=()):

@@ -6,6 +6,7 @@ from lib.node import ROOT
 
 pb = load(os.path.join(ROOT, "proto", "confman.proto"))
 STREAMS = ("Watch",)
+SECONDS = 300   # A deadline covers the whole stream, which may stay open for a whole test.
 
 
 class Service:
@@ -21,4 +22,5 @@ class Service:
 
     @staticmethod
     def named(call, message):
-        return lambda headers=(), **fields: call(message(**fields), timeout=20, metadata=headers)
+        return lambda headers=(), **fields: call(message(**fields), timeout=SECONDS,
+                                                 metadata=headers)

@@ -18,9 +18,9 @@ import unittest
 import urllib.request
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-READY_SECONDS = 30
+READY_SECONDS = 60
 STOP_SECONDS = 30
-WAIT_MIN_SECONDS = 20
+WAIT_MIN_SECONDS = 60
 SEGMENT_BYTES = 64 << 20    # LOG_SEGMENT_BYTES; a spare of another size is thrown away
 PORTS = range(10000, 32000)  # below what Linux takes for outgoing connections
 

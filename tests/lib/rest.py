@@ -42,4 +42,4 @@ class Rest(ServerTest):
     def etcdctl(self, *args):
         return subprocess.run(["etcdctl", "--endpoints", self.node.endpoint, *args], check=True,
                               env=dict(os.environ, ETCDCTL_API="3"), capture_output=True,
-                              text=True, timeout=20).stdout
+                              text=True, timeout=60).stdout

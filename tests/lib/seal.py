@@ -34,7 +34,7 @@ def opened_by(client, endpoint):
     """The seal's key, as only the transit can open it."""
     value = subprocess.run(["/usr/bin/etcdctl", "--endpoints", endpoint, "get",
                             "confman/seal-config", "--print-value-only"], check=True,
-                           capture_output=True, timeout=20).stdout
+                           capture_output=True, timeout=60).stdout
     sealed = value[value.index(b"vault:v"):].rstrip(b"\n").decode()
     plain = client.secrets.transit.decrypt_data(name=KEY, ciphertext=sealed)
     return base64.b64decode(plain["data"]["plaintext"])

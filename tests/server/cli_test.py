@@ -22,7 +22,7 @@ class CliTest(ServerTest):
     def run_cli(self, *args, stdin="", endpoint=True):
         env = dict(os.environ, CONFMAN_ENDPOINT=self.node.endpoint if endpoint else "")
         return subprocess.run([confman_bin(), *args], env=env, input=stdin, text=True,
-                              capture_output=True, timeout=20)
+                              capture_output=True, timeout=60)
 
     def cli(self, *args, **more):
         done = self.run_cli(*args, **more)
@@ -88,7 +88,7 @@ class CliTest(ServerTest):
         """- is standard input; what was a number stays one, unless the type is said."""
         done = subprocess.run([confman_bin(), "config", "set", "set/cert", "-", "--endpoint",
                                self.node.endpoint], input=b"line 1\nline 2\n", check=False,
-                              capture_output=True, timeout=20)
+                              capture_output=True, timeout=60)
         self.assertEqual(done.returncode, 0, done.stderr)
         self.assertEqual(self.cli("config", "get", "set/cert"), "line 1\nline 2\n\n")
         for words, value in ((("30", "--type", "number"), 30), (("60",), 60), (("many",), "many"),

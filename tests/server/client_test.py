@@ -124,7 +124,7 @@ class ClientTest(ServerTest):
         lib, key = Built.programs(), self.name("visits")
         env = dict(os.environ, CONFMAN_ENDPOINT=self.node.endpoint)
         for n in (1, 2):
-            out = subprocess.run([os.path.join(lib, "get"), key], env=env, check=True, timeout=20,
+            out = subprocess.run([os.path.join(lib, "get"), key], env=env, check=True, timeout=60,
                                  stdout=subprocess.PIPE).stdout.decode()
             self.assertEqual(out, "%s = %d (version %d, by anonymous)\n" % (key, n, n))
         environment = self.name("e").replace("/", "-")

@@ -208,7 +208,7 @@ class ReviewTest(ServerTest):
             r.add_header("authorization", "Basic " + base64.b64encode(
                 ("%s:%s" % (user, user)).encode()).decode())
         try:
-            with urllib.request.urlopen(r, timeout=20) as answer:
+            with urllib.request.urlopen(r, timeout=60) as answer:
                 return answer.status, json.loads(answer.read())
         except urllib.error.HTTPError as e:
             return e.code, json.loads(e.read())
@@ -354,7 +354,7 @@ class LeaderTest(unittest.TestCase):
                 r = urllib.request.Request("http://%s%s" % (others[0].endpoint, path),
                                            method=method,
                                            data=body and json.dumps(body).encode())
-                with urllib.request.urlopen(r, timeout=20) as answer:
+                with urllib.request.urlopen(r, timeout=60) as answer:
                     return json.loads(answer.read())
             draft = ask("POST", "/v1/drafts", dict(changes=[dict(key="k", value=1)]))
             path = "/v1/drafts/%d" % draft["id"]

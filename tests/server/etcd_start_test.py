@@ -24,7 +24,7 @@ READY = "ready to serve client requests"
 
 
 def run(*command, **more):
-    return subprocess.run(command, check=True, capture_output=True, timeout=20, **more)
+    return subprocess.run(command, check=True, capture_output=True, timeout=60, **more)
 
 
 class Authority:

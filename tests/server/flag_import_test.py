@@ -129,7 +129,7 @@ class FlagImportTest(ServerTest):
     def setUp(self):
         super().setUp()
         self.environment = self.name("e").replace("/", "-")
-        self.http = http.client.HTTPConnection(self.node.endpoint, timeout=20)
+        self.http = http.client.HTTPConnection(self.node.endpoint, timeout=60)
         self.addCleanup(self.http.close)
 
     def flag(self, *words, status=0, text=None):

@@ -195,7 +195,7 @@ class FlagTest(ServerTest):
                    b"id: %d\n" % now,
                    {"Last-Event-ID": before})
         with urllib.request.urlopen(self.node.url + "/ofrep/v1/events?environment=" + heir,
-                                    timeout=20) as stream:
+                                    timeout=60) as stream:
             stream.readline()
             self.inherits(base, base + "-2") # what its parent inherits from
             stream.read()

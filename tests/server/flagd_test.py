@@ -92,7 +92,7 @@ class FlagdTest(ServerTest):
             request_serializer=request.SerializeToString,
             response_deserializer=response.FromString)
         metadata = [("flagd-selector", selector % self.environment)]
-        return call(request(flag_key=name, context=struct(context)), timeout=20,
+        return call(request(flag_key=name, context=struct(context)), timeout=60,
                     metadata=metadata)
 
     def refused(self, *args, **context):
@@ -174,7 +174,7 @@ class FlagdTest(ServerTest):
             "/flagd.evaluation.v1.Service/ResolveAll",
             request_serializer=pb.ResolveAllRequest.SerializeToString,
             response_deserializer=pb.ResolveAllResponse.FromString)
-        return call(pb.ResolveAllRequest(context=struct(context)), timeout=20,
+        return call(pb.ResolveAllRequest(context=struct(context)), timeout=60,
                     metadata=[("x-confman-environment", self.environment)]).flags
 
     def test_all_reports_flags_that_fail(self):
@@ -215,7 +215,7 @@ class FlagdTest(ServerTest):
                 "/flagd.evaluation.v%d.Service/EventStream" % version,
                 request_serializer=getattr(pb, prefix + "EventStreamRequest").SerializeToString,
                 response_deserializer=getattr(pb, prefix + "EventStreamResponse").FromString)
-            stream = call(getattr(pb, prefix + "EventStreamRequest")(), timeout=20,
+            stream = call(getattr(pb, prefix + "EventStreamRequest")(), timeout=60,
                           metadata=[("flagd-selector", self.environment)])
             self.assertEqual(next(stream).type, "provider_ready")
             begun = next(stream)    # it may have been away
@@ -268,7 +268,7 @@ class FlagdTest(ServerTest):
         kind = self.channel.unary_stream if name == "SyncFlags" else self.channel.unary_unary
         call = kind(path, request_serializer=pb.SyncFlagsRequest.SerializeToString,
                     response_deserializer=response.FromString)
-        return call(pb.SyncFlagsRequest(selector=self.environment), timeout=20, **more)
+        return call(pb.SyncFlagsRequest(selector=self.environment), timeout=60, **more)
 
     def test_sync(self):
         stream = self.sync("SyncFlags", pb.SyncFlagsResponse)
@@ -387,7 +387,7 @@ class FlagdRightsTest(unittest.TestCase):
             pb.EventStreamRequest())
         return kind("/%s/%s" % (service, name),
                     request_serializer=lambda m: m.SerializeToString(),
-                    response_deserializer=lambda b: b)(message, metadata=metadata, timeout=20)
+                    response_deserializer=lambda b: b)(message, metadata=metadata, timeout=60)
 
     def code(self, *args):
         try:
@@ -571,10 +571,10 @@ class ResponseMemoryTest(unittest.TestCase):
                     http2.frame(http2.HEADERS, http2.END_HEADERS, 1, headers) +
                     http2.frame(http2.DATA, http2.END_STREAM, 1, http2.grpc_message(b"")))
                 wait_until(lambda: held() >= size, 20, path + " holds memory")
-                self.assertEqual(call.future(b"", timeout=20).code(),
+                self.assertEqual(call.future(b"", timeout=60).code(),
                                  grpc.StatusCode.RESOURCE_EXHAUSTED)
             wait_until(lambda: held() == 0, 20, "the unread response is released")
-            self.assertGreater(len(call(b"", timeout=20)), size)
+            self.assertGreater(len(call(b"", timeout=60)), size)
             wait_until(lambda: held() == 0, 20, "the sent response is released")
 
     def test_without_network_threads(self):

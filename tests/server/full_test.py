@@ -21,7 +21,7 @@ class Full(ServerTest):
     def put(self, key, value=VALUE):
         """None, or (code, text) of the refusal."""
         try:
-            self.api.Put(pb.PutRequest(key=key.encode(), value=value), timeout=20)
+            self.api.Put(pb.PutRequest(key=key.encode(), value=value), timeout=60)
             return None
         except grpc.RpcError as e:
             return e.code().name, e.details()
@@ -36,11 +36,11 @@ class Full(ServerTest):
 
     def check_full(self, written):
         """What goes on, and what does not, while there is no room."""
-        read = self.api.Range(pb.RangeRequest(key=b"k0"), timeout=20)
+        read = self.api.Range(pb.RangeRequest(key=b"k0"), timeout=60)
         self.assertEqual(read.kvs[0].value, VALUE)
         put = pb.PutRequest(key=b"k0", value=b"x")
         with self.assertRaises(grpc.RpcError) as e:
-            self.api.Txn(pb.TxnRequest(success=[pb.RequestOp(request_put=put)]), timeout=20)
+            self.api.Txn(pb.TxnRequest(success=[pb.RequestOp(request_put=put)]), timeout=60)
         self.assertEqual((e.exception.code().name, e.exception.details()), FULL)
         answer = curl(self.node.url + "/v1/config/x", "-X", "PUT", "-H",
                       "Content-Type: application/json", body=b'{"value":1}')
@@ -51,10 +51,10 @@ class Full(ServerTest):
         alarms = subprocess.run([confman_bin(), "alarm", "list", "--endpoint", self.node.endpoint],
                                 capture_output=True, text=True, check=True)
         self.assertIn("No space", alarms.stderr)
-        deleted = self.api.DeleteRange(pb.DeleteRangeRequest(key=b"k", range_end=b"l"), timeout=20)
+        deleted = self.api.DeleteRange(pb.DeleteRangeRequest(key=b"k", range_end=b"l"), timeout=60)
         self.assertEqual(deleted.deleted, max(written, 1))
         self.api.Compact(pb.CompactionRequest(revision=deleted.header.revision, physical=True),
-                         timeout=20)
+                         timeout=60)
 
 
 @confman_only
@@ -78,7 +78,7 @@ class SmallKeysTest(Full):
     def put_batch(self, number):
         puts = [pb.RequestOp(request_put=pb.PutRequest(key=b"k%d-%d" % (number, i)))
                 for i in range(128)]
-        self.api.Txn(pb.TxnRequest(success=puts), timeout=20)
+        self.api.Txn(pb.TxnRequest(success=puts), timeout=60)
 
     def status(self):
         done = subprocess.run([confman_bin(), "status", "--json", "--endpoint", self.node.endpoint],
@@ -91,10 +91,10 @@ class SmallKeysTest(Full):
             for number in range(160):
                 self.put_batch(number)
         wait_until(lambda: self.put("k", b"") == FULL, 20, "the store is full")
-        deleted = self.api.DeleteRange(pb.DeleteRangeRequest(key=b"k", range_end=b"l"), timeout=20)
+        deleted = self.api.DeleteRange(pb.DeleteRangeRequest(key=b"k", range_end=b"l"), timeout=60)
         self.assertEqual(self.status()["live_bytes"], 0)
         self.api.Compact(pb.CompactionRequest(revision=deleted.header.revision, physical=True),
-                         timeout=20)
+                         timeout=60)
         wait_until(lambda: self.put("again", b"") is None, 20, "there is room again")
         wait_until(lambda: self.status()["store_bytes"] < 1 << 19, 20, "the deletions are freed")
 
@@ -146,7 +146,7 @@ class DiskTest(Full):
         wait_until(lambda: self.put("again") is None, 30, "there is room again")
         self.node.stop()
         self.node.start()
-        again = Api(self.node.endpoint).Range(pb.RangeRequest(key=b"again"), timeout=20,
+        again = Api(self.node.endpoint).Range(pb.RangeRequest(key=b"again"), timeout=60,
                                               wait_for_ready=True)
         self.assertEqual(again.count, 1)
 

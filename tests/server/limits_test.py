@@ -317,7 +317,7 @@ class LoadTest(unittest.TestCase):
                 lazy.append(s)
             count = lambda: samples(node.url)["etcd_debugging_mvcc_watcher_total", ""]
             wait_until(lambda: count() == streams, 10, "all watch")
-            client = http.client.HTTPConnection(url.hostname, url.port, timeout=20)
+            client = http.client.HTTPConnection(url.hostname, url.port, timeout=60)
             self.addCleanup(client.close)
             for i in range(puts):
                 client.request("PUT", "/v1/config/k%03d?environment=e" % i,

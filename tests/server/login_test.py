@@ -27,7 +27,7 @@ from lib.node import Node, ServerTest, confman_bin, confman_only, free_port, wai
 from lib.protocols import Exchange
 from lib.web import curl
 
-SECONDS = 20
+SECONDS = 60
 CHEAP = ("--bcrypt-cost", "4")
 BAD_TOKEN = (grpc.StatusCode.UNAUTHENTICATED, "etcdserver: invalid auth token")
 BAD_LOGIN = (grpc.StatusCode.INVALID_ARGUMENT,

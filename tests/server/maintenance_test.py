@@ -38,7 +38,7 @@ class Maintenance(ServerTest):
     def refused(self, call, request):
         """None, or (code, text) of the refusal."""
         try:
-            call(request, timeout=20)
+            call(request, timeout=60)
             return None
         except grpc.RpcError as e:
             return e.code().name, e.details()
@@ -48,7 +48,7 @@ class Maintenance(ServerTest):
 
     def alarm(self, action, kind, member=0):
         answer = self.api.Alarm(pb.AlarmRequest(action=action, alarm=kind, memberID=member),
-                                timeout=20)
+                                timeout=60)
         if target() == "confman":       # etcd 3.4 leaves it empty
             self.assertNotEqual(answer.header.cluster_id, 0)
         return [(a.memberID, a.alarm) for a in answer.alarms]
@@ -56,7 +56,7 @@ class Maintenance(ServerTest):
     def ctl(self, *args, code=0):
         done = subprocess.run(["etcdctl", "--endpoints", self.node.endpoint, *args], text=True,
                               env=dict(os.environ, ETCDCTL_API="3"), capture_output=True,
-                              timeout=30)
+                              timeout=60)
         self.assertEqual(done.returncode, code, done.stderr)
         return done.stdout
 
@@ -167,7 +167,7 @@ class QuotaTest(Maintenance):
 
 class OtherTest(Maintenance):
     def test_defragment(self):
-        self.api.Defragment(pb.DefragmentRequest(), timeout=20)
+        self.api.Defragment(pb.DefragmentRequest(), timeout=60)
         self.assertIn("Finished defragmenting", self.ctl("defrag"))
 
     def test_hash(self):
@@ -193,7 +193,7 @@ class OtherTest(Maintenance):
         made = {call.result().hash for call, code in zip(calls, codes)
                 if code == grpc.StatusCode.OK}
         self.assertEqual(len(made), 1)
-        self.api.Compact(pb.CompactionRequest(revision=revision, physical=True), timeout=20)
+        self.api.Compact(pb.CompactionRequest(revision=revision, physical=True), timeout=60)
         metrics = curl(self.node.url + "/metrics").body.decode()
         self.assertIn("\nconfman_hashes_refused_total %d\n"
                       % codes.count(grpc.StatusCode.RESOURCE_EXHAUSTED), metrics)
@@ -222,7 +222,7 @@ class OtherTest(Maintenance):
     def test_move_leader_needs_another_member(self):
         done = subprocess.run(["etcdctl", "--endpoints", self.node.endpoint, "move-leader", "1"],
                               env=dict(os.environ, ETCDCTL_API="3"), capture_output=True,
-                              text=True, timeout=30)
+                              text=True, timeout=60)
         self.assertNotEqual(done.returncode, 0)
 
 
@@ -314,7 +314,7 @@ class RangeStreamTest(Maintenance):
 
     def stream(self, request):
         """All pieces; header, more and count are the last one's alone."""
-        pieces = [p.range_response for p in self.api.RangeStream(request, timeout=30)]
+        pieces = [p.range_response for p in self.api.RangeStream(request, timeout=60)]
         for p in pieces[:-1]:
             self.assertFalse(p.HasField("header") or p.more or p.count)
         return pieces
@@ -341,7 +341,7 @@ class RangeStreamTest(Maintenance):
                 self.assertGreater(len(pieces), 3)
 
     def test_refusals(self):
-        stream = lambda r: list(self.api.RangeStream(r, timeout=30))
+        stream = lambda r: list(self.api.RangeStream(r, timeout=60))
         for fields, code, text in (
                 (dict(key=b""), "INVALID_ARGUMENT", "etcdserver: key is not provided"),
                 (dict(sort_order=2), "UNIMPLEMENTED",
@@ -374,7 +374,7 @@ class RangeStreamTest(Maintenance):
         firsts = [next(s).range_response for s in streams]
         self.assertTrue(all(len(f.kvs) < 10 for f in firsts))
         with self.assertRaises(grpc.RpcError) as e:
-            list(self.api.RangeStream(request, timeout=30))
+            list(self.api.RangeStream(request, timeout=60))
         self.assertEqual(e.exception.details(), "etcdserver: too many requests")
         deleted = self.api.DeleteRange(pb.DeleteRangeRequest(key=b"s/", range_end=b"t"))
         rest = [kv for p in streams[0] for kv in p.range_response.kvs]

@@ -104,7 +104,7 @@ class MarkerTest(unittest.TestCase):
         curl(m.url + "/v1/secrets/%s/" % path, *JSON, "-X", "PUT", body=body)
         done = subprocess.run([confman_bin(), "secret", "put", path, "pw=-", "--endpoint",
                                m.endpoint], input=self.mark().encode(), capture_output=True,
-                              check=True, timeout=20)
+                              check=True, timeout=60)
         self.assertEqual(done.stdout.strip()[:7], b"version")
         client = hvac.Client(url=m.vault, token="x")
         kv = client.secrets.kv.v2

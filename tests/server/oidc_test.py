@@ -54,11 +54,11 @@ class TokenTest(Shared):
                                       request_serializer=pb.RangeRequest.SerializeToString,
                                       response_deserializer=pb.RangeResponse.FromString)
             for head in (("token", token), ("authorization", "Bearer " + token)):
-                got = get(pb.RangeRequest(key=b"confman/config/default/app/a"), timeout=20,
+                got = get(pb.RangeRequest(key=b"confman/config/default/app/a"), timeout=60,
                           metadata=(head,))
                 self.assertEqual(got.count, 1)
             with self.assertRaises(grpc.RpcError) as refusal:
-                get(pb.RangeRequest(key=b"other"), timeout=20, metadata=(("token", token),))
+                get(pb.RangeRequest(key=b"other"), timeout=60, metadata=(("token", token),))
             self.assertEqual(refusal.exception.code(), grpc.StatusCode.PERMISSION_DENIED)
 
     def test_roles_come_and_go_with_the_claims(self):

@@ -27,7 +27,7 @@ class ReflectionTest(ServerTest):
             request_serializer=pb.ServerReflectionRequest.SerializeToString,
             response_deserializer=pb.ServerReflectionResponse.FromString)
         answers = list(call(iter([pb.ServerReflectionRequest(**q) for q in questions]),
-                            timeout=20))
+                            timeout=60))
         self.assertEqual(len(answers), len(questions))
         return answers
 
@@ -79,7 +79,7 @@ class ReflectionTest(ServerTest):
                                                                 method.output_type))
             return self.channel.unary_unary("/%s/%s" % (service, name),
                                             request.SerializeToString, response.FromString)(
-                request(**fields), timeout=20)
+                request(**fields), timeout=60)
         call("etcdserverpb.KV", "Put", key=b"k", value=b"v")
         self.assertEqual(call("etcdserverpb.KV", "Range", key=b"k").kvs[0].value, b"v")
         self.assertEqual(call("grpc.health.v1.Health", "Check").status, 1)

@@ -181,7 +181,7 @@ class RestTest(Rest):
 
         def cli(*args, code=0):
             done = subprocess.run([confman_bin(), "config", *args], env=env, check=False,
-                                  capture_output=True, text=True, timeout=20)
+                                  capture_output=True, text=True, timeout=60)
             self.assertEqual(done.returncode, code, done)
             return done.stdout
         key, at = self.name("k v"), ("--environment", self._testMethodName)

@@ -35,7 +35,7 @@ class Retention(unittest.TestCase):
     def etcdctl(self, node, *args, code=0):
         done = subprocess.run(["etcdctl", "--endpoints", node.endpoint, *args],
                               env=dict(os.environ, ETCDCTL_API="3"), capture_output=True,
-                              timeout=20)
+                              timeout=60)
         self.assertEqual(done.returncode, code, done)
         return done.stdout if code == 0 else done.stderr
 

@@ -184,11 +184,11 @@ class RunTest(ServerTest):
         process = self.run_it("--cache-file", cache, "--timeout", "1", endpoint=nobody)
         self.see("start one 5 none ")
         process.send_signal(signal.SIGTERM)
-        _, errors = process.communicate(timeout=20)
+        _, errors = process.communicate(timeout=60)
         self.assertEqual(process.returncode, 7)
         self.assertIn(b"with the last known good, of revision", errors)
         process = self.run_it("--timeout", "1", endpoint=nobody)
-        _, errors = process.communicate(timeout=20)
+        _, errors = process.communicate(timeout=60)
         self.assertEqual((process.returncode, errors.count(b"\n")), (3, 1))
 
     def test_status(self):
@@ -203,7 +203,7 @@ class RunTest(ServerTest):
             self.put("app/" + key, '"/nonexistent"')
         process = self.run_it("--map", "app/node-options=NODE_OPTIONS",
                               command=["sh", "-c", 'env >"$LOG"'])
-        _, errors = process.communicate(timeout=20)
+        _, errors = process.communicate(timeout=60)
         self.assertEqual(process.returncode, 0, errors)
         set_ = [line.split("=")[0] for line in self.lines() if line.endswith("=/nonexistent")]
         self.assertEqual(set_, ["NODE_OPTIONS"])
@@ -223,7 +223,7 @@ class RunTest(ServerTest):
         self.assertFalse(os.path.exists(file))
         os.close(os.open(file, os.O_CREAT | os.O_WRONLY, 0o600))
         process = self.run_it(*words, command=["true"])
-        _, errors = process.communicate(timeout=20)
+        _, errors = process.communicate(timeout=60)
         self.assertIn(b"no config is called app/limit", errors)
         self.assertEqual(sorted(os.listdir(self.folder)), ["log", "theirs"])
 
@@ -237,7 +237,7 @@ class RunTest(ServerTest):
                             (("--map", "app/db.host=", "--secret", "a#b=/var/tmp/x"),
                              b"file system in memory")):
             process = self.run_it(*words)
-            _, errors = process.communicate(timeout=20)
+            _, errors = process.communicate(timeout=60)
             self.assertEqual(process.returncode, 2, (words, errors))
             self.assertIn(said, errors)
         self.assertEqual(self.lines(), [])

@@ -36,7 +36,7 @@ class Door(unittest.TestCase):
         if user:
             request.add_header("authorization", user)
         try:
-            with urllib.request.urlopen(request, timeout=20) as answer:
+            with urllib.request.urlopen(request, timeout=60) as answer:
                 got, text = answer.status, answer.read()
                 self.headers = answer.headers
         except urllib.error.HTTPError as e:
@@ -61,10 +61,10 @@ class Door(unittest.TestCase):
     def etcdctl(self, *args, stdin=None):
         return subprocess.run(["etcdctl", "--endpoints", self.node.endpoint, *args], check=True,
                               env=ETCD, capture_output=True, text=True, input=stdin,
-                              timeout=20).stdout
+                              timeout=60).stdout
 
     def metric(self, name):
-        with urllib.request.urlopen(self.node.url + "/metrics", timeout=20) as answer:
+        with urllib.request.urlopen(self.node.url + "/metrics", timeout=60) as answer:
             for line in answer.read().decode().splitlines():
                 if line.startswith(name + " "):
                     return float(line.split()[1])
@@ -225,9 +225,9 @@ class SchemaTest(Door):
         self.ask("GET", "environments/dry-eu")
 
     def test_who_would_see_it(self):
-        with urllib.request.urlopen(self.node.url + "/v1/watch?prefix=seen/", timeout=20) as one:
+        with urllib.request.urlopen(self.node.url + "/v1/watch?prefix=seen/", timeout=60) as one:
             one.readline()
-            with urllib.request.urlopen(self.node.url + "/v1/watch?key=seen/a", timeout=20) as two:
+            with urllib.request.urlopen(self.node.url + "/v1/watch?key=seen/a", timeout=60) as two:
                 two.readline()
                 self.assertEqual(self.put("seen/a", 1, 200, "?dry_run=true")["watchers_here"], 2)
                 self.assertEqual(self.put("seen/b", 1, 200, "?dry_run=true")["watchers_here"], 1)

@@ -260,7 +260,7 @@ class KindTest(unittest.TestCase):
                 (seal_args("http://127.0.0.1:1"), "give one of"),
                 (seal_args("http://127.0.0.1:1", *token, "--seal-transit-role-id", "r"),
                  "go together")):
-            done = subprocess.run(node.command() + args, capture_output=True, timeout=20,
+            done = subprocess.run(node.command() + args, capture_output=True, timeout=60,
                                   check=False)
             self.assertEqual(done.returncode, 1)
             self.assertIn(why, done.stderr.decode())

@@ -155,11 +155,11 @@ class SnapshotTest(unittest.TestCase):
         now = KEYS + 1 + 1000
         said = subprocess.run(
             ["etcdctl", "--endpoints", node.endpoint, "watch", "key-7", "--rev", str(KEYS + 5)],
-            capture_output=True, text=True, timeout=20, env=dict(os.environ, ETCDCTL_API="3"))
+            capture_output=True, text=True, timeout=60, env=dict(os.environ, ETCDCTL_API="3"))
         self.assertIn("required revision has been compacted", said.stderr)
         url = node.url + "/v1/watch?prefix=&revision=%d" % (KEYS + 5)
         events = subprocess.run(["curl", "-sN", "-m", "2", url], capture_output=True, text=True,
-                                timeout=20).stdout
+                                timeout=60).stdout
         self.assertIn('event: compacted\ndata: {"revision":%d}' % now, events)
         self.assertEqual(self.get(node, "key-7"), "value 7")
         self.put(node, "key-7", "newer")

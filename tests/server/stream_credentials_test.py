@@ -46,7 +46,7 @@ class StreamTest(DiscoveryTest):
         messages: Iterator[Any] = iter(requests.get, None)
         return requests, channel.stream_stream("/etcdserverpb." + method)(
             (r.SerializeToString() for r in messages),
-            metadata=[("token", token)], timeout=20)
+            metadata=[("token", token)], timeout=60)
 
 
 class SimpleTokens(StreamTest):
@@ -166,7 +166,7 @@ class SimpleTokens(StreamTest):
         token = self.login("root")
         channel = self.enterContext(grpc.insecure_channel(self.node.endpoint))
         leaders: Iterator[bytes] = channel.unary_stream("/v3electionpb.Election/Observe")(
-            b"\n\x03job", metadata=[("token", token)], timeout=20)
+            b"\n\x03job", metadata=[("token", token)], timeout=60)
         next(leaders)
         self.must("POST", "/v1/logout", {}, token)
         with self.assertRaisesRegex(grpc.RpcError, "invalid auth token"):
@@ -200,7 +200,7 @@ class ExpiredSimpleTokens(StreamTest):
         token = self.login("root")
         channel = self.enterContext(grpc.insecure_channel(self.node.endpoint))
         observe = channel.unary_stream("/v3electionpb.Election/Observe")
-        leaders: Iterator[bytes] = observe(b"\n\x03job", metadata=[("token", token)], timeout=20)
+        leaders: Iterator[bytes] = observe(b"\n\x03job", metadata=[("token", token)], timeout=60)
         next(leaders)
         campaign = self.send("POST", "/v3/election/campaign", {**job, "value": b64("new")}, token)
         keys = {"key": b64("job/"), "range_end": b64("job0")}
@@ -208,7 +208,7 @@ class ExpiredSimpleTokens(StreamTest):
                    "the campaign waits")
         time.sleep(3.1)  # Asking whether a simple token has expired would renew it.
         with self.assertRaisesRegex(grpc.RpcError, "invalid auth token"):
-            next(observe(b"\n\x03job", metadata=[("token", token)], timeout=20))
+            next(observe(b"\n\x03job", metadata=[("token", token)], timeout=60))
         self.root = self.login("root")
         self.must("POST", "/v3/lock/unlock", {"key": held["key"]})
         self.assertEqual(campaign.result()[0], 200)

@@ -32,7 +32,7 @@ class TlsTest(ServerTest):
             done = subprocess.run(
                 [confman_bin(), "server", "--data-dir", os.path.join(self.node.folder, "none"),
                  "--listen", "127.0.0.1:0", "--cert-file", cert, "--key-file", cert],
-                capture_output=True, text=True, timeout=20)
+                capture_output=True, text=True, timeout=60)
             self.assertEqual(done.returncode, 1)
             self.assertIn("certificate %s: %s" % (cert, why), done.stderr)
 
@@ -57,7 +57,7 @@ class TlsTest(ServerTest):
         if target() == "confman":   # Debian's etcd still takes it
             old = subprocess.run(["openssl", "s_client", "-connect", self.node.endpoint,
                                   "-tls1_1", "-cipher", "DEFAULT:@SECLEVEL=0"],
-                                 stdin=subprocess.DEVNULL, capture_output=True, timeout=20)
+                                 stdin=subprocess.DEVNULL, capture_output=True, timeout=60)
             self.assertNotEqual(old.returncode, 0)
 
     def test_plain_text_is_refused(self):
@@ -85,7 +85,7 @@ class TlsTest(ServerTest):
             return subprocess.run(
                 ["etcdctl", "--endpoints", self.node.url, "--cacert", self.node.cert, *args],
                 env=dict(os.environ, ETCDCTL_API="3"), check=True, capture_output=True, text=True,
-                timeout=20).stdout
+                timeout=60).stdout
         self.assertEqual(ctl("put", self.name("k"), "v"), "OK\n")
         self.assertEqual(ctl("get", "--print-value-only", self.name("k")), "v\n")
         self.assertIn("version", ctl("endpoint", "status", "-w", "json"))

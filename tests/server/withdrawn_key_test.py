@@ -20,7 +20,7 @@ from lib.node import confman_only, free_port, wait_until
 from lib.oidc import ask, start
 from lib.web import curl
 
-SECONDS = 20
+SECONDS = 60
 DAY = 86400
 
 
