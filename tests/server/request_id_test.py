@@ -75,6 +75,18 @@ class RequestIdTest(unittest.TestCase):
             return set(ids) <= {item.get("request_id") for item in items}
         wait_until(logged, 30, "the audit records")
 
+    def test_an_oversized_request_keeps_the_callers_id(self):
+        ways = dict(length="Content-Length: 3000000\r\n\r\n",
+                    chunked="Transfer-Encoding: chunked\r\n\r\n300000\r\n")
+        for mine, size in ways.items():
+            head = f"PUT /v1/keys/k HTTP/1.1\r\nHost: localhost\r\nX-Request-Id: {mine}\r\n{size}"
+            self.assertRegex(self.head_of(head.encode()), " 413 .*x-request-id: " + mine)
+
+        def logged():
+            items = curl(self.node.url + "/v1/audit").json["items"]
+            return set(ways) <= {item.get("request_id") for item in items}
+        wait_until(logged, 60, "the audit records")
+
     def test_the_log_of_slow_requests_has_it(self):
         def logged():
             mine = self.id_of("/v1/status")

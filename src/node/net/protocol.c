@@ -42,7 +42,11 @@ void transport_refuse_http1(struct transport *t, enum err e)
     error_encoder(t, e)(e, e == ERR_BODY_TOO_LARGE ? l->options->body_limit : NULL, &arena, &a);
     a.headers[a.header_count++] = net_date_header(&date, loop_wall_ms(l->loop));
     uint8_t id[REQUEST_ID_DIGITS];
-    struct span request_id = request_id_format(loop_random(), loop_random(), id);
+    struct span request_id = SPAN_NONE;
+    if (e == ERR_BODY_TOO_LARGE)
+        request_id = request_id_from_headers(http1_refused_head(t->http1));
+    if (!request_id.len)
+        request_id = request_id_format(loop_random(), loop_random(), id);
     http_answer_add_header(&a, REQUEST_ID_HEADER, request_id);
     if (e == ERR_BODY_TOO_LARGE)
         l->events->oversized(t->conn, http1_refused_head(t->http1), request_id);
