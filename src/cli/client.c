@@ -453,11 +453,6 @@ static bool can_renew_login(const struct client *c)
     return o->context && o->context->login_is_renewable && o->of && strcmp(o->of->name, "logout");
 }
 
-static bool password_was_refused(const struct client *c)
-{
-    return span_is(buf_all(&c->text), err_text(ERR_AUTH_FAILED));
-}
-
 /* Replaces c's token by logging in at the same member, as --user or the context's user. */
 static bool renew_login(struct client *c)
 {
@@ -475,7 +470,6 @@ static bool renew_login(struct client *c)
         c->uses_login = false;
         c->uses_password = true;
     }
-    c->refused_user = password_was_refused(login) ? user.user : NULL;
     client_close(login);
     return renewed;
 }
@@ -629,31 +623,13 @@ static int use_basic(struct client *c, const struct pb_authenticate_request *r)
     return EXIT_DONE;
 }
 
-/* The last login that was refused during an optional request. */
-static struct {
-    const char *user;
-    char endpoint[TCP_ADDRESS_MAX];
-} refused_login;
-
-void client_remember_wrong_password(const struct client *c)
-{
-    const char *user = password_was_refused(c) ? c->options->user : c->refused_user;
-    if (!user)
-        return;
-    refused_login.user = user;
-    snprintf(refused_login.endpoint, sizeof(refused_login.endpoint), "%s", c->endpoint);
-}
-
 static int log_in(struct client *c, const struct pb_authenticate_request *r)
 {
     static bool login_failed; /* A command that connects several times waits only once. */
+    struct span wrong_password = span_text(err_text(ERR_AUTH_FAILED));
     struct buf request;
-    if (refused_login.user == c->options->user &&
-        strcmp(refused_login.endpoint, c->endpoint) == 0) {
-        if (!cli_errors_are_muted())
-            refused_login.endpoint[0] = 0;
-        return cli_print_grpc_error(c->options, EXIT_REFUSED, span_text(err_text(ERR_AUTH_FAILED)));
-    }
+    if (credentials_were_refused(c->options->user, c->endpoint))
+        return cli_print_grpc_error(c->options, EXIT_REFUSED, wrong_password);
     if (c->options->basic_fallback &&
         (login_failed || endpoint_reports_no_leader(c->options, c->endpoint)))
         return use_basic(c, r);
@@ -667,6 +643,8 @@ static int log_in(struct client *c, const struct pb_authenticate_request *r)
         status = client_poll(c, false);
     c->logging_in = false;
     cli_mute_errors(hushed);
+    if (span_equal(buf_all(&c->text), wrong_password))
+        credentials_record_refusal(c->options->user, c->endpoint);
     login_failed =
         c->options->basic_fallback && (status != EXIT_DONE || c->code == 14 || c->code == 4);
     if (login_failed)

@@ -27,9 +27,6 @@ void client_record_watch_refusal(struct client *c, struct span reason, bool at_c
 const char *client_endpoint(const struct client *c); /* the address that c is connected to */
 /* Logs in now instead of at the first call. Returns an exit status. */
 int client_log_in(struct client *c);
-/* Call this after a request whose errors were muted. If its password was wrong, later logins fail
- * without a request until one has printed the error, so that the server counts only one failure. */
-void client_remember_wrong_password(const struct client *c);
 
 /* Reconnects after a member has rejected the stored login token as unknown. A restarted member
  * forgets password logins, but the other members keep them. The request functions below call this
@@ -156,6 +153,11 @@ int delete_range(const struct options *o, const struct pb_delete_range_request *
 /* Gets the user and password that the options specify; both are empty without a user. The password
  * is read only once. Prints an error and returns EXIT_USAGE if it cannot be read. */
 int credentials_read(const struct options *o, struct span *user, struct span *password);
+/* A password that a member has refused is not sent to it again for a while, so that a command that
+ * retries does not lock its user out. `user` is the pointer from the options or the context. It is
+ * compared by address, because a source's user may have the same name and another password. */
+void credentials_record_refusal(const char *user, const char *endpoint);
+bool credentials_were_refused(const char *user, const char *endpoint);
 /* Reads a password from the first line of a file ("-" is standard input). If file is NULL, prompts
  * on the terminal without echo, and again for confirmation if `twice` is set. Prints an error and
  * returns EXIT_USAGE on failure. */

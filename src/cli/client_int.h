@@ -17,7 +17,6 @@ struct client {
     bool heard, wants_tls; /* data has arrived; it was TLS on a plain connection */
     struct h2_stream *stream;
     struct grpc_reader reader;
-    const char *refused_user; /* set if renewing the token failed because of a wrong password */
     struct buf in, wire, plain, text, given;
     const struct options *options;
     struct buf token;

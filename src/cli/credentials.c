@@ -10,6 +10,8 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "io/loop/loop.h"
+#include "io/tcp/tcp.h"
 
 enum { PASSWORD_MAX = 1024 };
 
@@ -152,6 +154,33 @@ int credentials_read(const struct options *o, struct span *user, struct span *pa
         return read_password_once(o, password);
     *password = span_text(colon + 1);
     return EXIT_DONE;
+}
+
+/* A refusal expires, because the user or the old password may be restored. */
+enum { REFUSAL_REMEMBERED_MS = 30000, REFUSALS_MAX = 16 };
+
+static struct refused_login {
+    const char *user;
+    char endpoint[TCP_ADDRESS_MAX];
+    int64_t until_ms;
+} refusals[REFUSALS_MAX];
+
+void credentials_record_refusal(const char *user, const char *endpoint)
+{
+    static size_t count;
+    struct refused_login *r = &refusals[count++ % REFUSALS_MAX];
+    r->user = user;
+    snprintf(r->endpoint, sizeof(r->endpoint), "%s", endpoint);
+    r->until_ms = loop_lasting_ms() + REFUSAL_REMEMBERED_MS;
+}
+
+bool credentials_were_refused(const char *user, const char *endpoint)
+{
+    for (const struct refused_login *r = refusals; r < refusals + REFUSALS_MAX; r++)
+        if (r->user == user && strcmp(r->endpoint, endpoint) == 0 &&
+            loop_lasting_ms() < r->until_ms)
+            return true;
+    return false;
 }
 
 void credentials_write_basic(struct span user, struct span password, struct buf *out)

@@ -36,12 +36,7 @@ static int request(const struct options *o, const char *method, struct buf *path
                option_flag_if_declared(o, "now") && strcmp(method, "GET") != 0 ? "true" : NULL);
     buf_u8(path, 0);
     *c = client_open(o);
-    if (!*c)
-        return EXIT_UNREACHABLE;
-    int status = client_http(*c, method, (const char *)path->data, body, answer);
-    if (o->quiet && cli_errors_are_muted())
-        client_remember_wrong_password(*c);
-    return status;
+    return *c ? client_http(*c, method, (const char *)path->data, body, answer) : EXIT_UNREACHABLE;
 }
 
 int door_text(const struct options *o, const char *method, struct buf *path, struct span body,

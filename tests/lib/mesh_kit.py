@@ -15,6 +15,19 @@ LISTENERS = "type.googleapis.com/envoy.config.listener.v3.Listener"
 ROUTES = "type.googleapis.com/envoy.config.route.v3.RouteConfiguration"
 PATIENCE = 60
 
+# Accepts every configuration, and answers 200 on the admin socket and the mesh port.
+FAKE_ENVOY = """#!%s
+import http.server, socketserver, sys, threading
+class Ready(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.wfile.write(b"HTTP/1.1 200 OK\\r\\nContent-Length: 0\\r\\n\\r\\n")
+    do_POST = do_GET
+if "serve" in sys.argv:
+    mesh = http.server.HTTPServer(("127.0.0.1", %d), Ready)
+    threading.Thread(target=mesh.serve_forever).start()
+    socketserver.UnixStreamServer("admin.sock", Ready).serve_forever()
+"""
+
 
 def seal_options(folder):
     path = os.path.join(folder, "seal.key")

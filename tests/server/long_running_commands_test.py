@@ -4,12 +4,15 @@ import os
 import pathlib
 import signal
 import subprocess
+import sys
 
 import pytest
 
 from lib.discovery import SECONDS, DiscoveryTest, b64
 from lib.events import Events
-from lib.node import Node, confman_bin, wait_until
+from lib.mesh_kit import FAKE_ENVOY, seal_options
+from lib.node import Node, confman_bin, free_port, wait_until
+from lib.sink_targets import Receiver
 from lib.web import curl
 
 RENEWALS = "etcd_debugging_lease_renewed_total"
@@ -56,6 +59,58 @@ class LongRunningTest(DiscoveryTest):
             text=True))
         self.addCleanup(process.kill)
         return process
+
+    def change_password(self):
+        self.must("POST", "/v1/users/ann?action=password", {"password": "changed"})
+
+    def assert_retries_omit_the_password(self, requests=4):
+        """Each retry presents the stored login's token before it would send the password."""
+        self.change_password()
+        wait_until(lambda: self.metric("confman_tokens_refused_total") >= requests, SECONDS,
+                   "the command retries")
+        self.assertIn(self.metric("confman_logins_failed_total"), (1, 2))
+
+    def admit_to_mesh(self):
+        """Returns the options for the admitted service."""
+        self.node.stop()
+        self.node.args += seal_options(self.node.folder)
+        self.node.start()
+        self.root = self.login("root")
+        self.must("POST", "/v1/mesh/init", {"domain": "test.confman"})
+        self.must("POST", "/v1/mesh/admit", {"service": "web"})
+        return "--service", "web", "--dir", self.node.folder + "/web"
+
+    @pytest.mark.check
+    def test_a_sidecar_does_not_keep_trying_a_changed_password(self):
+        envoy, mesh_port = pathlib.Path(self.node.folder, "envoy"), free_port()
+        envoy.write_text(FAKE_ENVOY % (sys.executable, mesh_port), encoding="utf-8")
+        envoy.chmod(0o700)
+        sidecar = self.start_with_stored_login(
+            "service", "sidecar", *self.admit_to_mesh(), "--host", "127.0.0.1", "--envoy", envoy,
+            "--port", str(self.node.port), "--mesh-port", str(mesh_port))
+        self.addCleanup(sidecar.wait, SECONDS)
+        self.addCleanup(sidecar.terminate)
+        self.assertTrue(any("registered as" in line for line in sidecar.stderr))
+        # Certificate polls present the token too, but need no login.
+        self.assert_retries_omit_the_password(requests=8)
+
+    @pytest.mark.check
+    def test_an_import_does_not_keep_trying_a_changed_password(self):
+        folder = pathlib.Path(self.node.folder, "source")
+        folder.mkdir()
+        (folder / "shop.yml").write_text("a: 1", encoding="ascii")
+        follower = self.start_with_stored_login(
+            "import", "spring", folder, "--follow", "--below", "@follow/")
+        self.assertTrue(any("following" in line for line in follower.stderr))
+        self.assert_retries_omit_the_password()
+
+    @pytest.mark.check
+    def test_a_sink_does_not_keep_trying_a_changed_password(self):
+        target = self.enterContext(Receiver())
+        self.must("PUT", "/v1/config/a", {"value": 1})
+        self.start_with_stored_login("sink", "run", "hook", "--to", target.url, *target.options)
+        wait_until(target.content, SECONDS, "the config is copied")
+        self.assert_retries_omit_the_password()
 
     @pytest.mark.check
     def test_a_rollout_wait_does_not_keep_trying_a_changed_password(self):

@@ -28,8 +28,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from lib.etcd_api import pb
 from lib.http2 import END_HEADERS, END_STREAM, HEADERS, PREFACE, frame, literal
-from lib.mesh_kit import (CLUSTERS, ENDPOINTS, LISTENERS, PATIENCE, ROUTES, Api, Stream, field,
-                          seal_options, values)
+from lib.mesh_kit import (CLUSTERS, ENDPOINTS, FAKE_ENVOY, LISTENERS, PATIENCE, ROUTES, Api, Stream,
+                          field, seal_options, values)
 from lib.node import ROOT, Node, ServerTest, confman_bin, confman_only, free_port, wait_until
 from lib.seal import sealed_node
 from lib.protocols import add_listeners
@@ -638,20 +638,6 @@ def test_the_audit_log_names_xds(tmp_path):
           contextlib.closing(Stream(channel)) as stream, pytest.raises(grpc.RpcError)):
         stream.fetch(CLUSTERS, "a" * (5 << 20))
     assert [json.loads(line)["door"] for line in log.read_text().splitlines()] == ["xds"]
-
-
-# Accepts every configuration, and answers 200 on the admin socket and the mesh port.
-FAKE_ENVOY = """#!%s
-import http.server, socketserver, sys, threading
-class Ready(http.server.BaseHTTPRequestHandler):
-    def do_GET(self):
-        self.wfile.write(b"HTTP/1.1 200 OK\\r\\nContent-Length: 0\\r\\n\\r\\n")
-    do_POST = do_GET
-if "serve" in sys.argv:
-    mesh = http.server.HTTPServer(("127.0.0.1", %d), Ready)
-    threading.Thread(target=mesh.serve_forever).start()
-    socketserver.UnixStreamServer("admin.sock", Ready).serve_forever()
-"""
 
 
 class RefusingProxy(socketserver.BaseRequestHandler):
