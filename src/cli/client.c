@@ -597,6 +597,16 @@ bool client_refusal_is_temporary(const struct client *c)
     return (c->code == GRPC_UNAUTHENTICATED && c->was_accepted) || client_server_was_busy(c);
 }
 
+bool client_credential_is_invalid(const struct client *c)
+{
+    const struct options *o = c->options;
+    const char *user = c->uses_login && can_renew_login(c) ? o->context->user : o->user;
+    /* With a password, a rejected token is not final, because a later login may succeed. */
+    bool refused = user && !o->token ? credentials_were_refused(user, c->endpoint) : c->http == 401;
+    /* A member that is starting or cut off may not know the credential yet. */
+    return refused && endpoint_check_readiness(o, c->endpoint) == ERR_OK;
+}
+
 bool client_answered(const struct client *c)
 {
     return c->over;

@@ -24,6 +24,9 @@ bool client_server_was_busy(const struct client *c);
 bool client_refusal_is_temporary(const struct client *c);
 /* Records the reason with which the server has cancelled a watch, for the two functions above. */
 void client_record_watch_refusal(struct client *c, struct span reason, bool at_creation);
+/* After a failed REST request: true if a ready member has refused the password, or a token that
+ * cannot be renewed. */
+bool client_credential_is_invalid(const struct client *c);
 const char *client_endpoint(const struct client *c); /* the address that c is connected to */
 /* Logs in now instead of at the first call. Returns an exit status. */
 int client_log_in(struct client *c);

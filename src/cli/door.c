@@ -201,6 +201,25 @@ json_t *door_try_latest(const struct options *o, struct buf *path)
     return try_request(o, true, "GET", path, SPAN_NONE);
 }
 
+json_t *door_poll(const struct options *o, struct buf *path, bool *credential_is_invalid)
+{
+    char why[JSONR_WHY_MAX];
+    struct options quiet = *o;
+    struct span text;
+    struct client *c;
+    json_t *answer;
+    bool muted = cli_mute_errors(true);
+    quiet.quiet = true;
+    int status = request(&quiet, "GET", path, SPAN_NONE, &c, &text);
+    if (status != EXIT_DONE || jsonr_read_response(text, &answer, why) != ERR_OK)
+        answer = NULL;
+    *credential_is_invalid = status == EXIT_REFUSED && client_credential_is_invalid(c);
+    if (c)
+        client_close(c);
+    cli_mute_errors(muted);
+    return answer;
+}
+
 static bool responds_with_404(const struct options *o, struct buf *path)
 {
     struct options quiet = *o;

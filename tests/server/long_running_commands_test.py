@@ -112,25 +112,47 @@ class LongRunningTest(DiscoveryTest):
         wait_until(target.content, SECONDS, "the config is copied")
         self.assert_retries_omit_the_password()
 
-    @pytest.mark.check
     def test_a_rollout_wait_does_not_keep_trying_a_changed_password(self):
-        self.change_password_during_rollout(self.start)
+        self.change_password_during_rollout(self.start, "user ann at")
 
-    @pytest.mark.check
     def test_a_rollout_wait_does_not_keep_renewing_a_stored_login(self):
-        self.change_password_during_rollout(self.start_with_stored_login)
+        self.change_password_during_rollout(self.start_with_stored_login, "current password")
 
-    def change_password_during_rollout(self, start):
+    def test_a_rollout_wait_ends_with_its_token(self):
+        self.change_password_during_rollout(
+            lambda *args: self.start(*args, "--token", self.login("ann")), "confman login")
+
+    def test_a_rollout_wait_survives_a_restart_and_an_expired_token(self):
+        stored = self.start_rollout(self.start_with_stored_login)
+        number = str(self.must("GET", "/v1/rollouts")["items"][0]["id"])
+        typed = self.start("rollout", "status", number, "--wait")
+        self.assertTrue(typed.stdout.readline())
+        self.end_tokens()
+        wait_until(lambda: self.metric("confman_tokens_refused_total") >= 3, SECONDS, "more polls")
+        self.node.kill()
+        self.node.start()
+        self.assertEqual(self.start("rollout", "abort", number).wait(SECONDS), 0)
+        for wait in stored, typed:
+            self.assertEqual(wait.communicate(timeout=SECONDS)[1], "")
+
+    def start_rollout(self, start):
         self.must("PUT", "/v1/config/app/a", {"value": "old"})
         self.enterContext(contextlib.closing(Events(
             self.node.port, "/v1/subscribe?prefix=app/",
             {"Authorization": "Bearer " + self.login("root"), "X-Confman-Client": "app"}))).next()
         wait = start("rollout", "start", "app/a", "new", "--bake", "10m", "--wait")
         self.assertTrue(wait.stdout.readline())  # The first poll has succeeded.
-        self.must("POST", "/v1/users/ann?action=password", {"password": "changed"})
-        self.assertIn("may still be running", wait.communicate(timeout=2 * SECONDS)[1])
-        # A login that overlaps the change of the password may count as a failure too.
-        self.assertIn(self.metric("confman_logins_failed_total"), (1, 2))
+        return wait
+
+    def change_password_during_rollout(self, start, reason):
+        wait = self.start_rollout(start)
+        self.change_password()
+        self.assertRegex(wait.communicate(timeout=SECONDS)[1],
+                         "(?s)%s.*may still be running" % reason)
+        self.assertEqual(wait.returncode, 1)
+        # A request that overlaps the change of the password may count as a failure too.
+        self.assertLessEqual(self.metric("confman_logins_failed_total"), 2)
+        self.assertLessEqual(self.metric("confman_tokens_refused_total"), 4)
 
     def test_service_watch_reports_a_removal_during_a_reconnect(self):
         ids = [self.must("POST", "/v1/register", dict(service="web", port=port, ttl_s=0))

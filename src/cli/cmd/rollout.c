@@ -245,10 +245,12 @@ static int wait_for_rollout(const struct options *o, long long id, bool exists, 
         json_decref(r);
         buf_reset(path);
         buf_format(path, "/v1/rollouts/%lld", id);
-        /* Only the last attempt prints its error. The others do not repeat a wrong password, which
-         * would lock the user out. */
+        /* Only the last attempt prints its error. An invalid credential skips to that attempt. */
         if (failures < POLL_FAILURES_MAX) {
-            r = door_try(o, "GET", path, SPAN_NONE);
+            bool credential_is_invalid;
+            r = door_poll(o, path, &credential_is_invalid);
+            if (credential_is_invalid)
+                failures = POLL_FAILURES_MAX - 1;
             status = r ? EXIT_DONE : EXIT_UNREACHABLE;
         } else {
             status = door_read(o, "GET", path, SPAN_NONE, &r);
