@@ -272,6 +272,10 @@ void rpc_over(struct confman *c, struct rpc *call, bool whole, uint32_t h2_code)
 
 /* ---- logging in ---- */
 
+/* A client whose password is refused repeatedly pauses between logins, so that it does not lock
+ * its user out. It keeps trying, because the user or the old password may be restored. */
+enum { LOGIN_REFUSALS_BEFORE_PAUSE = 3, LOGIN_PAUSE_MS = 10000 };
+
 static void logged_in(struct confman *c, struct rpc *call)
 {
     struct pb_authenticate_response r;
@@ -305,6 +309,10 @@ static void logged_in(struct confman *c, struct rpc *call)
         set_rate_limit(c, code == CONFMAN_BUSY ? &call->error : NULL);
     if (later)
         c->login_not_before_ms = client_now(c) + jitter(c, 4 * BACKOFF_MS);
+    else if (code == CONFMAN_OK)
+        c->login_refusals = 0;
+    else if (code == CONFMAN_LOGIN && ++c->login_refusals >= LOGIN_REFUSALS_BEFORE_PAUSE)
+        c->login_not_before_ms = client_now(c) + LOGIN_PAUSE_MS;
     c->login_failed = !later && code != CONFMAN_OK;
     c->login_error = call->error;
     grpc_reader_close(&reader);
@@ -381,8 +389,12 @@ struct channel *client_home(struct confman *c)
         c->endpoints[c->home->endpoint].failures = 0;
     if (!c->user.len || c->auth_off || c->token.len)
         return c->home;
-    if (!c->logging_in && !c->login_failed && c->login_not_before_ms <= client_now(c))
+    if (c->logging_in || c->login_failed)
+        return NULL;
+    if (c->login_not_before_ms <= client_now(c))
         log_in(c);
+    else /* During a pause after refusals, calls fail with the last refusal. */
+        c->login_failed = c->login_error.code == CONFMAN_LOGIN;
     return NULL;
 }
 

@@ -277,6 +277,7 @@ struct confman {
     bool auth_off, logging_in, login_failed;
     bool token_may_have_expired; /* log in again when the stream ends */
     int64_t login_not_before_ms;
+    int login_refusals; /* since the last successful login */
     struct confman_error login_error;
     int64_t timeout_ms;
     struct {

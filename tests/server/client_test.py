@@ -723,7 +723,8 @@ class OwnNodeTest(unittest.TestCase):
         self.assertEqual(nobody.ask("token", login.json["token"]), OK)
         nobody.until("CONFMAN_NOT_FOUND there is no config with this key", "get", "default", "none")
         wrong = self.driver(node.url, DRIVER_CA=node.cert, DRIVER_USER="app", DRIVER_PASSWORD="x")
-        self.assertEqual(wrong.ask("get", "default", "app/a").split()[0], "CONFMAN_LOGIN")
+        for _ in range(30):     # more than --login-failures-max, but the user is not locked out
+            self.assertEqual(wrong.ask("get", "default", "app/a").split()[0], "CONFMAN_LOGIN")
         wrong.ask("copy", "default", "app/", 0)
         self.assertEqual(wrong.ask("wait", 2, 10000).split()[0], "CONFMAN_LOGIN")
         d = self.driver(node.url, DRIVER_CA=node.cert, DRIVER_USER="app", DRIVER_PASSWORD="secret")

@@ -112,6 +112,21 @@ class LongRunningTest(DiscoveryTest):
         wait_until(target.content, SECONDS, "the config is copied")
         self.assert_retries_omit_the_password()
 
+    @pytest.mark.check
+    def test_run_pauses_its_logins_and_recovers_when_the_password_is_restored(self):
+        self.must("PUT", "/v1/config/app/a", {"value": "old"})
+        run = self.start("run", "--prefix", "app/", "--on-change", "restart",
+                         command=("--", "sh", "-c", "echo $A; exec sleep 600"))
+        self.addCleanup(run.wait, SECONDS)
+        self.addCleanup(run.terminate)
+        self.assertEqual(run.stdout.readline(), "old\n")
+        self.change_password()
+        wait_until(lambda: self.metric("confman_logins_failed_total") >= 3, SECONDS, "the pause")
+        self.end_tokens()
+        self.must("PUT", "/v1/config/app/a", {"value": "new"})
+        self.assertEqual(run.stdout.readline(), "new\n")
+        self.assertEqual(self.metric("confman_logins_limited_total"), 0)
+
     def test_a_rollout_wait_does_not_keep_trying_a_changed_password(self):
         self.change_password_during_rollout(self.start, "user ann at")
 
