@@ -37,7 +37,7 @@ static void on_response(void *context, struct h2_stream *s, int status,
             snprintf(c->request_id, sizeof(c->request_id), "%.*s", SPAN_ARG(headers[i].value));
     }
     cli_update_session_token(c->options, headers, n);
-    cli_warn_if_not_replicated(headers, n);
+    cli_warn_if_write_is_pending(headers, n);
     c->code = grpc_status(headers, n, &c->text);
     if (status != 200 && c->code < 0) {
         c->code = 14;
@@ -62,7 +62,7 @@ static void on_trailers(void *context, struct h2_stream *s, const struct http_he
     struct client *c = context;
     (void)s;
     cli_update_session_token(c->options, headers, n);
-    cli_warn_if_not_replicated(headers, n);
+    cli_warn_if_write_is_pending(headers, n);
     c->code = grpc_status(headers, n, &c->text);
 }
 

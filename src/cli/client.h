@@ -139,7 +139,7 @@ void cli_update_session_token(const struct options *o, const struct http_header 
 void client_retry_when_rate_limited(void);
 /* Warns, once, if a response says that a write is provisional, or that this region does not have
  * the forwarded write yet. */
-void cli_warn_if_not_replicated(const struct http_header *headers, size_t n);
+void cli_warn_if_write_is_pending(const struct http_header *headers, size_t n);
 /* Forgets the session token, unless the user gave one with --session. Call this between a read and
  * a write that is forwarded to the home region.
  *

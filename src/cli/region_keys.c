@@ -62,7 +62,7 @@ void cli_update_session_token(const struct options *o, const struct http_header 
         cli_error(EXIT_DONE, "the session token cannot be written to %s", o->session);
 }
 
-void cli_warn_if_not_replicated(const struct http_header *headers, size_t n)
+void cli_warn_if_write_is_pending(const struct http_header *headers, size_t n)
 {
     static bool warned;
     struct http_request answer = { .headers = headers, .header_count = n };
