@@ -602,7 +602,12 @@ bool client_credential_is_invalid(const struct client *c)
     const struct options *o = c->options;
     const char *user = c->uses_login && can_renew_login(c) ? o->context->user : o->user;
     /* With a password, a rejected token is not final, because a later login may succeed. */
-    bool refused = user && !o->token ? credentials_were_refused(user, c->endpoint) : c->http == 401;
+    bool refused;
+    if (user && !o->token)
+        refused = credentials_were_refused(user, c->endpoint);
+    else /* A member that is down may still know a token that this one forgot in a restart. */
+        refused =
+            c->http == 401 && other_endpoints_are_ready(o, c->endpoint, connection_endpoints(o));
     /* A member that is starting or cut off may not know the credential yet. */
     return refused && endpoint_check_readiness(o, c->endpoint) == ERR_OK;
 }

@@ -25,7 +25,7 @@ bool client_refusal_is_temporary(const struct client *c);
 /* Records the reason with which the server has cancelled a watch, for the two functions above. */
 void client_record_watch_refusal(struct client *c, struct span reason, bool at_creation);
 /* After a failed REST request: true if a ready member has refused the password, or a token that
- * cannot be renewed. */
+ * cannot be renewed. For a token, the other members must be ready too. */
 bool client_credential_is_invalid(const struct client *c);
 const char *client_endpoint(const struct client *c); /* the address that c is connected to */
 /* Logs in now instead of at the first call. Returns an exit status. */

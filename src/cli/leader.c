@@ -150,6 +150,19 @@ enum err endpoint_check_readiness(const struct options *o, const char *endpoint)
     return r == PROBE_NO_LEADER ? ERR_NO_LEADER : r == PROBE_NOT_READY ? ERR_UNHEALTHY : ERR_OK;
 }
 
+bool other_endpoints_are_ready(const struct options *o, const char *endpoint, const char *list)
+{
+    char one[TCP_ADDRESS_MAX], page[READINESS_BYTES_MAX];
+    while (endpoints_next(&list, one)) {
+        if (strcmp(one, endpoint) == 0)
+            continue;
+        endpoint_fetch_readiness_page(o, one, page);
+        if (!names_leader(page) || is_not_ready(page))
+            return false;
+    }
+    return true;
+}
+
 /* Probes a member again with the full --timeout, after the short probe has timed out. True if it
  * has a leader. The result is cached. */
 static bool is_slow_with_leader(const struct options *o, const char *endpoint)

@@ -27,6 +27,8 @@ bool endpoint_is_in_expected_cluster(const struct options *o, const char *endpoi
 bool endpoint_reports_no_leader(const struct options *o, const char *endpoint);
 /* Returns ERR_NO_LEADER or ERR_UNHEALTHY (not ready) if the member reports that, else ERR_OK. */
 enum err endpoint_check_readiness(const struct options *o, const char *endpoint);
+/* True if every member in `list`, apart from `endpoint`, answers that it is ready. */
+bool other_endpoints_are_ready(const struct options *o, const char *endpoint, const char *list);
 /* Fails over if the endpoint `out` does not answer a short readiness probe:
  * - If an endpoint in *list has a leader, uses that one.
  * - Otherwise keeps `out` if it reports a leader within the full --timeout.

@@ -27,9 +27,10 @@ class LongRunningTest(DiscoveryTest):
         self.add_reader("ann")
         self.must("PUT", "/v1/users/ann", {"roles": ["root"]})
 
-    def start(self, *args, command=()):
+    def start(self, *args, command=(), endpoint=None):
+        endpoint = endpoint or self.node.endpoint
         process = self.enterContext(subprocess.Popen(
-            [confman_bin(), *args, "--endpoint", self.node.endpoint, "--user", "ann:pw", *command],
+            [confman_bin(), *args, "--endpoint", endpoint, "--user", "ann:pw", *command],
             stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True))
         self.addCleanup(process.kill)
         return process
@@ -137,6 +138,13 @@ class LongRunningTest(DiscoveryTest):
         self.change_password_during_rollout(
             lambda *args: self.start(*args, "--token", self.login("ann")), "confman login")
 
+    def test_a_rollout_wait_retries_its_token_while_another_member_is_down(self):
+        both = "127.0.0.1:%d,%s" % (free_port(), self.node.endpoint)
+        self.start_rollout(
+            lambda *args: self.start(*args, "--token", self.login("ann"), endpoint=both))
+        self.end_tokens()
+        wait_until(lambda: self.metric("confman_tokens_refused_total") >= 6, SECONDS, "more polls")
+
     def test_a_rollout_wait_survives_a_restart_and_an_expired_token(self):
         stored = self.start_rollout(self.start_with_stored_login)
         number = str(self.must("GET", "/v1/rollouts")["items"][0]["id"])
@@ -149,6 +157,7 @@ class LongRunningTest(DiscoveryTest):
         self.assertEqual(self.start("rollout", "abort", number).wait(SECONDS), 0)
         for wait in stored, typed:
             self.assertEqual(wait.communicate(timeout=SECONDS)[1], "")
+            self.assertEqual(wait.returncode, 1)
 
     def start_rollout(self, start):
         self.must("PUT", "/v1/config/app/a", {"value": "old"})
