@@ -276,6 +276,14 @@ void rpc_over(struct confman *c, struct rpc *call, bool whole, uint32_t h2_code)
  * its user out. It keeps trying, because the user or the old password may be restored. */
 enum { LOGIN_REFUSALS_BEFORE_PAUSE = 3, LOGIN_PAUSE_MS = 10000 };
 
+static void pause_after_refused_logins(struct confman *c, enum confman_code result)
+{
+    if (result == CONFMAN_OK)
+        c->login_refusals = 0;
+    else if (result == CONFMAN_LOGIN && ++c->login_refusals >= LOGIN_REFUSALS_BEFORE_PAUSE)
+        c->login_not_before_ms = client_now(c) + LOGIN_PAUSE_MS;
+}
+
 static void logged_in(struct confman *c, struct rpc *call)
 {
     struct pb_authenticate_response r;
@@ -309,10 +317,7 @@ static void logged_in(struct confman *c, struct rpc *call)
         set_rate_limit(c, code == CONFMAN_BUSY ? &call->error : NULL);
     if (later)
         c->login_not_before_ms = client_now(c) + jitter(c, 4 * BACKOFF_MS);
-    else if (code == CONFMAN_OK)
-        c->login_refusals = 0;
-    else if (code == CONFMAN_LOGIN && ++c->login_refusals >= LOGIN_REFUSALS_BEFORE_PAUSE)
-        c->login_not_before_ms = client_now(c) + LOGIN_PAUSE_MS;
+    pause_after_refused_logins(c, code);
     c->login_failed = !later && code != CONFMAN_OK;
     c->login_error = call->error;
     grpc_reader_close(&reader);
