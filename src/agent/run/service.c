@@ -18,6 +18,7 @@ enum {
     /* A process is expected to fail its probes while it starts. Its failures are therefore not
      * reported until it has run for twice its slowest startup time so far, plus this margin. */
     START_MARGIN_MS = 1000,
+    UNREGISTERED_WARNING_MS = 15000,
 };
 
 struct service_registration {
@@ -28,6 +29,8 @@ struct service_registration {
     struct health_check look;
     struct loop_timer timer;
     int failures;
+    int64_t registered_ms; /* when the instance was opened, or last known to be registered */
+    bool warned;           /* that the instance is not registered */
     /* begun_ms is the time at which the process was started, or 0 once it is healthy or its startup
      * has timed out. slowest_ms is the duration of its slowest startup so far. */
     int64_t begun_ms, slowest_ms;
@@ -40,6 +43,11 @@ int service_registration_validate_options(const struct options *o)
 {
     struct health_check look = { .fd = -1 };
     bool port = option_number(o, "port") > 0 && option_number(o, "port") <= 65535;
+    static const char *const need_service[] = { "ns", "tags", "drain" };
+    /* Only a warning, because earlier releases accept these options without a service. */
+    for (size_t i = 0; i < sizeof(need_service) / sizeof(need_service[0]); i++)
+        if (!option_text(o, "service") && option_given(o, need_service[i]))
+            cli_error(EXIT_DONE, "run: --%s has no effect without --service", need_service[i]);
     if (!option_text(o, "service") && !option_number(o, "port") && !option_text(o, "host") &&
         !option_text(o, "check"))
         return EXIT_DONE;
@@ -61,8 +69,25 @@ static void register_instance(struct service_registration *s)
     what.ns = option_text(s->o, "ns");
     what.tags = option_text(s->o, "tags");
     what.zone = option_text(s->o, "zone");
+    s->registered_ms = loop_clock_us() / 1000;
     if (confman_instance_open(s->client, &what, &s->instance, &e) != CONFMAN_OK)
         cli_error(EXIT_REFUSED, "run: the instance is not registered: %s", e.text);
+}
+
+/* The library retries a registration silently. Warns once if it is refused or takes long. */
+static void warn_if_unregistered(struct service_registration *s)
+{
+    struct confman_error e;
+    int64_t now_ms = loop_clock_us() / 1000;
+    enum confman_code code = confman_instance_wait(s->instance, 0, &e);
+    bool refused = code == CONFMAN_LOGIN || code == CONFMAN_DENIED || code == CONFMAN_INVALID;
+    if (code == CONFMAN_OK) {
+        s->registered_ms = now_ms;
+        s->warned = false;
+    } else if (!s->warned && (refused || now_ms - s->registered_ms > UNREGISTERED_WARNING_MS)) {
+        cli_error(EXIT_DONE, "run: the instance is not registered; retrying: %s", e.text);
+        s->warned = true;
+    }
 }
 
 static void report_health(struct service_registration *s, enum confman_health health,
@@ -103,6 +128,8 @@ static void on_probe_done(void *context, enum confman_health health, const char 
         register_instance(s);
     if (s->instance && (!bad || s->failures >= FAILURES_MAX))
         report_health(s, health, why);
+    if (s->instance)
+        warn_if_unregistered(s);
     evaluate_start(s, !bad);
     loop_timer_set(s->loop, &s->timer,
                    loop_clock_us() / 1000 + (bad ? UNHEALTHY_INTERVAL_MS : HEALTHY_INTERVAL_MS));
