@@ -287,7 +287,8 @@ class Routes(RowSender, unittest.TestCase):
         self.report("role change")
 
     def is_rate_limited(self, one):
-        """The limit is one request a second, so each second that passes allows another one."""
+        """The limit is one request a second, so each second that passes allows another one. An
+        earlier refusal may have reserved one more."""
         start = time.monotonic()
         for served in itertools.count(1):
             words = self.prepare(one)
@@ -298,7 +299,7 @@ class Routes(RowSender, unittest.TestCase):
                 pass
             if self.request(one, "limited", words).verdict == LIMITED:
                 return True
-            if one in routes.NOT_RATE_LIMITED or served > 1 + time.monotonic() - start:
+            if one in routes.NOT_RATE_LIMITED or served > 2 + time.monotonic() - start:
                 return False
 
     def test_rate_limits(self):

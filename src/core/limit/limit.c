@@ -15,6 +15,11 @@ struct entry {
     int64_t held_keys, held_bytes; /* of a command in steps */
     /* requests: thousandths of one that may go now; as of filled_ms */
     int64_t tokens, filled_ms;
+    /* Whole tokens that only limit_take_or_reserve may use. They do not count towards the burst. */
+    int64_t reserved;
+    /* How many more tokens may be reserved. Each ordinary request that is admitted adds one, so
+     * that a flood of reserving requests cannot starve the ordinary ones. */
+    int64_t reservable;
     uint64_t stamp; /* of the request that looked last */
     uint8_t name[];
 };
@@ -175,6 +180,7 @@ enum err limit_set(struct limit_table *t, const struct limit_rule *r, bool *fres
     e->public.rule.rate = r->rate;
     e->public.rule.burst = r->burst;
     e->filled_ms = 0; /* a full bucket */
+    e->reserved = e->reservable = 0;
     return ERR_OK;
 }
 
@@ -336,12 +342,27 @@ void limit_change_held(struct limit_table *t)
 
 enum { TOKEN = 1000 };
 
-/* Fills the bucket; how long until it holds a token, 0: it does. */
-static int64_t wait_of(struct entry *e, int64_t now_ms)
+enum take_mode {
+    TAKE_KEYS,
+    TAKE_TREES,      /* the keys are prefixes */
+    TAKE_OR_RESERVE, /* may use reserved tokens */
+};
+
+static int64_t burst_of(const struct limit_rule *r)
+{
+    return r->burst ? r->burst : r->rate;
+}
+
+/* Bounds the reserved tokens, so that refilling them delays other requests by at most a second. */
+static int64_t reserved_max(const struct limit_rule *r)
+{
+    return burst_of(r) < r->rate ? burst_of(r) : r->rate;
+}
+
+static void refill(struct entry *e, int64_t now_ms)
 {
     const struct limit_rule *r = &e->public.rule;
-    int64_t burst = r->burst ? r->burst : r->rate;
-    int64_t full = burst * TOKEN, passed = now_ms - e->filled_ms;
+    int64_t full = (burst_of(r) + e->reserved) * TOKEN, passed = now_ms - e->filled_ms;
     CHECK(passed >= 0 && r->rate > 0);
     if (!e->filled_ms || passed > full / r->rate)
         e->tokens = full;
@@ -350,53 +371,73 @@ static int64_t wait_of(struct entry *e, int64_t now_ms)
     if (e->tokens > full)
         e->tokens = full;
     e->filled_ms = now_ms;
-    return e->tokens >= TOKEN ? 0 : (TOKEN - e->tokens + r->rate - 1) / r->rate;
 }
 
-static int64_t look(struct limit_table *t, struct entry *e, int64_t now_ms)
+/* Returns the milliseconds until the bucket has a token for this kind of request, or 0. */
+static int64_t wait_of(const struct entry *e, enum take_mode mode)
 {
-    if (e->stamp == t->stamp || !e->public.rule.rate)
-        return 0;
+    int64_t needed = (mode == TAKE_OR_RESERVE ? 1 : 1 + e->reserved) * TOKEN;
+    int64_t rate = e->public.rule.rate;
+    return e->tokens >= needed ? 0 : (needed - e->tokens + rate - 1) / rate;
+}
+
+static void take_token(struct entry *e, enum take_mode mode)
+{
+    e->tokens -= TOKEN;
+    if (mode == TAKE_OR_RESERVE)
+        e->reserved -= e->reserved > 0;
+    else if (e->reservable < reserved_max(&e->public.rule))
+        e->reservable++;
+}
+
+static void reserve_token_if_empty(struct entry *e)
+{
+    if (e->tokens >= TOKEN || !e->reservable || e->reserved == reserved_max(&e->public.rule))
+        return;
+    e->reservable--;
+    e->reserved++;
+}
+
+/* Adds the limit to those of the current request, unless it has the current stamp. */
+static void look(struct limit_table *t, struct entry *e)
+{
+    if (!e || e->stamp == t->stamp || !e->public.rule.rate)
+        return;
     e->stamp = t->stamp;
     VEC_PUSH(&t->looked, t->alloc, e);
-    return wait_of(e, now_ms);
 }
 
-/* Returns the longest wait among the limits whose prefixes extend this one. */
-static int64_t look_below(struct limit_table *t, struct span prefix, int64_t now_ms)
+/* Adds the limits whose prefixes extend this one. */
+static void look_below(struct limit_table *t, struct span prefix)
 {
     const struct entries *v = &t->of[LIMIT_PREFIX];
-    int64_t wait = 0;
     for (size_t i = upto(v, prefix); i < v->n && span_starts(v->items[i]->public.rule.name, prefix);
-         i++) {
-        int64_t this = look(t, v->items[i], now_ms);
-        wait = this > wait ? this : wait;
-    }
-    return wait;
+         i++)
+        look(t, v->items[i]);
 }
 
-/* Skips the entries that have the current stamp. With `trees`, the keys are prefixes. */
 static int64_t take(struct limit_table *t, const struct span *users, size_t n_users,
-                    const struct span *keys, size_t n, bool trees, int64_t now_ms)
+                    const struct span *keys, size_t n, enum take_mode mode, int64_t now_ms)
 {
     int64_t wait = 0;
     t->looked.n = 0;
-    for (size_t i = 0; i < n_users; i++) {
-        struct entry *e = find(&t->of[LIMIT_USER], users[i]);
-        int64_t this = e ? look(t, e, now_ms) : 0;
-        wait = this > wait ? this : wait;
-    }
+    for (size_t i = 0; i < n_users; i++)
+        look(t, find(&t->of[LIMIT_USER], users[i]));
     for (size_t i = 0; i < n; i++)
-        for (struct entry *e = longest(t, keys[i]); e; e = e->parent) {
-            int64_t this = look(t, e, now_ms);
-            wait = this > wait ? this : wait;
-        }
-    for (size_t i = 0; trees && i < n; i++) {
-        int64_t this = look_below(t, keys[i], now_ms);
+        for (struct entry *e = longest(t, keys[i]); e; e = e->parent)
+            look(t, e);
+    for (size_t i = 0; mode == TAKE_TREES && i < n; i++)
+        look_below(t, keys[i]);
+    for (size_t i = 0; i < t->looked.n; i++) {
+        refill(t->looked.items[i], now_ms);
+        int64_t this = wait_of(t->looked.items[i], mode);
         wait = this > wait ? this : wait;
     }
-    for (size_t i = 0; !wait && i < t->looked.n; i++)
-        t->looked.items[i]->tokens -= TOKEN;
+    for (size_t i = 0; i < t->looked.n; i++)
+        if (!wait)
+            take_token(t->looked.items[i], mode);
+        else if (mode == TAKE_OR_RESERVE)
+            reserve_token_if_empty(t->looked.items[i]);
     return wait;
 }
 
@@ -404,21 +445,28 @@ int64_t limit_take(struct limit_table *t, struct span user, const struct span *k
                    int64_t now_ms)
 {
     t->stamp++;
-    return take(t, &user, 1, keys, n, false, now_ms);
+    return take(t, &user, 1, keys, n, TAKE_KEYS, now_ms);
+}
+
+int64_t limit_take_or_reserve(struct limit_table *t, struct span user, const struct span *keys,
+                              size_t n, int64_t now_ms)
+{
+    t->stamp++;
+    return take(t, &user, 1, keys, n, TAKE_OR_RESERVE, now_ms);
 }
 
 int64_t limit_take_with_owner(struct limit_table *t, struct span user, struct span owner,
                               const struct span *keys, size_t n, int64_t now_ms)
 {
     t->stamp++;
-    return take(t, (struct span[]){ user, owner }, 2, keys, n, false, now_ms);
+    return take(t, (struct span[]){ user, owner }, 2, keys, n, TAKE_KEYS, now_ms);
 }
 
 int64_t limit_take_trees(struct limit_table *t, struct span user, const struct span *prefixes,
                          size_t n, int64_t now_ms)
 {
     t->stamp++;
-    return take(t, &user, 1, prefixes, n, true, now_ms);
+    return take(t, &user, 1, prefixes, n, TAKE_TREES, now_ms);
 }
 
 int64_t limit_take_more(struct limit_table *t, const struct span *counted, size_t n_counted,
@@ -428,7 +476,7 @@ int64_t limit_take_more(struct limit_table *t, const struct span *counted, size_
     for (size_t i = 0; i < n_counted; i++)
         for (struct entry *e = longest(t, counted[i]); e; e = e->parent)
             e->stamp = t->stamp;
-    return take(t, NULL, 0, keys, n, false, now_ms);
+    return take(t, NULL, 0, keys, n, TAKE_KEYS, now_ms);
 }
 
 /* ---- checkpoint: varint count; then each: kind, name, keys, bytes, rate, burst ---- */

@@ -238,3 +238,41 @@ TEST(limit_nesting_follows_additions_and_deletions)
     }
     EXPECT(done(t));
 }
+
+static int64_t take_or_reserve(struct limit_table *t, int64_t now_ms)
+{
+    struct span key = SPAN("a/k");
+    return limit_take_or_reserve(t, SPAN("app"), &key, 1, now_ms);
+}
+
+TEST(limit_a_refusal_reserves_a_token_for_the_retry)
+{
+    struct limit_table *t = table();
+    EXPECT(set(t, rate(LIMIT_USER, "app", 2, 1)) == ERR_OK);
+    EXPECT(set(t, rate(LIMIT_PREFIX, "a/", 4, 1)) == ERR_OK);
+    EXPECT(take(t, "app", "a/k", 1000) == 0);
+    EXPECT(take_or_reserve(t, 1000) == 500);
+    EXPECT(take_or_reserve(t, 1000) == 500);
+    EXPECT(take(t, "app", "a/k", 1500) == 500);
+    int admitted = 0;
+    for (int64_t ms = 1500; ms <= 5000; ms++)
+        admitted += take(t, "app", "a/k", ms) == 0;
+    EXPECT(admitted == 7); /* An unused reservation costs one token, once. */
+    EXPECT(take_or_reserve(t, 5000) == 0);
+    EXPECT(take_or_reserve(t, 5000) == 500);
+    EXPECT(done(t));
+}
+
+TEST(limit_reservations_share_the_rate)
+{
+    struct limit_table *t = table();
+    int ordinary = 0, reserving = 0;
+    EXPECT(set(t, rate(LIMIT_USER, "app", 10, 10)) == ERR_OK);
+    for (int64_t ms = 1000; ms <= 11000; ms++) {
+        ordinary += take(t, "app", "a/k", ms) == 0;
+        reserving += take_or_reserve(t, ms) == 0;
+    }
+    EXPECT(ordinary + reserving == 110);
+    EXPECT(ordinary >= 50 && reserving >= 50);
+    EXPECT(done(t));
+}

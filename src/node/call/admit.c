@@ -270,6 +270,9 @@ enum err admit_check_rate_limit(struct call *call, struct span user, const struc
         return refuse_if_waiting(call,
                                  limit_take_with_owner(n->machine.limit, user, *call->token_owner,
                                                        keys, n_keys, now_ms));
+    if (call->maintains_registry)
+        return refuse_if_waiting(
+            call, limit_take_or_reserve(n->machine.limit, user, keys, n_keys, now_ms));
     /* Other lists do not count for longer prefixes, or one exhausted limit would block every wide
      * list. Spring's clients have no narrower request, so its reads do. */
     bool trees = call->rest && call->rest->route == ROUTE_SPRING;

@@ -123,6 +123,9 @@ struct call {
      * example by another region, the audit record falls back on these keys. */
     const char *audit_keys;
     bool audited;  /* True once the outcome of the current attempt is in the audit log. */
+    /* True if the call keeps the service registry up to date. A rate limit that refuses it reserves
+     * a token for its retry, so that an application's traffic cannot hide its failed checks. */
+    bool maintains_registry;
     bool admitted; /* True once the call has been counted against the rate limits. */
     /* True if this member has applied every write that was committed before the call arrived. */
     bool current;

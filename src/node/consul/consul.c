@@ -628,6 +628,14 @@ static void describe_registration(struct consul_query *q)
     q->request.consistency = q->call.entry ? CALL_STRICT : CALL_LOCAL;
 }
 
+/* True for the reads with which an agent compares its registrations with the catalog. It sends no
+ * check results until a comparison has succeeded. */
+static bool is_agent_sync_read(enum consul_op op)
+{
+    return op == CONSUL_HEALTH_NODE || op == CONSUL_AGENT_SERVICES || op == CONSUL_AGENT_SERVICE ||
+           op == CONSUL_AGENT_CHECKS;
+}
+
 static void submit(struct consul_query *q)
 {
     /* `writes` was guessed from the HTTP method before the request was decoded. Reset it;
@@ -640,6 +648,7 @@ static void submit(struct consul_query *q)
                                         .resources = &q->resource,
                                         .n_resources = 1,
                                         .consistency = consistency_of(&q->call) };
+    q->owner->maintains_registry = q->call.kind == CONSUL_WRITE || is_agent_sync_read(q->call.op);
     q->request.runs_if_corrupt = q->call.kind != CONSUL_KEYS || q->call.op == CONSUL_SESSION_RENEW;
     if (q->call.kind == CONSUL_KEYS)
         consul_kv_set_resources_to_authorize(q);

@@ -310,6 +310,7 @@ static void submit(struct registry_work *w, struct call_request *request,
                                       .runs_if_corrupt = true,
                                       .unmetered = w->write.op == CATALOG_CHECK_UPDATE };
     w->request = request;
+    w->call->maintains_registry = true;
     call_submit(w->call, request);
 }
 
