@@ -40,6 +40,16 @@ class RateReservationTest(DiscoveryTest):
                 self.use_up_the_limit()
                 self.assertFalse(self.is_limited(*request))
 
+    def test_new_check_output_leaves_room_for_the_retry(self):
+        request = "GET", "agent/checks"
+        self.must("PUT", "agent/check/register", {"Name": "c", "TTL": "1h", "Status": "passing"})
+        self.use_up_the_limit()
+        while not self.is_limited(*request):
+            pass
+        self.use_up_the_limit()
+        self.must("PUT", "agent/check/pass/c?note=new", token=self.token)
+        self.assertFalse(self.is_limited(*request))
+
     @pytest.mark.check
     def test_an_agent_reports_a_failed_check(self):
         done = threading.Event()

@@ -514,6 +514,8 @@ static void commit(struct registry_work *w, const struct txn *t)
 {
     struct node *n = w->call->node;
     struct request r = txn_to_request(t, false);
+    /* A check's new output is optional, so it must not use the tokens reserved for retries. */
+    w->call->maintains_registry = !w->output_only;
     enum err e = call_apply_rate_limits(&w->commit);
     if (e != ERR_OK) {
         call_refuse(&w->commit, e);
