@@ -20,6 +20,7 @@ struct entry {
     /* How many more tokens may be reserved. Each ordinary request that is admitted adds one, so
      * that a flood of reserving requests cannot starve the ordinary ones. */
     int64_t reservable;
+    bool reservation_due; /* A refusal found `reservable` at 0, and gets the next one. */
     uint64_t stamp; /* of the request that looked last */
     uint8_t name[];
 };
@@ -181,6 +182,7 @@ enum err limit_set(struct limit_table *t, const struct limit_rule *r, bool *fres
     e->public.rule.burst = r->burst;
     e->filled_ms = 0; /* a full bucket */
     e->reserved = e->reservable = 0;
+    e->reservation_due = false;
     return ERR_OK;
 }
 
@@ -381,21 +383,27 @@ static int64_t wait_of(const struct entry *e, enum take_mode mode)
     return e->tokens >= needed ? 0 : (needed - e->tokens + rate - 1) / rate;
 }
 
+static void reserve_token(struct entry *e)
+{
+    if (e->reserved == reserved_max(&e->public.rule))
+        return;
+    e->reservation_due = !e->reservable;
+    if (e->reservable) {
+        e->reservable--;
+        e->reserved++;
+    }
+}
+
 static void take_token(struct entry *e, enum take_mode mode)
 {
     e->tokens -= TOKEN;
-    if (mode == TAKE_OR_RESERVE)
+    if (mode == TAKE_OR_RESERVE) {
         e->reserved -= e->reserved > 0;
-    else if (e->reservable < reserved_max(&e->public.rule))
-        e->reservable++;
-}
-
-static void reserve_token_if_empty(struct entry *e)
-{
-    if (e->tokens >= TOKEN || !e->reservable || e->reserved == reserved_max(&e->public.rule))
         return;
-    e->reservable--;
-    e->reserved++;
+    }
+    e->reservable += e->reservable < reserved_max(&e->public.rule);
+    if (e->reservation_due)
+        reserve_token(e);
 }
 
 /* Adds the limit to those of the current request, unless it has the current stamp. */
@@ -436,8 +444,8 @@ static int64_t take(struct limit_table *t, const struct span *users, size_t n_us
     for (size_t i = 0; i < t->looked.n; i++)
         if (!wait)
             take_token(t->looked.items[i], mode);
-        else if (mode == TAKE_OR_RESERVE)
-            reserve_token_if_empty(t->looked.items[i]);
+        else if (mode == TAKE_OR_RESERVE && t->looked.items[i]->tokens < TOKEN)
+            reserve_token(t->looked.items[i]);
     return wait;
 }
 

@@ -114,8 +114,9 @@ int64_t limit_take_trees(struct limit_table *t, struct span user, const struct s
  * `counted`. Applies only the prefix limits that those did not touch. */
 int64_t limit_take_more(struct limit_table *t, const struct span *counted, size_t n_counted,
                         const struct span *keys, size_t n, int64_t now_ms);
-/* Like limit_take, but a refusal reserves a token that only this function can take. A retry after
- * the returned delay therefore does not lose to a client that asks more often. */
+/* Like limit_take, but a refusal reserves a token that only this function can take. A retry
+ * therefore does not keep losing to a client that asks more often. Reservations take turns with
+ * other requests, so one of those may still be served first. */
 int64_t limit_take_or_reserve(struct limit_table *t, struct span user, const struct span *keys,
                               size_t n, int64_t now_ms);
 

@@ -263,6 +263,18 @@ TEST(limit_a_refusal_reserves_a_token_for_the_retry)
     EXPECT(done(t));
 }
 
+TEST(limit_a_reservation_waits_for_its_turn)
+{
+    struct limit_table *t = table();
+    EXPECT(set(t, rate(LIMIT_USER, "app", 2, 1)) == ERR_OK);
+    EXPECT(take_or_reserve(t, 1000) == 0);
+    EXPECT(take_or_reserve(t, 1000) == 500);
+    EXPECT(take(t, "app", "a/k", 1500) == 0);
+    EXPECT(take(t, "app", "a/k", 2000) == 500);
+    EXPECT(take_or_reserve(t, 2000) == 0);
+    EXPECT(done(t));
+}
+
 TEST(limit_reservations_share_the_rate)
 {
     struct limit_table *t = table();
