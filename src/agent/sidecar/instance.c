@@ -3,6 +3,7 @@
 #include <stdlib.h>
 #include "agent/sidecar/sidecar.h"
 #include "base/text.h"
+#include "cli/client.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -154,6 +155,7 @@ bool sidecar_deregister(struct sidecar *s)
     s->shared->ready = false;
     if (!s->instance[0])
         return false;
+    client_retry_when_rate_limited();
     if (cert_renewer_send_request(&s->renewer, "/v1/deregister",
                                   json_pack("{s:s}", "instance_id", s->instance),
                                   &answer) != EXIT_DONE)
