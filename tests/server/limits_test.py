@@ -328,10 +328,16 @@ class LoadTest(unittest.TestCase):
             held = samples(node.url)["confman_memory_bytes", ""]
             self.assertGreater(held, 4000000)
             self.assertLess(held, most)
-            lazy[0].settimeout(20)
-            seen, names = b"", [b'"key":"k%03d"' % i for i in range(puts)]
-            while names[-1] not in seen:
-                seen += lazy[0].recv(1 << 20)
+            # With threads, the queues can reach twice the limit. All streams then wait until the
+            # unread ones are closed, which takes the server up to a minute.
+            for s in lazy[1:] if threads else ():
+                s.close()
+            lazy[0].settimeout(60)
+            seen, names = bytearray(), [b'"key":"k%03d"' % i for i in range(puts)]
+            while names[-1] not in seen[-2 * len(value):]:
+                piece = lazy[0].recv(len(value))
+                self.assertTrue(piece, "the stream has ended")
+                seen += piece
             self.assertEqual([seen.count(name) for name in names], [1] * puts)
 
 
