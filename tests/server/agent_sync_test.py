@@ -54,6 +54,16 @@ class Failing(Recorder):
             super().do_GET()
 
 
+class LimitedReads(Recorder):
+    """Answers 429 to the reads whose path contains `fails`."""
+
+    def do_GET(self):
+        if self.server.fails and self.server.fails in self.path:
+            self.send_error(429)
+        else:
+            super().do_GET()
+
+
 class Limited(Recorder):
     """Answers 429 to the writes whose path contains `fails`."""
 
@@ -129,6 +139,20 @@ class DriftTest(DiscoveryTest):
         agent.stop()
         self.assertNotIn("429", agent.log())
         self.assertIn("is deregistered", agent.log())
+
+    def test_check_results_are_sent_while_comparisons_are_rate_limited(self):
+        proxy = self.proxy(LimitedReads)
+        target = self.enterContext(socket.create_server(("127.0.0.1", 0), backlog=1000))
+        check = {"tcp": "127.0.0.1:%d" % target.getsockname()[1], "interval": "1s"}
+        agent = Agent("127.0.0.1:%d" % proxy.server_port, args=["--sync-interval", "1s"],
+                      files={"web.json": {"service": {"name": "web", "check": check}}})
+        self.addCleanup(agent.close)
+        agent.start()
+        wait_until(lambda: self.must("GET", "health/service/web?passing"), SECONDS, "web passes")
+        proxy.fails = "health/node"
+        agent.wait_for_log(": 429")
+        target.close()
+        wait_until(lambda: not self.must("GET", "health/service/web?passing"), SECONDS, "web fails")
 
     def test_a_failed_read_at_shutdown_does_not_end_maintenance(self):
         self.enable_auth()

@@ -461,6 +461,21 @@ static enum sync_step step_after(struct agent_sync *s)
     return s->step + 1;
 }
 
+/* True if a rate limit has ended a routine comparison. Check results must not wait for the next
+ * one, which needs several requests in a row and may fail too. */
+static bool may_send_without_comparison(const struct agent *a, const struct http1_response *r)
+{
+    const struct agent_sync *s = &a->sync;
+    return r && r->status == 429 && a->joined && !s->paused && !s->node_unsent && !s->holds_writes;
+}
+
+static void retry_refused_checks(struct agent *a)
+{
+    for (size_t i = 0; i < a->entries.n; i++)
+        if (a->entries.items[i]->is.kind == CONSUL_IS_CHECK && a->entries.items[i]->transient)
+            a->entries.items[i]->refused = false;
+}
+
 static void on_step(struct upstream_request *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
@@ -475,7 +490,10 @@ static void on_step(struct upstream_request *x, const struct http1_response *r)
     s->node_refused = why && r && r->status < 429;
     if (s->step == STEP_NONE) {
         snprintf(s->why, sizeof(s->why), "%s", why ? why : "");
-        s->paused = why != NULL;
+        if (may_send_without_comparison(a, r))
+            retry_refused_checks(a);
+        else
+            s->paused = why != NULL;
         agent_schedule_anti_entropy(a, why ? AGENT_RETRY_MS
                                            : a->compare_ms + (int64_t)(loop_random() % 256) *
                                                                  a->compare_ms / 1024);
