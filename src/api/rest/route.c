@@ -355,9 +355,10 @@ static enum err check_environment_header(const struct http_request *http, const 
     enum err e = http_query(http->query, "environment", arena, &value, &named);
     if (e != ERR_OK || named)
         return e;
-    return http_refuse(detail, ERR_BAD_REQUEST,
-                       "X-Confman-Environment applies only to flags; select the environment of "
-                       "this write with ?environment=, or in gRPC with the field environment");
+    return http_refuse(
+        detail, ERR_BAD_REQUEST,
+        "X-Confman-Environment applies only to flags; select the environment of "
+        "this write with ?environment=, or in gRPC and MCP with the field environment");
 }
 
 static enum err check_headers(const struct http_request *http, const struct rest_call *c,
