@@ -114,7 +114,7 @@ class LongRunningTest(DiscoveryTest):
         self.assert_retries_omit_the_password()
 
     @pytest.mark.check
-    def test_run_pauses_its_logins_and_recovers_when_the_password_is_restored(self):
+    def test_run_recovers_when_the_password_is_restored(self):
         self.must("PUT", "/v1/config/app/a", {"value": "old"})
         run = self.start("run", "--prefix", "app/", "--on-change", "restart",
                          command=("--", "sh", "-c", "echo $A; exec sleep 600"))

@@ -67,7 +67,7 @@ class RateReservationTest(DiscoveryTest):
         agent.start()
         wait_until(lambda: self.must("GET", "health/service/web?passing"), SECONDS, "web passes")
         wait_until(lambda: agent.call("PUT", "agent/check/fail/service:web",
-                                      token=self.root)[0] == 200, SECONDS, "the check is set")
+                                      token=self.token)[0] == 200, SECONDS, "the check is set")
         wait_until(lambda: not self.must("GET", "health/service/web?passing"), SECONDS, "web fails")
         done.set()
         flooding.result()
