@@ -150,6 +150,18 @@ class PermissionTest(SpringCase):
         for path in ("shop/prod,default", "shop-default.yml", "shop-prod,other.properties"):
             self.get(path, "-u", "app:p", status=403)
 
+        def as_root(*words):
+            cli(self.node, *words, "--user", "root:r")
+        as_root("config", "set", "application/hidden", "x")
+        as_root("config", "set", "cart/b", "hidden")
+        as_root("config", "set", "shop/@on-profile", '{"b": 1}', "--type", "json")
+        as_root("role", "grant-permission", "app", "read", "confman/config/default/shop/",
+                "--prefix")
+        for names, expected in (("shop", '{"a":"prod","b":"dev"}'),
+                                ("cart,shop", '{"a":"prod","b":"dev"}'),
+                                ("shop,cart", '{"a":"prod"}')):  # cart/b would override shop/b
+            self.assertEqual(self.get(names + "-prod.json", "-u", "app:p"), expected)
+
 
 @confman_only
 class ImportTest(SpringCase):

@@ -44,6 +44,7 @@ struct spring_ask {
      * ancestors. owners[i] is the profile for which environments[i] is read. */
     struct span *environments, *owners;
     size_t n_environments;
+    size_t n_sources; /* the last environment may have fewer sources than there are applications */
     /* The requested Spring profiles that inherit directly from the environment "default", or from
      * no environment. */
     struct span flat[PROFILES_MAX];
@@ -237,24 +238,26 @@ static void place_last(struct spring_ask *a, struct span environment, struct spa
     a->n_environments = n + 1;
 }
 
-/* True if the caller may read the requested applications in the environment "default". Lacking this
- * permission is not an error, because a role may be limited to an environment that does not inherit
- * from "default". */
-static bool may_read_base(const struct rest_call *c, struct arena *arena)
+/* Counts the requested applications that the caller may read in the environment "default", from the
+ * highest precedence down. Stops at the first unreadable one, because its values could override
+ * those of the rest. Lacking this permission is not an error, because a role may be limited to an
+ * environment that does not inherit from "default". */
+static size_t count_readable_default_sources(const struct rest_call *c, struct arena *arena)
 {
-    for (size_t i = 0; i < c->spring->n_applications; i++) {
-        struct request r = { .type = REQUEST_RANGE, .range = range_of(c, SPAN(BASE), i, arena) };
+    size_t n = 0;
+    for (; n < c->spring->n_applications; n++) {
+        struct request r = { .type = REQUEST_RANGE, .range = range_of(c, SPAN(BASE), n, arena) };
         if (config_authorize(c->world, &r) != ERR_OK)
-            return false;
+            break;
     }
-    return true;
+    return n;
 }
 
 /* Lists the environments to read, highest precedence first. Each requested Spring profile
  * contributes the environment of the same name, and that environment's ancestors.
  *
  * Spring applies the properties of "default" to all profiles, but an undeclared environment has no
- * ancestors. So if a profile is undeclared, "default" is added last, if the caller may read it. */
+ * ancestors. So if a profile is undeclared, the readable part of "default" is added last. */
 static enum err order_environments(struct rest_call *c, const struct kv *kv, struct arena *arena)
 {
     struct spring_ask *a = c->spring;
@@ -278,9 +281,13 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
                                          c->revision, &record) != ERR_COMPACTED)
             undeclared = undeclared || !record;
     }
-    if (undeclared && !span_list_contains(a->environments, a->n_environments, SPAN(BASE)) &&
-        may_read_base(c, arena))
+    a->n_sources = a->n_environments * a->n_applications;
+    if (!undeclared || span_list_contains(a->environments, a->n_environments, SPAN(BASE)))
+        return ERR_OK;
+    size_t readable = count_readable_default_sources(c, arena);
+    if (readable)
         place_last(a, SPAN(BASE), SPAN(BASE));
+    a->n_sources += readable;
     return ERR_OK;
 }
 
@@ -291,7 +298,7 @@ enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena
     enum err e = order_environments(c, kv, arena);
     if (e != ERR_OK)
         return e;
-    size_t n = a->n_environments * a->n_applications;
+    size_t n = a->n_sources;
     if (n > KV_OPS_MAX)
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "these applications, in these profiles and their parents, are more "
@@ -646,8 +653,10 @@ static void add_documents(struct source_reader *x, size_t base)
 {
     const struct spring_ask *a = x->call->spring;
     size_t end = base + a->n_applications;
+    if (end > x->found.n_ops)
+        end = x->found.n_ops;
     bool copies = false;
-    for (size_t i = 0; i < end && i < x->found.n_ops && may_continue(x); i++) {
+    for (size_t i = 0; i < end && may_continue(x); i++) {
         const struct kv_version *v = source_find(x, i, SPAN(NUMBERS));
         struct span environment = a->environments[level_of(a, i)];
         if (!v || (i < base && !span_list_contains(a->flat, a->n_flat, environment)))
