@@ -42,6 +42,12 @@ class McpTest(ServerTest):
             self.assertTrue(tool["description"])
         self.assertEqual(self.ask("resources/list")["code"], -32601)
 
+    def test_a_tool_call_without_an_id_is_refused(self):
+        call = {"jsonrpc": "2.0", "method": "tools/call", "params": {"name": "list_configs"}}
+        self.assertEqual(self.post(call).status, 400)
+        for message in (call, [call]):
+            self.assertIn(b"the tool was not run", self.post(message).body)
+
     def test_long_lists_can_be_read_in_pages(self):
         flag = dict(state="ENABLED", variants=dict(on=True), defaultVariant="on")
         for port, name in enumerate(("paged-a", "paged-b"), 1):

@@ -326,7 +326,10 @@ static bool handle_message(struct message *m, const struct jdoc *root,
     }
     if (!notifies)
         return dispatch_request(m, rest_request);
-    if (check_version_header(m))
+    if (span_is(m->method, "tools/call"))
+        respond_error(m, 400, INVALID_REQUEST, "tools/call needs an id; the tool was not run",
+                      NULL);
+    else if (check_version_header(m))
         *m->out = (struct http_answer){ .status = 202 };
     return false;
 }
