@@ -27,7 +27,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from lib.etcd_api import pb
-from lib.http2 import END_HEADERS, END_STREAM, HEADERS, PREFACE, frame, literal
+from lib.http2 import DATA, END_HEADERS, END_STREAM, HEADERS, PREFACE, frame, literal
 from lib.mesh_kit import (CLUSTERS, ENDPOINTS, FAKE_ENVOY, LISTENERS, PATIENCE, ROUTES, Api, Stream,
                           field, seal_options, values)
 from lib.node import ROOT, Node, ServerTest, confman_bin, confman_only, free_port, wait_until
@@ -641,7 +641,8 @@ def test_the_audit_log_names_xds(tmp_path):
 
 
 class RefusingProxy(socketserver.BaseRequestHandler):
-    """Passes HTTP/2 frames on to a member, but answers heartbeats with the status `refusal`."""
+    """Passes HTTP/2 frames on to a member, but answers heartbeats with the status `refusal`.
+    With 429, also refuses the first deregistration."""
 
     def read(self, count):
         return self.request.recv(count, socket.MSG_WAITALL) if count else b""
@@ -663,6 +664,11 @@ class RefusingProxy(socketserver.BaseRequestHandler):
                 frame(HEADERS, END_HEADERS | END_STREAM, int.from_bytes(head[5:], "big"),
                       literal(b":status", b"%d" % self.server.refusal)))
             self.server.refused = True
+        elif payload.startswith(b'{"instance_id"') and self.server.limits_deregistration:
+            stream = int.from_bytes(head[5:], "big")
+            self.server.limits_deregistration = False
+            self.request.sendall(frame(HEADERS, END_HEADERS, stream, literal(b":status", b"429"))
+                                 + frame(DATA, END_STREAM, stream, b'{"code":"rate_limited"}'))
         else:
             member.sendall(head + payload)
         return head
@@ -678,6 +684,7 @@ def test_a_sidecar_deregisters_after_a_temporary_refusal(tmp_path, refusal):
         proxy = stack.enter_context(
             socketserver.ThreadingTCPServer(("127.0.0.1", 0), RefusingProxy))
         proxy.member_port, proxy.refusal, proxy.refused = api.node.port, refusal, False
+        proxy.limits_deregistration = refusal == 429
         threading.Thread(target=proxy.serve_forever, args=(0.05,), daemon=True).start()
         stack.callback(proxy.shutdown)
         application = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
@@ -694,4 +701,5 @@ def test_a_sidecar_deregisters_after_a_temporary_refusal(tmp_path, refusal):
         sidecar.terminate()
         sidecar.send_signal(signal.SIGINT)  # A second signal skips the drain.
         sidecar.wait(PATIENCE)
+        assert not proxy.limits_deregistration
         assert api.must("GET", "/v1/services/web?health=any") == []
