@@ -1,9 +1,10 @@
 """Creates the users and resources that the rows of lib.routes refer to."""
 import itertools
+import re
 
 from lib.node import wait_until
 from lib.protocols import b64
-from lib.route_client import SECONDS, Client, substitute
+from lib.route_client import SECONDS, SERVED, Client, substitute
 from lib.routes import E, FLAG, VERBS
 
 OWN, FOREIGN, ABSENT = "app.k", "hid.k", "hid.none"     # only root has a permission on "hid."
@@ -69,6 +70,12 @@ def create_resources(client):
         client.root("POST", "/v1/sys/" + path, dict(type=path.split("/")[1]), "vault")
 
 
+# What the clients of each HTTP API look for in the body of a refusal.
+REFUSAL_FORMATS = dict(rest='"code":', eureka='"detail":', gateway='"message":', consul=r"^\w",
+                       vault=r'^{"errors":\[', ofrep='"errorCode":',
+                       mcp='^{"jsonrpc":|"status":401')   # MCP authenticates at the HTTP level
+
+
 class RowSender:
     client: Client
     numbers = itertools.count(100)
@@ -95,8 +102,11 @@ class RowSender:
         return words
 
     def request(self, one, user, words):
-        """Sends a row, and undoes those effects that would disturb later rows."""
+        """Sends a row, checks the format of a refusal, and undoes effects on later rows."""
         answer = self.client.request(one, user, words)
+        if answer.status >= 400 and answer.verdict != SERVED and answer.text:
+            api = "ofrep" if one.route.startswith("OFREP") else one.protocol
+            assert re.search(REFUSAL_FORMATS.get(api, ""), answer.text), (one, str(answer))
         if answer.status == 200 and one.route == "/auth/disable":
             self.client.root("POST", "/v3/auth/enable", {})
         if answer.status < 300 and (one.protocol, one.route) == ("vault", "SEAL"):

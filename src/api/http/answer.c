@@ -118,6 +118,11 @@ void http_build_eureka_error(enum err e, const char *detail, struct arena *arena
     http_finish_error_response(&w, &b, e, detail, arena, out);
 }
 
+bool http_is_ofrep_path(struct span path)
+{
+    return span_starts(path, SPAN("/ofrep/v1/"));
+}
+
 void http_build_ofrep_error(enum err e, const char *detail, struct arena *arena,
                             struct http_answer *out)
 {

@@ -100,3 +100,4 @@ typedef void http_error_encoder(enum err e, const char *detail, struct arena *ar
 /* Builds an OFREP error response. OFREP defines no body for most statuses, so the body is a
  * problem+json document with OFREP's error fields added. */
 http_error_encoder http_build_ofrep_error;
+bool http_is_ofrep_path(struct span path);

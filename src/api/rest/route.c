@@ -53,9 +53,8 @@ __attribute__((constructor)) static void init_forms(void)
 
 bool rest_handles_path(struct span path)
 {
-    return span_is(path, "/v1") || span_starts(path, SPAN("/v1/")) ||
-           span_starts(path, SPAN("/ofrep/v1/")) || span_is(path, "/sd/prometheus") ||
-           span_starts(path, SPAN("/spring/"));
+    return span_is(path, "/v1") || span_starts(path, SPAN("/v1/")) || http_is_ofrep_path(path) ||
+           span_is(path, "/sd/prometheus") || span_starts(path, SPAN("/spring/"));
 }
 
 /* Returns the route that matches the path, or -1, and sets *part to its path parameter. If several
@@ -440,10 +439,12 @@ void rest_encode_response(const struct rest_call *call, const struct kv *kv,
                           const struct reply *reply, struct arena *arena, struct http_answer *out)
 {
     CHECK(call->route >= 0);
-    if (reply->err != ERR_OK)
-        http_build_error(reply->err, NULL, arena, out);
-    else
+    if (reply->err == ERR_OK)
         routes[call->route].answer(call, kv, reply, arena, out);
+    else if (http_is_ofrep_path(span_text(routes[call->route].path)))
+        http_build_ofrep_error(reply->err, NULL, arena, out);
+    else
+        http_build_error(reply->err, NULL, arena, out);
 }
 
 /* ---- placeholders for routes without a plan or response handler ---- */

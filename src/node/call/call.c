@@ -309,6 +309,8 @@ static void encode_problem(struct call *call, enum err e, const char *detail,
     http_error_encoder *encode = call->handler.ops ? call->handler.ops->problem : NULL;
     if (!encode && call->conn && call->conn->own)
         encode = call->conn->own->problem;
+    if (!encode && http_is_ofrep_path(call->http.path))
+        encode = http_build_ofrep_error;
     (encode ? encode : http_build_error)(e, detail, &call->node->turn, out);
 }
 

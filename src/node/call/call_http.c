@@ -138,7 +138,7 @@ static const struct work_ops *find_refusal_ops(const struct node *n, struct span
     (void)http_strip_dry_run_prefix(&path);
     if (gateway_takes(path))
         return &gateway;
-    return span_starts(path, SPAN("/ofrep/v1/")) ? &ofrep : &find_api(n, path)->refusal;
+    return http_is_ofrep_path(path) ? &ofrep : &find_api(n, path)->refusal;
 }
 
 http_error_encoder *call_find_error_encoder(const void *node, struct span path)

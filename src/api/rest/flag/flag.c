@@ -639,10 +639,10 @@ void rest_respond_bulk_flags(const struct rest_call *call, struct span body, str
                              struct http_answer *out)
 {
     if (!body.len) {
-        http_build_error(ERR_ANSWER_TOO_LARGE,
-                         "there are too many flags, or they are too large, to evaluate at once; "
-                         "evaluate single flags, or use a credential that may read fewer flags",
-                         arena, out);
+        rest_refusal(call, ERR_ANSWER_TOO_LARGE,
+                     "there are too many flags, or they are too large, to evaluate at once; "
+                     "evaluate single flags, or use a credential that may read fewer flags",
+                     arena, out);
         return;
     }
     uint64_t seed = call->ticket.len ? hash_bytes(call->ticket, 0) : 0;
