@@ -20,7 +20,7 @@ enum {
     FLAG_VALUES_MAX = 1 << 16,    /* JSON values in either */
     FLAG_DEPTH_MAX = 64,          /* of JSON, and of operations inside one another */
     FLAG_STEPS_MAX = 100000,      /* of one rule */
-    FLAG_ALL_STEPS_MAX = 1000000, /* of all rules of one answer: some 20 ms */
+    FLAG_ALL_STEPS_MAX = 1000000, /* of all rules of one response: typically 20 ms */
     FLAG_SCRATCH_BYTES = 64 << 10,
     FLAG_CHAIN_MAX = 8, /* prerequisites of prerequisites */
     /* Steps for all prerequisites of one flag. Each costs one, and one more for each 4 KiB. */

@@ -1,3 +1,4 @@
+#include "base/format.h"
 #include "base/check.h"
 #include "base/test.h"
 #include "core/flag/flag_int.h"
@@ -339,6 +340,31 @@ TEST(flag_steps_of_one_answer)
         done++;
     EXPECT(done == 2 && r.reason == FLAG_FAILED && r.error == FLAG_GENERAL && steps == 0);
     EXPECT(close_all(&t));
+}
+
+TEST(flag_steps_count_the_parsing_of_long_text)
+{
+    enum { TEXT_BYTES = 3200, STEPS = 10000 };
+    static const char *const rules[][2] = {
+        { "\"substr\":[", ",-1" },
+        { "\"sem_ver\":[", ",\">\",\"1.0.0\"" },
+        { "\"version\":[\"launchdarkly\",", ",\">\",\"1.0.0\"" },
+    };
+    for (size_t i = 0; i < sizeof(rules) / sizeof(rules[0]); i++) {
+        struct bench t;
+        const struct flag *flag;
+        struct flag_result r;
+        int64_t steps = STEPS;
+        open_all(&t);
+        const char *rule = arena_format(&t.arena,
+                                        "{\"variants\":{\"a\":1},\"targeting\":{\"if\":["
+                                        "{%s\"1.0.0-a%0*d\"%s]},\"a\",\"a\"]}}",
+                                        rules[i][0], TEXT_BYTES, 0, rules[i][1]);
+        EXPECT(flag_compile(SPAN("f"), span_text(rule), NULL, &t.arena, &flag, t.why) == ERR_OK);
+        flag_evaluate(flag, &(struct flag_context){ .scratch = t.scratch, .steps = &steps }, &r);
+        EXPECT(r.reason == FLAG_TARGETED && STEPS - steps >= TEXT_BYTES / 16);
+        EXPECT(close_all(&t));
+    }
 }
 
 /* As many flags as one answer may have, each of which searches a long list of UUIDs in vain. */

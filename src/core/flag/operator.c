@@ -216,7 +216,7 @@ EAGER(substr)
     int64_t all = 0;
     (void)f;
     struct span s = run_text(r, &a[0]);
-    if (!s.data)
+    if (!s.data || !run_charge_parsing(r, s.len))
         return false;
     if ((n > 1 && !fval_number(&a[1], &from)) || (n > 2 && !fval_number(&a[2], &len)))
         return run_fail(r, "NaN");

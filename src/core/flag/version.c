@@ -132,7 +132,7 @@ EAGER(sem_ver)
     if (n != 3)
         return true;
     struct span left = run_text(r, &a[0]), op = fval_span(&a[1]), right = run_text(r, &a[2]);
-    if (!left.data || !right.data)
+    if (!left.data || !right.data || !run_charge_parsing(r, left.len + right.len))
         return false;
     if (!read_version(without_v(left), false, &v) || !read_version(without_v(right), false, &w) ||
         apply_operator(compare_versions(&v, &w), op, out))
@@ -207,6 +207,8 @@ EAGER(version)
     struct version v, w;
     (void)f;
     *out = fval_bool(false);
+    if (n == 4 && !run_charge_parsing(r, fval_span(&a[1]).len + fval_span(&a[3]).len))
+        return false;
     if (span_is(fval_span(&a[0]), "launchdarkly")) {
         if (n == 4 && a[1].type == FVAL_TEXT && a[3].type == FVAL_TEXT &&
             read_version(fval_span(&a[1]), true, &v) && read_version(fval_span(&a[3]), true, &w))

@@ -198,9 +198,12 @@ static void work(struct evaluation *e)
     c.steps = &e->steps;
     size_t count = flagset_over(set) ? 0 : flagset_count(set);
     size_t end = find_step_end(set, e->at, EVALUATING_STEP);
-    if (end > count || e->tries > EVALUATING_TRIES)
+    bool must_finish = e->tries > EVALUATING_TRIES;
+    int64_t pause_below = must_finish ? INT64_MIN : e->steps - EVALUATING_RULE_STEPS;
+    if (end > count || must_finish)
         end = count;
-    for (; e->at < end && e->body.len <= (size_t)REST_VALUES_MAX; e->at++) {
+    for (; e->at < end && e->steps >= pause_below && e->body.len <= (size_t)REST_VALUES_MAX;
+         e->at++) {
         if (e->flagd)
             flagd_value(set, e->at, &c, &n->apply, &e->body);
         else
