@@ -155,7 +155,7 @@ static int check_idle_stream(const struct client *c)
 {
     const char *all = connection_endpoints(c->options);
     bool leaves =
-        c->resumes && strchr(all, ',') && endpoint_should_be_left(c->options, c->endpoint, all);
+        c->resumes && strchr(all, ',') && endpoint_needs_failover(c->options, c->endpoint, all);
     return leaves ? EXIT_UNREACHABLE : EXIT_DONE;
 }
 

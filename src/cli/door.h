@@ -40,8 +40,8 @@ int door_post_expecting(const struct options *o, struct buf *path, struct span b
 json_t *door_try(const struct options *o, const char *method, struct buf *path, struct span body);
 /* Like door_try, for a GET that is sent as by door_read_latest. */
 json_t *door_try_latest(const struct options *o, struct buf *path);
-/* Like door_try, for a GET that the caller repeats. Sets *credential_is_invalid to whether the
- * request failed as described at client_credential_is_invalid. */
+/* Sends one GET of a polling loop. Prints no error, and returns NULL on failure. Sets
+ * *credential_is_invalid if the server has refused the password or token permanently. */
 json_t *door_poll(const struct options *o, struct buf *path, bool *credential_is_invalid);
 /* True if a GET request ends with status 404, even after this region has caught up with the home
  * region, if that is reachable. Prints nothing. */

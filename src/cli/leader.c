@@ -219,7 +219,7 @@ bool endpoints_find_one_with_leader(const struct options *o, enum err reason, co
     return false;
 }
 
-bool endpoint_should_be_left(const struct options *o, const char *endpoint, const char *list)
+bool endpoint_needs_failover(const struct options *o, const char *endpoint, const char *list)
 {
     char other[TCP_ADDRESS_MAX];
     enum probe_result r = probe_member(o, endpoint);

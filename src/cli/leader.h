@@ -50,4 +50,4 @@ enum err http_get_retry_reason(const char *method, int status, struct span body)
 bool cli_write_may_have_committed(int status, struct span body);
 
 /* True if the member hangs or has no leader, and another member in `list` is ready and has one. */
-bool endpoint_should_be_left(const struct options *o, const char *endpoint, const char *list);
+bool endpoint_needs_failover(const struct options *o, const char *endpoint, const char *list);

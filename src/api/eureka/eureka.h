@@ -136,7 +136,7 @@ bool eureka_stored_status_override_is_up(const struct catalog_instance *i, struc
  * it, as after an eviction. */
 bool eureka_get_effective_status(const struct catalog_instance *i, struct arena *arena,
                                  enum eureka_status *out);
-/* True unless the client has changed its data since it sent the stored registration `r`.
+/* True if the stored registration `r` includes the client's last change.
  * `last_dirty_ms` is the time of the client's last change (Eureka's lastDirtyTimestamp).
  *
  * Also sets *check_id to the ID of the heartbeat check, allocated in the arena, or to an empty

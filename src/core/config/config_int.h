@@ -189,7 +189,7 @@ bool link_parse_store_key(struct span key, enum reference_kind *kind, struct spa
                           struct span *name);
 /* Returns false if the flag definition certainly has no prerequisites and uses no shared rules. A
  * result of true means only that it might. */
-bool link_flag_may_refer(struct span value);
+bool flag_might_have_dependencies(struct span value);
 /* Builds an index that covers only guards, not references. The caller must close it. */
 struct links *links_open_for_guards(const struct kv *kv, struct alloc *alloc);
 /* True if some guard has "refuse_raw". If the index `l` is NULL, this function and the links_may_*

@@ -145,7 +145,7 @@ static const struct flag_target *targets_of_flag(struct closure *c, struct span 
         return *list;
     list = ARENA_NEW(c->impact->arena, struct flag_target *);
     map_set(&c->flag_targets, (uintptr_t)text.data, list);
-    if (!link_flag_may_refer(text))
+    if (!flag_might_have_dependencies(text))
         return NULL;
     impact_analysis_consume_cpu_budget(c->impact, IMPACT_FLAG_PARSE_COST * text.len);
     if (fval_read(text, c->scratch, &definition, why) != ERR_OK)
@@ -598,7 +598,7 @@ static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *st
             rollout_parse_key_environment_and_name(op->del.key, &environment, &name);
             s->named = map_get(&s->names, hash_bytes(name, 0)) != NULL;
         } else if (span_starts(op->put.key, keys_prefix(KEYS_FLAG))) {
-            s->named = s->rules.n && link_flag_may_refer(op->put.value);
+            s->named = s->rules.n && flag_might_have_dependencies(op->put.value);
         } else {
             /* A rollout's new value depends on the configs that it refers to. For Spring clients it
              * also depends on the ancestors' configs of the same name, which supply any property

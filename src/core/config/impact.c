@@ -488,7 +488,8 @@ static void visit_written(struct impact *m, struct impact_value *v, struct span 
 
 static bool has_links(enum reference_kind kind, struct span value)
 {
-    return kind == LINK_CONFIG ? resolve_has_references(value) : link_flag_may_refer(value);
+    return kind == LINK_CONFIG ? resolve_has_references(value)
+                               : flag_might_have_dependencies(value);
 }
 
 static void visit_op(struct impact *m, const struct kv_op *op, struct span key)

@@ -30,7 +30,7 @@ static void read_flag(struct search *s, struct span name, struct read_set *names
     bool found = false;
     for (size_t i = 0; i < levels && !found; i++)
         found = read_key(s, flagset_key(arena, chain[i]->name, name), &flag);
-    if (!found || !link_flag_may_refer(flag.value))
+    if (!found || !flag_might_have_dependencies(flag.value))
         return;
     for (size_t i = 0; i < levels; i++)
         (void)read_key(s, flagset_shared_key(arena, chain[i]->name), &rules);

@@ -235,7 +235,7 @@ static void index_rule_references(const struct link_scan *g, const struct fval *
 }
 
 /* A field name can also be spelled with escapes. */
-bool link_flag_may_refer(struct span value)
+bool flag_might_have_dependencies(struct span value)
 {
     return span_contains(value, SPAN("ref\"")) || span_contains(value, SPAN("prerequisites\"")) ||
            span_contains(value, SPAN("\\u00"));
@@ -246,7 +246,7 @@ static void index_flag(const struct link_scan *g, struct span value)
 {
     struct fval all;
     char why[FLAG_WHY_MAX];
-    if (!link_flag_may_refer(value))
+    if (!flag_might_have_dependencies(value))
         return;
     if (fval_read(value, &g->l->arena, &all, why) != ERR_OK || all.type != FVAL_OBJECT)
         return;

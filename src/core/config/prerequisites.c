@@ -364,7 +364,7 @@ static bool source_is_denied(struct prerequisite_checker *c, const struct level 
     if (exceeds_budget(c, IMPACT_LOOKUP_COST))
         return true;
     if (!link_parse_store_key(key, &kind, &environment, &name) || kind == LINK_CONFIG ||
-        !span_equal(environment, l->name) || !link_flag_may_refer(text))
+        !span_equal(environment, l->name) || !flag_might_have_dependencies(text))
         return false;
     if (!l->flags_readable && !may_read(c, key, SPAN_NONE))
         return false; /* the caller cannot evaluate this flag, so it cannot leak anything */
@@ -436,7 +436,7 @@ static bool put_is_denied(struct prerequisite_checker *c, const struct kv_put *p
                link_is_denied(c, own, is_new_ancestor, is_self_or_descendant);
     }
     if (!link_parse_store_key(put->key, &kind, &f->environment, &f->key) || kind == LINK_CONFIG ||
-        !link_flag_may_refer(put->value))
+        !flag_might_have_dependencies(put->value))
         return false;
     if (exceeds_budget(c, 0))
         return true;

@@ -302,7 +302,7 @@ static void match_secret(void *context, const struct reference *r)
         s->found = true;
 }
 
-int64_t rollout_find_secret_referrer(const struct rollout_index *rollouts, const struct kv *kv,
+int64_t rollout_find_id_using_secret(const struct rollout_index *rollouts, const struct kv *kv,
                                      struct span name_space, struct span path, struct arena *arena)
 {
     const struct rollout_set *set = rollouts ? rollout_active_set_excluding_ended(rollouts) : NULL;

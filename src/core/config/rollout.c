@@ -516,7 +516,7 @@ static const char *check_mixes_in(const struct rollout_plan *p, const struct spa
         struct span key = p->changes[i].key;
         const struct flag *flag;
         char why[FLAG_WHY_MAX] = "", old_why[FLAG_WHY_MAX];
-        if (!link_flag_may_refer(mixes[i]) ||
+        if (!flag_might_have_dependencies(mixes[i]) ||
             !compiles_flag(kv, environment, has_own_rules, key, &scratch))
             continue;
         if (!rules) {
@@ -555,7 +555,7 @@ static const char *check_shared_rules(const struct rollout_plan *p, const struct
     struct span *names = ARENA_ARRAY(arena, struct span, p->n_changes + declared.n), unused;
     size_t n = 0, bytes = 0;
     for (size_t i = 0; i < p->n_changes; i++)
-        if (link_flag_may_refer(mixes[i]))
+        if (flag_might_have_dependencies(mixes[i]))
             rollout_parse_key_environment_and_name(p->changes[i].key, &names[n++], &unused);
     for (size_t i = 0; n && i < declared.n; i++)
         names[n++] = span_from(kv_key(declared.items[i]), range.key.len);

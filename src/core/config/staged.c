@@ -258,7 +258,7 @@ static const struct rollout *find_broken_mix(struct impact *all, const struct im
             const struct kv_version *mix =
                 x->flag ? kv_get(all->kv, rollout_staged_value_key(r->id, true, x->key, &buffer), 0)
                         : NULL;
-            if (mix && link_flag_may_refer(kv_value(mix)) &&
+            if (mix && flag_might_have_dependencies(kv_value(mix)) &&
                 mix_breaks_flag(&after, x->key, kv_value(mix)) &&
                 !mix_breaks_flag(&before, x->key, kv_value(mix)))
                 return r;

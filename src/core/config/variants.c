@@ -257,7 +257,7 @@ static bool breaks_flag(struct variant_checker *c, struct span written, const st
     struct span environment, name, definition, missing;
     enum reference_kind kind;
     c->work += 16 + kv_value(v).len;
-    if (!link_flag_may_refer(kv_value(v)) ||
+    if (!flag_might_have_dependencies(kv_value(v)) ||
         !link_parse_store_key(kv_key(v), &kind, &environment, &name))
         return false;
     if (inherits(c, written, environment, scratch))

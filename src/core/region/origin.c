@@ -94,8 +94,8 @@ static void rewind_to_fork(struct region_state *s, const struct region_retired_w
 }
 
 /* Discards the records of the retired writer `e` after its agreed final record, e->last. Set
- * `unverified` if a disk rollback may have made our earlier records differ from other regions'
- * copies. Only the records that all regions have confirmed are then kept. */
+ * `unverified` if a disk rollback may have changed our copy of its earlier records too. With
+ * `unverified`, only the records that all regions have confirmed are kept. */
 static void rewind_to_end(struct region_state *s, const struct region_retired_writer *e,
                           bool unverified)
 {

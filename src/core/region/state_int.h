@@ -343,9 +343,8 @@ void anti_entropy_back_up_losing_write_from_record(struct region_state *s, uint3
 void anti_entropy_back_up_losing_copied_entry(struct region_state *s, uint32_t group,
                                               const struct region_entry *winner,
                                               const struct region_entry *loser);
-/* Decodes into *out the newest backup in `saved` whose write is covered by the version vector
- * `applied`. Returns false if there is none. `saved` is the value of a SPACE_HIDDEN item, which
- * holds backups of a key's overwritten entries. */
+/* `saved` holds a key's overwritten entries, as stored in SPACE_HIDDEN. Decodes into *out the
+ * newest one that the version vector `applied` includes. Returns false if there is none. */
 bool region_decode_newest_overwritten_entry(struct span saved, const struct version_vector *applied,
                                             struct region_entry *out);
 /* Call this when another region's write `loser` loses to our entry `local`. `local` may have won

@@ -187,8 +187,8 @@ static const struct catalog_instance *find_instance_with_ttl(struct call *call)
     return i && i->ttls ? i : NULL;
 }
 
-/* Returns the ID of the TTL check of instance `i`, which may be NULL. It is "service:ID" by
- * default, but must be looked up because Consul clients can choose their own check IDs. */
+/* Returns the ID of an instance's TTL check. The default is "service:" plus the instance's ID, but
+ * Consul clients can choose another. `i` may be NULL. */
 static struct span heartbeat_of(struct call *call, const struct catalog_instance *i)
 {
     const struct service_request *s = call->rest->service;

@@ -25,7 +25,7 @@ struct reconfigure {
     struct request request;
     uint64_t member;  /* id of the affected member */
     struct span name; /* name of the affected member; empty if unknown */
-    struct span required_key; /* see reconfigure_require_unchanged; empty if there is none */
+    struct span required_key; /* see reconfigure_add_precondition; empty if there is none */
     int64_t required_revision;
     enum {
         STEP_WAITING,
@@ -492,7 +492,7 @@ struct reconfigure *reconfigure_start_member_change(struct node *n, const struct
     return x;
 }
 
-void reconfigure_require_unchanged(struct reconfigure *change, const struct kv_version *v)
+void reconfigure_add_precondition(struct reconfigure *change, const struct kv_version *v)
 {
     CHECK(!change->sent);
     change->required_key = arena_copy(&change->arena, kv_key(v));

@@ -47,7 +47,7 @@ struct reconfigure *reconfigure_start_member_change(struct node *n, const struct
 /* Makes a change that has just been started depend on a key. Before each attempt, the member
  * catches up with the leader, and gives up with ERR_PRECONDITION if v is no longer the key's
  * version. */
-void reconfigure_require_unchanged(struct reconfigure *change, const struct kv_version *v);
+void reconfigure_add_precondition(struct reconfigure *change, const struct kv_version *v);
 /* Ensures that the request's completion callback is not called. */
 void reconfigure_detach_done_callback(struct reconfigure *change);
 /* Validates a membership change or leadership transfer as far as this member can, without

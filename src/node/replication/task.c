@@ -389,8 +389,8 @@ static void home_wait(struct replication *r, struct region_admin_task_run *t)
 }
 
 /* Explains why a prefix's home cannot move to the target region, which is drained or unreachable.
- * If the link works in only one direction, the operator's request may have come from the target
- * itself. The message therefore names both regions, and does not suggest removing either. */
+ * The message names this region as well as the target, because the operator may be connected to
+ * either. It does not suggest removing the target, whose link may be down in one direction only. */
 static void explain_refused_move(struct replication *r, struct region_admin_task_run *t,
                                  bool drained)
 {

@@ -530,7 +530,7 @@ bool rest_secret_can_be_deleted(const struct rest_call *call, const struct kv *k
         return true;
     links_find_secret_referrers(call->world, a->name_space, a->path, arena, &faults);
     int64_t id =
-        rollout_find_secret_referrer(call->world->rollouts, kv, a->name_space, a->path, arena);
+        rollout_find_id_using_secret(call->world->rollouts, kv, a->name_space, a->path, arena);
     if (id) {
         /* The error names no key, because the caller may lack permission to view the rollout. */
         struct span name = arena_format_span(arena, "rollout %lld", (long long)id);
