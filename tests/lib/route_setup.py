@@ -74,6 +74,7 @@ def create_resources(client):
 REFUSAL_FORMATS = dict(rest='"code":', eureka='"detail":', gateway='"message":', consul=r"^\w",
                        vault=r'^{"errors":\[', ofrep='"errorCode":',
                        mcp='^{"jsonrpc":|"status":401')   # MCP authenticates at the HTTP level
+REFUSAL_FORMATS.update(etcd="", grpc="", flagd="", xds="")  # gRPC clients use the status
 
 
 class RowSender:
@@ -106,7 +107,7 @@ class RowSender:
         answer = self.client.request(one, user, words)
         if answer.status >= 400 and answer.verdict != SERVED and answer.text:
             api = "ofrep" if one.route.startswith("OFREP") else one.protocol
-            assert re.search(REFUSAL_FORMATS.get(api, ""), answer.text), (one, str(answer))
+            assert re.search(REFUSAL_FORMATS[api], answer.text), (one, str(answer))
         if answer.status == 200 and one.route == "/auth/disable":
             self.client.root("POST", "/v3/auth/enable", {})
         if answer.status < 300 and (one.protocol, one.route) == ("vault", "SEAL"):

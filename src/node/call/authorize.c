@@ -35,9 +35,21 @@ struct request call_acl_resource_to_kv_request(struct call_resource item)
     }
 }
 
+static bool includes_reserved_key(struct call_resource item)
+{
+    bool unbounded = item.range_end.len == 1 && !item.range_end.data[0];
+    return keys_is_reserved(item.key) ||
+           (span_compare(item.key, KEYS_RESERVED) < 0 &&
+            (unbounded || span_compare(item.range_end, KEYS_RESERVED) > 0));
+}
+
 enum err call_authorize_list_item(const struct call_request *request, struct call_resource item)
 {
     const struct machine *m = &request->call->node->machine;
+    const struct work_ops *protocol = request->call->handler.ops;
+    if (protocol && protocol->decode && !protocol->uses_reserved_keys &&
+        includes_reserved_key(item))
+        return ERR_PERMISSION_DENIED;
     if (!auth_enabled(m->auth))
         return ERR_OK;
     struct request r = call_acl_resource_to_kv_request(item);

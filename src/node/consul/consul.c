@@ -801,6 +801,7 @@ static void decode(struct call *call)
 
 static const struct work_ops protocol = { .protocol = "consul",
                                           .decode = decode,
+                                          .uses_reserved_keys = true,
                                           .problem = consul_build_error_response };
 
 static struct span find_token(struct call *call, const struct http_request *r)

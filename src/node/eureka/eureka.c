@@ -352,6 +352,7 @@ void eureka_handle_request(struct call *call, const struct http_request *r)
 {
     static const struct work_ops protocol = { .protocol = "eureka",
                                               .decode = decode,
+                                              .uses_reserved_keys = true,
                                               .problem = http_build_eureka_error };
     struct eureka_query *q = ARENA_NEW(&call->arena, struct eureka_query);
     call->protocol = q;
