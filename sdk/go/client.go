@@ -108,6 +108,7 @@ type Client struct {
 	preferred atomic.Int64 // index of the endpoint to try first
 
 	authorization atomic.Pointer[string] // the header
+	throttle      passwordThrottle
 
 	mu            sync.Mutex
 	closed        bool
@@ -127,6 +128,7 @@ func New(options Options) (*Client, error) {
 	}
 	c := &Client{options: options, streams: map[*stream]bool{},
 		registrations: map[*Registration]bool{}, services: map[string]*Service{}}
+	c.throttle.now = time.Now
 	if err := c.loadCredentials(); err != nil {
 		return nil, err
 	}
@@ -243,6 +245,9 @@ func (c *Client) sendOnce(ctx context.Context, e *endpoint, r request) (*http.Re
 	if header := *c.authorization.Load(); header != "" {
 		req.Header.Set("Authorization", header)
 	}
+	if c.options.User != "" {
+		return c.throttle.roundTrip(e, req)
+	}
 	return e.transport.RoundTrip(req)
 }
 
@@ -303,9 +308,7 @@ func (c *Client) exchange(ctx context.Context, e *endpoint, r request, limit tim
 	}
 	defer resp.Body.Close()
 	data, err := io.ReadAll(resp.Body)
-	buffered := *resp
-	buffered.Body = io.NopCloser(bytes.NewReader(data))
-	return &buffered, err
+	return withBody(*resp, data), err
 }
 
 // avoid makes the next request start after an endpoint that failed.

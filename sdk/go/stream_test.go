@@ -174,6 +174,45 @@ func TestRefusedPasswordIsReadAgain(t *testing.T) {
 	equal(t, call(), nil)
 }
 
+func TestRefusedPasswordIsPaused(t *testing.T) {
+	options := Options{User: "ann", PasswordFile: filepath.Join(t.TempDir(), "password")}
+	equal(t, os.WriteFile(options.PasswordFile, []byte("old"), 0o600), nil)
+	var received atomic.Int64
+	client := serve(t, options, func(w http.ResponseWriter, r *http.Request) {
+		received.Add(1)
+		status, code := 401, "auth_failed"
+		fmt.Sscanf(r.URL.Path, "/%d/%s", &status, &code)
+		w.WriteHeader(status)
+		fmt.Fprintf(w, `{"code":%q}`, code)
+	})
+	now := time.Now()
+	client.throttle.now = func() time.Time { return now }
+	// expect makes five calls, and checks how many requests reach the server.
+	expect := func(path string, requests int64) (err error) {
+		for i := 0; i < 5; i++ {
+			resp, failure := client.send(background, client.endpoints[0], post(path, "", nil))
+			equal(t, failure, nil)
+			err = decode(resp, nil)
+		}
+		equal(t, []any{path, received.Swap(0)}, []any{path, requests})
+		return err
+	}
+	expect("/403", 5)
+	expect("/401/auth_old_revision", 10)
+	fails(t, expect("/401", 3), "401 auth_failed")
+	_, err := Load(background, client, Spec[counter]{})
+	equal(t, errors.Is(err, ErrDenied), true)
+	expect("/200", 0)
+	now = now.Add(10 * time.Second)
+	expect("/503", 5)
+	expect("/401", 1)
+	now = now.Add(10 * time.Second)
+	expect("/200", 5)
+	expect("/401", 3)
+	equal(t, os.WriteFile(options.PasswordFile, []byte("new"), 0o600), nil)
+	expect("/200", 5)
+}
+
 func TestCacheIsTriedBeforeTheDeadline(t *testing.T) {
 	client := serve(t, Options{}, func(_ http.ResponseWriter, r *http.Request) {
 		<-r.Context().Done()

@@ -2,6 +2,7 @@
 "use strict";
 const http = require("node:http");
 const https = require("node:https");
+const { Readable } = require("node:stream");
 const { text } = require("node:stream/consumers");
 const { ServerError, retryAfterOf, statusOf } = require("./errors");
 
@@ -11,7 +12,11 @@ const { ServerError, retryAfterOf, statusOf } = require("./errors");
  * @typedef {{method: string, path: string, identity?: string, body?: string, once?: boolean,
  *   connected?: boolean}} Request With `once`, it is not repeated after it has had a connection.
  * @typedef {import("../index").Reply} Reply
+ * @typedef {Readable & {statusCode?: number, headers: Reply["headers"]}} Incoming
  */
+
+const REFUSALS_BEFORE_PAUSE = 3;
+const PASSWORD_PAUSE_MS = 10000;
 
 /** Returns a random delay below a limit that doubles from 100 ms to 5 s.
  * @param {number} failures */
@@ -31,11 +36,15 @@ function sleep(ms, signal) {
   });
 }
 
-/** @param {http.IncomingMessage} response @returns {Promise<Reply>} */
+/** @param {Incoming} response @returns {Promise<Reply>} */
 async function readReply(response) {
   const { statusCode: status = 0, headers } = response;
   return { status, headers, body: await text(response) };
 }
+
+/** @param {Reply} reply @returns {Incoming} */
+const replay = ({ status, headers, body }) =>
+  Object.assign(Readable.from([body]), { statusCode: status, headers: { ...headers } });
 
 /** Returns the JSON of a reply, or throws a ServerError for any status but 2xx.
  * @param {Reply} reply */
@@ -58,6 +67,8 @@ class Cluster {
   constructor(settings) {
     this.settings = settings;
     this.authorization = settings.authorization();
+    /** @type {{authorization: string, refusals: number, notBefore: number, refusal?: Reply}} */
+    this.throttle = { authorization: "", refusals: 0, notBefore: 0 };
     /** @type {Endpoint[]} */
     this.endpoints = settings.endpoints.map((endpoint) => ({
       ...endpoint,
@@ -117,16 +128,49 @@ class Cluster {
   }
 
   /**
+   * Keeps the client below the server's limit on wrong passwords. During a pause, it repeats the
+   * server's last refusal instead of sending the request.
+   * @param {Endpoint} endpoint @param {Request} request
+   * @param {AbortSignal} signal @returns {Promise<Incoming>}
+   */
+  async sendThrottled(endpoint, request, signal) {
+    if (this.throttle.authorization !== this.authorization) {
+      this.throttle = { authorization: this.authorization, refusals: 0, notBefore: 0 };
+    }
+    const { throttle } = this; // a late answer must not count for a newer password
+    if (throttle.refusal && throttle.refusals >= REFUSALS_BEFORE_PAUSE &&
+      performance.now() < throttle.notBefore) return replay(throttle.refusal);
+    throttle.notBefore = performance.now() + PASSWORD_PAUSE_MS; // only one request follows a pause
+    let notBefore = 0;
+    try {
+      const response = await this.sendOnce(endpoint, request, signal);
+      const { statusCode: status = 0 } = response;
+      const accepted = status < 300 || status === 403 || status === 404;
+      if (accepted) throttle.refusals = 0;
+      if (status !== 401) return response;
+      const reply = await readReply(response);
+      if (/"code":\s*"auth_failed"/.test(reply.body)) {
+        throttle.refusals++;
+        throttle.refusal = reply;
+        notBefore = performance.now() + PASSWORD_PAUSE_MS;
+      }
+      return replay(reply);
+    } finally {
+      throttle.notBefore = notBefore;
+    }
+  }
+
+  /**
    * Makes an authenticated request to one member. If a password is refused, it tries once more,
    * because the password file or the server's users may just have changed.
    * @param {Endpoint} endpoint @param {Request} request @param {AbortSignal} signal
    */
   async send(endpoint, request, signal) {
-    const response = await this.sendOnce(endpoint, request, signal);
-    if (response.statusCode !== 401 || !this.settings.user) return response;
-    await readReply(response);
+    if (!this.settings.user) return this.sendOnce(endpoint, request, signal);
+    const response = await this.sendThrottled(endpoint, request, signal);
+    if (response.statusCode !== 401) return response;
     this.authorization = this.settings.authorization();
-    return this.sendOnce(endpoint, request, signal);
+    return this.sendThrottled(endpoint, request, signal);
   }
 
   /** Sends a request to one member and reads the reply, within a time limit.

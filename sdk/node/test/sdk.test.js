@@ -222,6 +222,40 @@ test("a refused password is read again", async (t) => {
   assert.equal((await client.request("GET", "/a")).status, 200);
 });
 
+test("a refused password is paused", async (t) => {
+  const options = { user: "ann", passwordFile: `${folder(t)}/password` };
+  fs.writeFileSync(options.passwordFile, "old");
+  let [now, received] = [0, 0];
+  performance.now = () => now;
+  t.after(() => delete performance.now);
+  const intercept = ({ url }, response) => {
+    const [, status = 401, code = "auth_failed"] = /^\/(\d+)\/?(.+)?/.exec(url) ?? [];
+    received++;
+    return response.writeHead(Number(status)).end(JSON.stringify({ code }));
+  };
+  const { client } = await scripted(t, {}, { intercept, options });
+  /** Makes five calls, and checks how many requests reach the server. */
+  const expect = async (path, requests) => {
+    for (let i = 0; i < 5; i++) await client.request("GET", path).catch(() => {});
+    assert.deepEqual([path, received], [path, requests]);
+    received = 0;
+  };
+  await expect("/403", 5);
+  await expect("/401/auth_old_revision", 10);
+  await expect("/401", 3);
+  await assert.rejects(client.load("app/"), { code: "denied", message: /401 auth_failed/ });
+  await expect("/200", 0);
+  now += 10000;
+  await expect("/503", 5);
+  await Promise.all([1, 2, 3].map(() => client.request("GET", "/401")));
+  await expect("/401", 1);
+  now += 10000;
+  await expect("/200", 5);
+  await expect("/401", 3);
+  fs.writeFileSync(options.passwordFile, "new");
+  await expect("/200", 5);
+});
+
 test("an invalid subscription fails at once", async (t) => {
   const intercept = (_, response) => response.writeHead(400).end('{"detail":"bad environment"}');
   const { client } = await scripted(t, {}, { intercept });

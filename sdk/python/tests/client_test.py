@@ -29,6 +29,7 @@ def view(revision, full=True, secret=(), **values):
 
 class Handler(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
 
     def do_GET(self):
         self.server.requests.put((self.path, self.headers))
@@ -47,6 +48,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.server.posts.put(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
         body = b'{"value": true, "variant": "%d", "reason": "STATIC", "instance_id": "i"}' % (
             self.client_address[1])
+        body = self.server.post_body or body
         self.send_response(self.server.post_status)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
@@ -62,6 +64,7 @@ class Case(unittest.TestCase):
         self.server.scripts, self.server.requests, self.server.posts = (
             queue.Queue() for _ in range(3))
         self.server.post_status, self.server.on_post = 200, lambda handler: None
+        self.server.post_body = None
         threading.Thread(target=self.server.serve_forever, args=(0.01,), daemon=True).start()
         self.addCleanup(self.server.shutdown)
         self.endpoint = f"127.0.0.1:{self.server.server_port}"
@@ -250,6 +253,35 @@ class ConfigTest(Case):
         self.serve([WELCOME, view(1)])
         client.config("app/", dict)
         self.assertEqual(self.requests(1)[0][1]["Authorization"], "Basic YTpi")
+
+    def test_refused_password_is_paused(self):
+        file = self.enterContext(tempfile.NamedTemporaryFile(buffering=0))
+        file.write(b"old")
+        client = self.enterContext(confman.Client(user="a", password_file=file.name))
+        clock = self.enterContext(mock.patch("confman._transport.time")).monotonic
+        clock.return_value = 0
+
+        def expect(status, requests, code=b"auth_failed"):
+            """Makes five calls, and checks how many requests reach the server."""
+            self.server.post_status, self.server.posts = status, queue.Queue()
+            self.server.post_body = b'{"code":"%s","detail":"no"}' % code
+            for _ in range(5):
+                client._transport.post_to(client._transport.endpoints[0], "/", {})
+            self.assertEqual(self.server.posts.qsize(), requests)
+        expect(403, 5)
+        expect(401, 5, b"auth_old_revision")
+        expect(401, 3)
+        with self.assertRaisesRegex(confman.AuthError, r"\(401\): no"):
+            client.config("app/", dict)
+        expect(200, 0)
+        clock.return_value += 10
+        expect(503, 5)
+        expect(401, 1)
+        clock.return_value += 10
+        expect(200, 5)
+        expect(401, 3)
+        file.write(b" and new")
+        expect(200, 5)
 
     def test_byte_order_mark_is_part_of_the_password_as_on_the_command_line(self):
         file = self.enterContext(tempfile.NamedTemporaryFile(buffering=0))

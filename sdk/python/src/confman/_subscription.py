@@ -149,13 +149,13 @@ class Subscription(ABC):
             sock = connection.sock
             path = "/v1/subscribe?" + urlencode(self._query(), quote_via=quote)
             with self._interruptible(sock):
-                connection.request("GET", path, headers=self._transport.headers(self._headers))
-                with connection.getresponse() as response:
-                    if response.status != 200:
-                        rejection = Response.read(endpoint, response)
-                        if rejection.retry_after.isdecimal():
-                            self._server_delay = int(rejection.retry_after)
-                        raise self._rejection(rejection)
+                response = self._transport.send(endpoint, connection, "GET", path, None,
+                                                self._transport.headers(self._headers))
+                if isinstance(response, Response):
+                    if response.retry_after.isdecimal():
+                        self._server_delay = int(response.retry_after)
+                    raise self._rejection(response)
+                with response:
                     self._dispatch(endpoint, sock, read_messages(response))
 
     @contextlib.contextmanager

@@ -18,6 +18,7 @@ NETWORK_ERRORS = (OSError, http.client.HTTPException)
 BACKOFF_MIN_S, BACKOFF_MAX_S = 0.1, 5.0
 _BODY_BYTES_MAX = 16 << 20
 _IDLE_CONNECTIONS_MAX = 8   # for each endpoint
+_REFUSALS_BEFORE_PAUSE, _PASSWORD_PAUSE_S = 3, 10.0
 
 
 class Response(NamedTuple):
@@ -88,6 +89,35 @@ class Credentials:
         return password
 
 
+class PasswordThrottle:
+    """Keeps a client below the server's limit on wrong passwords. The caller holds a lock."""
+
+    def __init__(self) -> None:
+        self._authorization = ""    # the header to which the other fields apply
+        self._refusals, self._not_before, self._refusal = 0, 0.0, b""
+
+    def check(self, header: str) -> bytes | None:
+        """Returns the body of the last refusal during a pause, or None if a request may be sent."""
+        if header != self._authorization:
+            self._authorization, self._refusals = header, 0
+        if self._refusals >= _REFUSALS_BEFORE_PAUSE and time.monotonic() < self._not_before:
+            return self._refusal
+        self._not_before = time.monotonic() + _PASSWORD_PAUSE_S  # Only one request follows a pause.
+        return None
+
+    def record(self, header: str, status: int, body: bytes) -> None:
+        """The status is 0 for a network error."""
+        if header != self._authorization or not header.startswith("Basic "):
+            return
+        if status == 401 and re.search(rb'"code":\s*"auth_failed"', body):
+            self._refusals += 1
+            self._refusal, self._not_before = body, time.monotonic() + _PASSWORD_PAUSE_S
+        elif status // 100 == 2 or status in (403, 404):    # The password was accepted.
+            self._refusals = 0
+        else:
+            self._not_before = 0.0
+
+
 class Transport:
     """Safe for use by several threads."""
 
@@ -101,6 +131,7 @@ class Transport:
         self._lock = threading.Lock()
         self._idle: dict[Endpoint, list[http.client.HTTPConnection]] = {e: [] for e in endpoints}
         self._preferred = 0
+        self._throttle = PasswordThrottle()
 
     def new_connection(self, endpoint: Endpoint) -> http.client.HTTPConnection:
         if endpoint.tls:
@@ -110,6 +141,28 @@ class Transport:
 
     def headers(self, more: Mapping[str, str] | None) -> dict[str, str]:
         return {**(more or {}), **self._credentials.headers()}
+
+    def send(self, endpoint: Endpoint, connection: http.client.HTTPConnection, method: str,
+             path: str, data: bytes | None,
+             headers: Mapping[str, str]) -> Response | http.client.HTTPResponse:
+        """Reads the response, unless its status is 200. During a pause, it repeats the server's
+        last refusal instead of sending the request."""
+        authorization, status, body = headers.get("Authorization", ""), 0, b""
+        with self._lock:
+            if refusal := self._throttle.check(authorization):
+                return Response(endpoint, 401, "", refusal)
+        try:
+            connection.request(method, path, data, headers)
+            incoming = connection.getresponse()
+            if (status := incoming.status) == 200:
+                return incoming
+            with incoming:
+                response = Response.read(endpoint, incoming)
+            body = response.body
+            return response
+        finally:
+            with self._lock:
+                self._throttle.record(authorization, status, body)
 
     def post_to(self, endpoint: Endpoint, path: str, body: Any,
                 headers: Mapping[str, str] | None = None, limit: float = math.inf) -> Response:
@@ -125,8 +178,9 @@ class Transport:
             try:
                 if connection.sock:
                     connection.sock.settimeout(connection.timeout)
-                connection.request("POST", path, data, headers)
-                response = Response.read(endpoint, connection.getresponse())
+                response = self.send(endpoint, connection, "POST", path, data, headers)
+                if not isinstance(response, Response):
+                    response = Response.read(endpoint, response)
             except NETWORK_ERRORS as e:
                 connection.close()
                 if reused and not isinstance(e, TimeoutError):

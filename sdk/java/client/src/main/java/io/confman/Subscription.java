@@ -2,8 +2,6 @@ package io.confman;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import io.confman.ConfmanException.Kind;
-import java.io.InputStream;
-import java.net.http.HttpResponse;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
@@ -138,9 +136,9 @@ final class Subscription {
         long retryAfterMs = 0;
         try {
             pause(delayMs);
-            HttpResponse<InputStream> response =
+            Transport.Response response =
                     transport.get(endpoint, "/v1/subscribe?" + query.get(), identity);
-            if (response.statusCode() != 200) {
+            if (response.status() != 200) {
                 Transport.Reply reply = transport.read(endpoint, response);
                 retryAfterMs = reply.retryAfterMs();
                 boolean old = reply.status() == 400

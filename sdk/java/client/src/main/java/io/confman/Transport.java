@@ -2,6 +2,7 @@ package io.confman;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import io.confman.ConfmanException.Kind;
+import java.io.ByteArrayInputStream;
 import java.io.IOException;
 import java.io.InputStream;
 import java.net.ConnectException;
@@ -42,9 +43,13 @@ final class Transport {
     private final Duration timeout;
     private final List<String> endpoints;
     private final HttpClient http;
+    private final PasswordThrottle throttle;
     /** The Authorization header; null without credentials, or until the password is read. */
     private volatile String authorization;
     private volatile String preferred;
+
+    /** An answer whose body is still to be read. */
+    record Response(int status, InputStream body, long retryAfterMs) { }
 
     /** A complete answer. The body is a missing node if it is not JSON. */
     record Reply(String endpoint, int status, JsonNode body, long retryAfterMs) {
@@ -67,6 +72,11 @@ final class Transport {
     }
 
     Transport(Options options) {
+        this(options, new PasswordThrottle(System::nanoTime));
+    }
+
+    Transport(Options options, PasswordThrottle throttle) {
+        this.throttle = throttle;
         this.options = options;
         timeout = options.parsedTimeout();
         endpoints = options.parsedEndpoints();
@@ -202,7 +212,7 @@ final class Transport {
     }
 
     /** Opens a stream. It has no request timeout, which from JDK 26 on would cover the body. */
-    HttpResponse<InputStream> get(String endpoint, String path, Identity identity) {
+    Response get(String endpoint, String path, Identity identity) {
         return sendAs(identity, endpoint, HttpRequest.newBuilder(URI.create(endpoint + path)));
     }
 
@@ -213,8 +223,7 @@ final class Transport {
     }
 
     /** Sends with credentials. If a password is refused, retries once if its file has changed. */
-    private HttpResponse<InputStream> sendAs(Identity identity, String endpoint,
-            HttpRequest.Builder request) {
+    private Response sendAs(Identity identity, String endpoint, HttpRequest.Builder request) {
         if (identity != null) {
             request.header(Identity.HEADER, identity.header());
         }
@@ -226,8 +235,9 @@ final class Transport {
             if (sent != null) {
                 request.setHeader("Authorization", sent);
             }
-            HttpResponse<InputStream> response = send(endpoint, request);
-            if (response.statusCode() != 401 || again || !hasUser()
+            Response response = hasUser() ? sendThrottled(endpoint, request, sent)
+                    : send(endpoint, request);
+            if (response.status() != 401 || again || !hasUser()
                     || basicAuthorization().equals(sent)) {
                 return response;
             }
@@ -235,11 +245,34 @@ final class Transport {
         }
     }
 
-    private HttpResponse<InputStream> send(String endpoint, HttpRequest.Builder builder) {
+    /** During a pause, repeats the server's last refusal instead of sending the request. */
+    private Response sendThrottled(String endpoint, HttpRequest.Builder request, String header) {
+        byte[] refusal = throttle.check(header);
+        if (refusal == null) {
+            int status = 0;
+            try {
+                Response response = send(endpoint, request);
+                status = response.status();
+                if (status != 401) {
+                    return response;
+                }
+                refusal = readBody(endpoint, response);
+            } finally {
+                throttle.record(header, status, refusal);
+            }
+        }
+        return new Response(401, new ByteArrayInputStream(refusal), 0);
+    }
+
+    private Response send(String endpoint, HttpRequest.Builder builder) {
         HttpRequest request = builder.build();
         try {
-            return request.timeout().isEmpty() ? awaitHeaders(request)
+            HttpResponse<InputStream> response = request.timeout().isEmpty() ? awaitHeaders(request)
                     : http.send(request, HttpResponse.BodyHandlers.ofInputStream());
+            long retryAfterMs = response.headers().firstValue("Retry-After")
+                    .filter(seconds -> seconds.matches("\\d{1,5}")).map(Long::parseLong).orElse(0L)
+                    * 1000;
+            return new Response(response.statusCode(), response.body(), retryAfterMs);
         } catch (IOException e) {
             throw unreachable(endpoint, e);
         } catch (InterruptedException e) {
@@ -283,20 +316,20 @@ final class Transport {
         pending.thenAccept(late -> close(late.body()));
     }
 
-    Reply read(String endpoint, HttpResponse<InputStream> response) {
+    Reply read(String endpoint, Response response) {
+        return new Reply(endpoint, response.status(), Json.parse(readBody(endpoint, response)),
+                response.retryAfterMs());
+    }
+
+    private byte[] readBody(String endpoint, Response response) {
         Future<?> watchdog = closeAfter(response.body(), timeout.toMillis());
-        byte[] bytes;
         try (InputStream body = response.body()) {
-            bytes = body.readAllBytes();
+            return body.readAllBytes();
         } catch (IOException e) {
             throw unreachable(endpoint, e);
         } finally {
             watchdog.cancel(false);
         }
-        long retryAfterMs = response.headers().firstValue("Retry-After")
-                .filter(seconds -> seconds.matches("\\d{1,5}")).map(Long::parseLong).orElse(0L)
-                * 1000;
-        return new Reply(endpoint, response.statusCode(), Json.parse(bytes), retryAfterMs);
     }
 
     /** Reads of a response body have no timeout; closing the body ends a blocked read. */

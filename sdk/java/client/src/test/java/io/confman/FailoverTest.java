@@ -25,6 +25,9 @@ import java.util.List;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.ObjIntConsumer;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -94,6 +97,52 @@ class FailoverTest {
             assertEquals(401, confman.postOfrep("checkout", Json.object()).status());
             Files.writeString(file, "b\n");
             assertEquals(200, confman.postOfrep("checkout", Json.object()).status());
+        } finally {
+            server.stop(0);
+        }
+    }
+
+    @Test
+    void aRefusedPasswordIsPaused(@TempDir Path folder) throws IOException {
+        AtomicInteger received = new AtomicInteger();
+        HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+        server.createContext("/", exchange -> {
+            received.incrementAndGet();
+            exchange.getRequestBody().readAllBytes();
+            String[] path = (exchange.getRequestURI() + "/auth_failed").split("/");
+            exchange.getResponseHeaders().set("Connection", "close"); // avoids delayed ACKs
+            exchange.sendResponseHeaders(Integer.parseInt(path[1]), 0);
+            exchange.getResponseBody().write(Json.object().put("code", path[2]).toString()
+                    .getBytes(StandardCharsets.UTF_8));
+            exchange.close();
+        });
+        String url = "http://127.0.0.1:" + server.getAddress().getPort();
+        Path file = Files.writeString(folder.resolve("password"), "old");
+        AtomicLong now = new AtomicLong();
+        Transport transport = new Transport(options().login("a", file).endpoints(url),
+                new PasswordThrottle(now::get));
+        // Makes five calls, and checks how many requests reach the server.
+        ObjIntConsumer<String> expect = (path, requests) -> {
+            for (int i = 0; i < 5; i++) {
+                transport.post(url, path, Json.object(), null, transport.timeout());
+            }
+            assertEquals(requests, received.getAndSet(0), path);
+        };
+        server.start();
+        try {
+            expect.accept("/403", 5);
+            expect.accept("/401/auth_old_revision", 5);
+            expect.accept("/401", 3);
+            assertEquals(new Transport.Reply(url, 401, Json.object().put("code", "auth_failed"), 0),
+                    transport.read(url, transport.get(url, "/200", null)));
+            now.addAndGet(Duration.ofSeconds(10).toNanos());
+            expect.accept("/503", 5);
+            expect.accept("/401", 1);
+            now.addAndGet(Duration.ofSeconds(10).toNanos());
+            expect.accept("/200", 5);
+            expect.accept("/401", 3);
+            Files.writeString(file, "new");
+            expect.accept("/200", 5);
         } finally {
             server.stop(0);
         }

@@ -1,0 +1,80 @@
+package confman
+
+import (
+	"bytes"
+	"encoding/json"
+	"io"
+	"net/http"
+	"sync"
+	"time"
+)
+
+const (
+	refusalsBeforePause = 3
+	passwordPause       = 10 * time.Second
+)
+
+// passwordThrottle keeps a client below the server's limit on wrong passwords. During a pause, it
+// repeats the server's last refusal instead of sending the request.
+type passwordThrottle struct {
+	now           func() time.Time
+	mu            sync.Mutex
+	authorization string // the header to which the other fields apply
+	refusals      int
+	notBefore     time.Time
+	refusal       http.Response
+	body          []byte
+}
+
+func (p *passwordThrottle) roundTrip(e *endpoint, req *http.Request) (*http.Response, error) {
+	if refusal := p.check(req); refusal != nil {
+		return refusal, nil
+	}
+	resp, err := e.transport.RoundTrip(req)
+	var body []byte
+	if err == nil && resp.StatusCode == http.StatusUnauthorized {
+		body, _ = io.ReadAll(resp.Body) // callers need only the status
+		resp.Body.Close()
+		resp = withBody(*resp, body)
+	}
+	p.record(req, resp, body)
+	return resp, err
+}
+
+// check returns nil if the request may be sent.
+func (p *passwordThrottle) check(req *http.Request) *http.Response {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if header := req.Header.Get("Authorization"); header != p.authorization {
+		p.authorization, p.refusals = header, 0
+	}
+	if p.refusals >= refusalsBeforePause && p.now().Before(p.notBefore) {
+		p.refusal.Request = req
+		return withBody(p.refusal, p.body)
+	}
+	p.notBefore = p.now().Add(passwordPause) // only one request is sent after a pause
+	return nil
+}
+
+// record takes a nil response for a network error.
+func (p *passwordThrottle) record(req *http.Request, resp *http.Response, body []byte) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var problem struct{ Code string }
+	switch {
+	case req.Header.Get("Authorization") != p.authorization: // the password has changed meanwhile
+	case json.Unmarshal(body, &problem) == nil && problem.Code == "auth_failed":
+		p.refusals++
+		p.refusal, p.body, p.notBefore = *withBody(*resp, nil), body, p.now().Add(passwordPause)
+	case resp != nil && (resp.StatusCode < 300 || resp.StatusCode == 403 || resp.StatusCode == 404):
+		p.refusals = 0 // the password was accepted
+	default:
+		p.notBefore = time.Time{}
+	}
+}
+
+// withBody returns a copy of a response whose body is in memory.
+func withBody(resp http.Response, body []byte) *http.Response {
+	resp.Header, resp.Body = resp.Header.Clone(), io.NopCloser(bytes.NewReader(body))
+	return &resp
+}
