@@ -1,5 +1,6 @@
 /* Validates REST writes before they are proposed, and retries a write if the rules that it was
  * validated against changed before it was applied. */
+#include "api/mcp/mcp.h"
 #include "base/check.h"
 #include "base/hash.h"
 #include "core/config/prerequisites.h"
@@ -121,6 +122,8 @@ void call_prepare_rest(struct call *call)
     call->rest->world = world;
     call->rest->resolves_all = call->method != NULL;
     size_t bytes_max = call->node->state.serve->answer_bytes_max;
+    if (call_mcp(call) && !call_mcp(call)->writes && bytes_max > MCP_ANSWER_MAX)
+        bytes_max = MCP_ANSWER_MAX;
     if (bytes_max < call->rest->answer_bytes_max)
         call->rest->answer_bytes_max =
             bytes_max > ANSWER_SMALL_BYTES ? bytes_max : ANSWER_SMALL_BYTES;
