@@ -142,7 +142,7 @@ static int broke(const struct client *c)
     if (c->wants_tls)
         why = "the server speaks TLS here";
     else if (!c->heard && !c->tls)
-        why = "what answers there is no confman, or wants TLS";
+        why = "the server has just stopped, is not confman, or wants TLS";
     int status = cli_error(EXIT_UNREACHABLE, "%s: the connection broke%s%s", c->endpoint,
                            why[0] ? ": " : "", why);
     print_hint(c, why);
