@@ -211,6 +211,7 @@ static void sign(struct login *l)
                                  .revision = l->revision,
                                  .cluster = l->cluster,
                                  .password_id = l->password_id,
+                                 .id = loop_random(),
                                  .expires_s = (l->wall_ms + l->ttl_ms) / 1000 };
     struct buf signature;
     buf_open(&signature, &l->alloc);

@@ -167,6 +167,7 @@ void jwt_write(const char *alg, const struct jwt_claims *c, struct buf *out)
     jsonw_put_text(&w, "username", c->user);
     put_id(&w, "confman_cluster", c->cluster);
     put_id(&w, "confman_password", c->password_id);
+    put_id(&w, "jti", c->id);
     jsonw_object_end(&w);
     write_object(&json, out);
     buf_close(&json);
