@@ -55,11 +55,11 @@ class Failing(Recorder):
 
 
 class LimitedReads(Recorder):
-    """Answers 429 to the reads whose path contains `fails`."""
+    """Refuses the reads whose path contains `fails`: first with each of `statuses`, then 429."""
 
     def do_GET(self):
         if self.server.fails and self.server.fails in self.path:
-            self.send_error(429)
+            self.send_error(next(self.server.statuses, 429))
         else:
             super().do_GET()
 
@@ -141,7 +141,14 @@ class DriftTest(DiscoveryTest):
         self.assertIn("is deregistered", agent.log())
 
     def test_check_results_are_sent_while_comparisons_are_rate_limited(self):
+        self.fail_a_check_under_a_rate_limit()
+
+    def test_check_results_are_sent_when_a_rate_limit_follows_an_outage(self):
+        self.fail_a_check_under_a_rate_limit(503)
+
+    def fail_a_check_under_a_rate_limit(self, *earlier_statuses):
         proxy = self.proxy(LimitedReads)
+        proxy.statuses = iter(earlier_statuses)
         target = self.enterContext(socket.create_server(("127.0.0.1", 0), backlog=1000))
         check = {"tcp": "127.0.0.1:%d" % target.getsockname()[1], "interval": "1s"}
         agent = Agent("127.0.0.1:%d" % proxy.server_port, args=["--sync-interval", "1s"],

@@ -466,7 +466,8 @@ static enum sync_step step_after(struct agent_sync *s)
 static bool may_send_without_comparison(const struct agent *a, const struct http1_response *r)
 {
     const struct agent_sync *s = &a->sync;
-    return r && r->status == 429 && a->joined && !s->paused && !s->node_unsent && !s->holds_writes;
+    return r && r->status == 429 && a->joined && !(s->paused && s->restored) && !s->node_unsent &&
+           !s->holds_writes;
 }
 
 static void retry_refused_checks(struct agent *a)
@@ -490,10 +491,9 @@ static void on_step(struct upstream_request *x, const struct http1_response *r)
     s->node_refused = why && r && r->status < 429;
     if (s->step == STEP_NONE) {
         snprintf(s->why, sizeof(s->why), "%s", why ? why : "");
-        if (may_send_without_comparison(a, r))
+        s->paused = why && !may_send_without_comparison(a, r);
+        if (why && !s->paused)
             retry_refused_checks(a);
-        else
-            s->paused = why != NULL;
         agent_schedule_anti_entropy(a, why ? AGENT_RETRY_MS
                                            : a->compare_ms + (int64_t)(loop_random() % 256) *
                                                                  a->compare_ms / 1024);
