@@ -210,16 +210,26 @@ static size_t place_of(struct span s, int64_t k)
     return i;
 }
 
+/* Cuts off text that is certainly after the substring. A character has at most 4 bytes. */
+static struct span substr_scanned_prefix(struct span s, double from, double len)
+{
+    double bytes = 4 * (from + len + 1);
+    return from >= 0 && len >= 0 && bytes < (double)s.len ? span_of(s.data, (size_t)bytes) : s;
+}
+
 EAGER(substr)
 {
     double from = 0, len = 0;
     int64_t all = 0;
     (void)f;
     struct span s = run_text(r, &a[0]);
-    if (!s.data || !run_charge_parsing(r, s.len))
+    if (!s.data)
         return false;
     if ((n > 1 && !fval_number(&a[1], &from)) || (n > 2 && !fval_number(&a[2], &len)))
         return run_fail(r, "NaN");
+    s = n > 2 ? substr_scanned_prefix(s, from, len) : s;
+    if (!run_charge_parsing(r, s.len))
+        return false;
     for (size_t i = 0; i < s.len; i++)
         all += begins(s.data[i]);
     double start = from < 0 ? (double)all + from : from, end = (double)all;
