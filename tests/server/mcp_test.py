@@ -43,7 +43,7 @@ class McpTest(ServerTest):
         self.assertEqual(self.ask("resources/list")["code"], -32601)
 
     def test_a_tool_call_without_an_id_is_refused(self):
-        call = {"jsonrpc": "2.0", "method": "tools/call", "params": {"name": "list_configs"}}
+        call = {"jsonrpc": "2.0", "method": "tools/call", "params": {"name": "find_configs"}}
         self.assertEqual(self.post(call).status, 400)
         for message in (call, [call]):
             self.assertIn(b"the tool was not run", self.post(message).body)
