@@ -164,6 +164,27 @@ class PermissionTest(SpringCase):
 
 
 @confman_only
+class ReferencePermissionTest(SpringCase):
+    def test_defaults_with_unreadable_references(self):
+        self.put("default", {"shared/host": "db", "shop/b": "dev", "shop/url": "x${shared/host}",
+                             "application/url": "overridden", "application/c": "shared"})
+        self.put("prod", {"shop/a": "prod"})
+        grants = [("role", "grant-permission", "app", "read", "confman/config/" + prefix,
+                   "--prefix") for prefix in ("prod/", "default/shop/", "default/application/")]
+        for words in (("user", "add", "root:r"), ("user", "grant-role", "root", "root"),
+                      ("user", "add", "app:p"), ("role", "add", "app"),
+                      ("user", "grant-role", "app", "app"), *grants, ("auth", "enable")):
+            cli(self.node, *words)
+        readable = {"a": "prod", "b": "dev", "c": "shared"}
+        self.assertEqual(json.loads(self.get("shop-prod.json", "-u", "root:r")),
+                         {**readable, "url": "xdb"})
+        self.assertEqual(json.loads(self.get("shop-prod.json", "-u", "app:p")), readable)
+        self.get("shop/prod,default", "-u", "app:p", status=403)
+        cli(self.node, "environment", "set", "prod", "--parent", "default", "--user", "root:r")
+        self.get("shop/prod", "-u", "app:p", status=403)
+
+
+@confman_only
 class ImportTest(SpringCase):
     def bring(self, label, files, status=0):
         with tempfile.TemporaryDirectory() as folder:

@@ -45,6 +45,9 @@ struct spring_ask {
     struct span *environments, *owners;
     size_t n_environments;
     size_t n_sources; /* the last environment may have fewer sources than there are applications */
+    /* The sources from this index on are the defaults that are added for an undeclared profile. The
+     * caller did not request them, so they are filtered by permission instead of failing. */
+    size_t n_required_sources;
     /* The requested Spring profiles that inherit directly from the environment "default", or from
      * no environment. */
     struct span flat[PROFILES_MAX];
@@ -281,7 +284,7 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
                                          c->revision, &record) != ERR_COMPACTED)
             undeclared = undeclared || !record;
     }
-    a->n_sources = a->n_environments * a->n_applications;
+    a->n_sources = a->n_required_sources = a->n_environments * a->n_applications;
     if (!undeclared || span_list_contains(a->environments, a->n_environments, SPAN(BASE)))
         return ERR_OK;
     size_t readable = count_readable_default_sources(c, arena);
@@ -350,6 +353,9 @@ struct source_reader {
     /* The set of property names that appear in any Spring document with an on-profile condition. A
      * list item such as "x[0]" is recorded as "x". */
     json_t *contested;
+    /* The set of config keys, without the application's prefix, that were omitted because the
+     * caller may not read what they refer to. Sources of lower precedence omit these keys too. */
+    json_t *denied;
     struct spring_response *response;
     struct buf name; /* name of the current property */
     /* Bytes processed to select configs and resolve references. They count against
@@ -507,13 +513,19 @@ static void read_configs(struct source_reader *x, const struct part *part,
     for (size_t i = 0; i < found->n && may_continue(x); i++) {
         const struct kv_version *v = found->items[i];
         struct span value, full = rollout_get_served_version_info(r->view, v).key;
-        if (!is_in_part(x, v) || is_left_out(x, source, v))
+        struct span key = relative_key(x, source, v);
+        if (!is_in_part(x, v) || is_left_out(x, source, v) ||
+            (key.len && json_object_getn(x->denied, (const char *)key.data, key.len)))
             continue;
         enum err e = resolve(r, full, r->chain[0], kv_value(v), v->type, &value);
         x->work += resolve_reset_limits(r);
         if (e == ERR_OK) {
             *tail = copy_config(x, v, value);
             tail = &(*tail)->next;
+            continue;
+        }
+        if (e == ERR_PERMISSION_DENIED && source >= x->call->spring->n_required_sources) {
+            json_object_setn_new_nocheck(x->denied, (const char *)key.data, key.len, json_true());
             continue;
         }
         /* Fail the whole request if a reference cannot be resolved. If the text "${secret:PATH}"
@@ -680,6 +692,7 @@ static void open_parts(struct source_reader *x)
     size_t i = 0;
     CHECK(x->found.n_ops <= KV_OPS_MAX);
     x->contested = json_object();
+    x->denied = json_object();
     for (; i < x->found.n_ops && !is_base(x->call->spring, i); i++)
         VEC_PUSH(&x->parts, x->arena->alloc, part_of(x, PART_MAIN, i, 0));
     add_documents(x, i);
@@ -692,6 +705,7 @@ static void close_parts(struct source_reader *x)
     for (size_t i = 0; i < x->found.n_ops; i++)
         json_decref(x->numbers[i]);
     json_decref(x->contested);
+    json_decref(x->denied);
     VEC_CLOSE(&x->parts, x->arena->alloc);
 }
 
