@@ -181,7 +181,10 @@ func TestRefusedPasswordIsPaused(t *testing.T) {
 	client := serve(t, options, func(w http.ResponseWriter, r *http.Request) {
 		received.Add(1)
 		status, code := 401, "auth_failed"
-		fmt.Sscanf(r.URL.Path, "/%d/%s", &status, &code)
+		fmt.Sscanf(r.URL.Path, "/v1/%d/%s", &status, &code)
+		if r.URL.Path == "/health" {
+			status, code = 200, ""
+		}
 		w.WriteHeader(status)
 		fmt.Fprintf(w, `{"code":%q}`, code)
 	})
@@ -197,20 +200,21 @@ func TestRefusedPasswordIsPaused(t *testing.T) {
 		equal(t, []any{path, received.Swap(0)}, []any{path, requests})
 		return err
 	}
-	expect("/403", 5)
-	expect("/401/auth_old_revision", 10)
-	fails(t, expect("/401", 3), "401 auth_failed")
+	expect("/v1/403", 5)
+	expect("/v1/401/auth_old_revision", 10)
+	fails(t, expect("/v1/401", 3), "401 auth_failed")
 	_, err := Load(background, client, Spec[counter]{})
 	equal(t, errors.Is(err, ErrDenied), true)
-	expect("/200", 0)
+	expect("/v1/200", 0)
 	now = now.Add(10 * time.Second)
-	expect("/503", 5)
-	expect("/401", 1)
+	expect("/v1/503", 5)
+	expect("/health", 5)
+	expect("/v1/401", 1)
 	now = now.Add(10 * time.Second)
-	expect("/200", 5)
-	expect("/401", 3)
+	expect("/v1/200", 5)
+	expect("/v1/401", 3)
 	equal(t, os.WriteFile(options.PasswordFile, []byte("new"), 0o600), nil)
-	expect("/200", 5)
+	expect("/v1/200", 5)
 }
 
 func TestCacheIsTriedBeforeTheDeadline(t *testing.T) {

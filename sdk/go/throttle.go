@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 )
@@ -66,11 +67,17 @@ func (p *passwordThrottle) record(req *http.Request, resp *http.Response, body [
 	case json.Unmarshal(body, &problem) == nil && problem.Code == "auth_failed":
 		p.refusals++
 		p.refusal, p.body, p.notBefore = *withBody(*resp, nil), body, p.now().Add(passwordPause)
-	case resp != nil && (resp.StatusCode < 300 || resp.StatusCode == 403 || resp.StatusCode == 404):
-		p.refusals = 0 // the password was accepted
+	case resp != nil && passwordWasAccepted(req.URL.Path, resp.StatusCode):
+		p.refusals = 0
 	default:
 		p.notBefore = time.Time{}
 	}
+}
+
+// passwordWasAccepted is false for paths such as /health, which do not check the password.
+func passwordWasAccepted(path string, status int) bool {
+	return (strings.HasPrefix(path, "/v1/") || strings.HasPrefix(path, "/ofrep/")) &&
+		(status < 300 || status == 403 || status == 404)
 }
 
 // withBody returns a copy of a response whose body is in memory.

@@ -145,8 +145,8 @@ class Cluster {
     try {
       const response = await this.sendOnce(endpoint, request, signal);
       const { statusCode: status = 0 } = response;
-      const accepted = status < 300 || status === 403 || status === 404;
-      if (accepted) throttle.refusals = 0;
+      const checked = /^\/(v1|ofrep)\//.test(request.path); // /health ignores the password
+      if (checked && (status < 300 || status === 403 || status === 404)) throttle.refusals = 0;
       if (status !== 401) return response;
       const reply = await readReply(response);
       if (/"code":\s*"auth_failed"/.test(reply.body)) {

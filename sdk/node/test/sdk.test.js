@@ -229,8 +229,9 @@ test("a refused password is paused", async (t) => {
   performance.now = () => now;
   t.after(() => delete performance.now);
   const intercept = ({ url }, response) => {
-    const [, status = 401, code = "auth_failed"] = /^\/(\d+)\/?(.+)?/.exec(url) ?? [];
+    const [, status = 401, code = "auth_failed"] = /^\/v1\/(\d+)\/?(.+)?/.exec(url) ?? [];
     received++;
+    if (url === "/health") return response.end("{}");
     return response.writeHead(Number(status)).end(JSON.stringify({ code }));
   };
   const { client } = await scripted(t, {}, { intercept, options });
@@ -240,20 +241,21 @@ test("a refused password is paused", async (t) => {
     assert.deepEqual([path, received], [path, requests]);
     received = 0;
   };
-  await expect("/403", 5);
-  await expect("/401/auth_old_revision", 10);
-  await expect("/401", 3);
+  await expect("/v1/403", 5);
+  await expect("/v1/401/auth_old_revision", 10);
+  await expect("/v1/401", 3);
   await assert.rejects(client.load("app/"), { code: "denied", message: /401 auth_failed/ });
-  await expect("/200", 0);
+  await expect("/v1/200", 0);
   now += 10000;
-  await expect("/503", 5);
-  await Promise.all([1, 2, 3].map(() => client.request("GET", "/401")));
-  await expect("/401", 1);
+  await expect("/v1/503", 5);
+  await expect("/health", 5);
+  await Promise.all([1, 2, 3].map(() => client.request("GET", "/v1/401")));
+  await expect("/v1/401", 1);
   now += 10000;
-  await expect("/200", 5);
-  await expect("/401", 3);
+  await expect("/v1/200", 5);
+  await expect("/v1/401", 3);
   fs.writeFileSync(options.passwordFile, "new");
-  await expect("/200", 5);
+  await expect("/v1/200", 5);
 });
 
 test("an invalid subscription fails at once", async (t) => {
