@@ -628,8 +628,9 @@ static void describe_registration(struct consul_query *q)
     q->request.consistency = q->call.entry ? CALL_STRICT : CALL_LOCAL;
 }
 
-/* True for the reads with which an agent compares its registrations with the catalog. After a start
- * or an outage, it sends no check results until a comparison has succeeded. */
+/* True for the reads with which an agent compares its registrations with the catalog. After a start,
+ * or after the cluster was restored from a backup, the agent sends no check results until a
+ * comparison has succeeded. */
 static bool is_agent_sync_read(enum consul_op op)
 {
     return op == CONSUL_HEALTH_NODE || op == CONSUL_AGENT_SERVICES || op == CONSUL_AGENT_SERVICE ||

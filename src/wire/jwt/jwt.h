@@ -33,8 +33,8 @@ struct jwt_claims {
     /* "confman_cluster": the cluster whose auth revision `revision` is. "confman_password":
      * identifies the user's password at that time. Both are hexadecimal strings; 0: not there. */
     uint64_t cluster, password_id;
-    uint64_t
-        id; /* "jti": makes each login's token unique, for revocation. It is never read back. */
+    /* "jti": makes each login's token unique, for revocation. It is never read back. */
+    uint64_t id;
 };
 
 /* ERR_BAD_REQUEST: no JSON object, or one without a username or revision, or with times that are
