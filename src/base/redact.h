@@ -3,9 +3,9 @@
 #include "base/arena.h"
 #include "base/span.h"
 
-/* Replaces the user information and the query of each URL with an asterisk. A user without a
- * password is kept, except in HTTP URLs, where it may be a token. A URL ends at white space or a
- * double quote. The text never grows. */
+/* Replaces the user information and the query of each URL with an asterisk. A user name that has no
+ * password after it is kept, except in HTTP URLs, where the name may be a token. A URL ends at
+ * white space or a double quote. The text never grows. */
 void redact_urls(char *text);
 /* Like redact_urls, but returns a copy in the arena. */
 const char *redact_urls_copy(struct span text, struct arena *arena);

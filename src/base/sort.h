@@ -15,7 +15,8 @@ typedef int sort_compare_fn(const void *a, const void *b);
 void sort_by_rank(struct sort_entry *entries, size_t n, sort_compare_fn *compare,
                   struct sort_entry *scratch);
 
-/* Returns a rank from the first eight bytes. Different ranks have the order of span_compare. */
+/* Returns a rank made of the first eight bytes. If two spans have different ranks, the ranks are in
+ * the same order as span_compare puts the spans. */
 static inline uint64_t sort_rank_of_bytes(struct span s)
 {
     uint64_t rank = 0;

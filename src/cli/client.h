@@ -24,8 +24,12 @@ bool client_server_was_busy(const struct client *c);
 bool client_refusal_is_temporary(const struct client *c);
 /* Records the reason with which the server has cancelled a watch, for the two functions above. */
 void client_record_watch_refusal(struct client *c, struct span reason, bool at_creation);
-/* After a failed REST request: true if a ready member has refused the password, or a token that
- * cannot be renewed. For a token, the other members must be ready too. */
+/* Call this after a failed REST request. True if the server has refused the credential for good:
+ * either the password, or a token that cannot be renewed.
+ *
+ * The refusal counts only if the member is ready, because a member that is starting may not know
+ * the credential yet. For a token, the other members must be ready too, because one that is down
+ * may still know it. */
 bool client_credential_is_invalid(const struct client *c);
 const char *client_endpoint(const struct client *c); /* the address that c is connected to */
 /* Logs in now instead of at the first call. Returns an exit status. */
@@ -137,14 +141,15 @@ const char *cli_get_session_token(const struct options *o);
 void cli_update_session_token(const struct options *o, const struct http_header *headers, size_t n);
 /* Makes the next few REST requests that exceed a rate limit wait a second and try again. */
 void client_retry_when_rate_limited(void);
-/* Warns, once, if a response says that a write is provisional, or that this region does not have
- * the forwarded write yet. */
+/* Warns if a response says that the write is provisional, or that it was forwarded to the home
+ * region and has not been replicated back to this region yet. Warns at most once. */
 void cli_warn_if_write_is_pending(const struct http_header *headers, size_t n);
 /* Forgets the session token, unless the user gave one with --session. Call this between a read and
  * a write that is forwarded to the home region.
  *
- * With the read's token, the home region would first wait for this region's writes to replicate. If
- * replication is paused, for example by a full disk, even an emergency write would be refused. */
+ * If the write carried the read's token, the home region would first wait until it has received
+ * this region's writes. While replication is paused, for example by a full disk, it would then
+ * refuse even an emergency write. */
 void cli_clear_session_token_unless_user_set(const struct options *o);
 /* Deletes a range. Uses several requests if the range has more keys replicated between regions than
  * one transaction can delete. */
@@ -156,9 +161,12 @@ int delete_range(const struct options *o, const struct pb_delete_range_request *
 /* Gets the user and password that the options specify; both are empty without a user. The password
  * is read only once. Prints an error and returns EXIT_USAGE if it cannot be read. */
 int credentials_read(const struct options *o, struct span *user, struct span *password);
-/* A password that a member has refused is not sent to it again for a while, so that a command that
- * retries does not lock its user out. `user` is the pointer from the options or the context. It is
- * compared by address, because a source's user may have the same name and another password. */
+/* These functions remember for a while that a member has refused a password, so that it is not sent
+ * to that member again. A command that retries could otherwise lock its user out.
+ *
+ * `user` must be the very pointer from the options or the context, because users are compared by
+ * pointer, not by name. A second cluster that the command reads from may have a user with the same
+ * name and a different password. */
 void credentials_record_refusal(const char *user, const char *endpoint);
 bool credentials_were_refused(const char *user, const char *endpoint);
 /* Reads a password from the first line of a file ("-" is standard input). If file is NULL, prompts

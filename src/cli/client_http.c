@@ -89,7 +89,8 @@ static int exchange(struct client *c, const char *method, const char *path, stru
     return EXIT_DONE;
 }
 
-/* Vault's API has status 403 for an unknown token too. */
+/* True if the server has rejected the token. That is normally status 401, but Vault's API answers
+ * an unknown token with 403 and the message "invalid token". */
 static bool refuses_token(const struct client *c)
 {
     static const char invalid[] = "* invalid token";
@@ -97,8 +98,9 @@ static bool refuses_token(const struct client *c)
            (c->http == 403 && c->in.len && memmem(c->in.data, c->in.len, invalid, strlen(invalid)));
 }
 
-/* Moves to another member, or logs in again, if the REST request that has ended may then be
- * repeated. */
+/* Call this when a REST request has ended. If the request was refused, and another member or a new
+ * login could help, switches to that member or logs in again. Returns true if the caller should
+ * repeat the request. */
 static bool move_after_refusal(struct client *c, const char *method)
 {
     if (c->http < 500 && !refuses_token(c))
@@ -114,7 +116,8 @@ void client_retry_when_rate_limited(void)
     rate_retries_left = 3;
 }
 
-/* A request that a rate limit has refused has had no effect, so it is safe to repeat. */
+/* If a rate limit has refused the request and retries remain, waits a second and returns true.
+ * Repeating the request is safe, because a refused request has had no effect. */
 static bool wait_for_rate_limit(const struct client *c)
 {
     if (!rate_retries_left || c->http != 429 ||
@@ -171,7 +174,8 @@ static int get(struct client *c, const char *path, bool follows, int (*take)(voi
     int status;
     do {
         status = begin_http(c, "GET", path, true);
-        c->resumes = follows; /* This must follow the login, which resets the field. */
+        /* Set this only after begin_http, because a login resets the field. */
+        c->resumes = follows;
         if (status == EXIT_DONE)
             status = download(c, follows ? FOLLOW_QUIET_S : DOWNLOAD_QUIET_S, take, context);
     } while (status == EXIT_DONE && move_after_refusal(c, "GET"));

@@ -13,14 +13,16 @@ struct client {
     struct tls_context *tls_context;
     struct tls *tls;
     struct h2 *h2;
-    bool speaks_http2;     /* valid HTTP/2 has arrived */
-    bool heard, wants_tls; /* data has arrived; it was TLS on a plain connection */
+    bool speaks_http2; /* valid HTTP/2 has arrived */
+    /* `heard` is true once any data has arrived. `wants_tls` is true if the server sent TLS data on
+     * a plaintext connection. */
+    bool heard, wants_tls;
     struct h2_stream *stream;
     struct grpc_reader reader;
     struct buf in, wire, plain, text, given;
     const struct options *options;
     struct buf token;
-    bool proven;       /* client_log_in has run */
+    bool proven;       /* true once client_log_in has run */
     struct span rest;  /* the part of `in` that is not yet parsed */
     int code;          /* grpc-status; -1: none yet */
     bool over;         /* the call has ended */
@@ -33,12 +35,15 @@ struct client {
     bool dry_run;        /* The response is marked as that of a dry run. */
     bool sent_write;     /* The last REST request was sent, and is neither a GET nor a dry run. */
     int http;            /* status; 0: none yet */
-    char request_id[64]; /* of the HTTP response; empty if it has none */
+    char request_id[64]; /* the request ID in the HTTP response; empty if it has none */
     const char *untried; /* the endpoints that follow this one */
     bool uses_login;     /* the token is that of a stored login */
     bool uses_password;  /* this client has obtained the token with a password */
-    bool may_renew;      /* uses_password, and the server has accepted the current token */
-    /* The gRPC call, kept until its first response so that another member can be asked. */
+    /* True if the client may log in again: uses_password is set, and the server has accepted the
+     * current token. */
+    bool may_renew;
+    /* A copy of the gRPC call. It is kept until the first response arrives, so that the call can be
+     * sent again to another member. */
     struct {
         char path[PATH_BYTES];
         struct buf messages;

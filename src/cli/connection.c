@@ -351,9 +351,10 @@ bool connection_forces_tls(const struct options *o)
     return o->cacert || o->insecure_skip_verify;
 }
 
-/* True if the loopback address `endpoint` is in the cluster's member list. A user who connects
- * through a loopback address may be using a tunnel or a container's port, so we never assume that
- * the members are local. The list is cached, since a command may contact every member. */
+/* True if the loopback address `endpoint` is in the cluster's member list. That must be checked
+ * even if the user connected through a loopback address. The user's address may lead to a tunnel or
+ * a container's port, so it does not prove that the members run on this machine. The list is
+ * cached, since a command may contact every member. */
 static bool is_local_member(const struct options *o, const char *endpoint)
 {
     static char queried_endpoint[LOCAL_LIST_BYTES], members[LOCAL_LIST_BYTES];

@@ -30,7 +30,8 @@ int door_read_latest(const struct options *o, struct buf *path, json_t **out);
  * returns EXIT_UNREACHABLE. */
 int door_write(const struct options *o, struct buf *path, struct span body, bool print,
                json_t **out);
-/* Part of the message with which an older server refuses ?action=update. Do not reword it. */
+/* Part of the error message with which an older server refuses ?action=update. The client searches
+ * responses for this text, so do not reword it. */
 #define DOOR_UNKNOWN_ACTION "POST wants ?action="
 /* Sends a POST request and reads the response as door_read does. If the server refuses the request
  * with a message that contains `expected`, prints no error and sets *met to true. */
@@ -38,13 +39,13 @@ int door_post_expecting(const struct options *o, struct buf *path, struct span b
                         const char *expected, bool *met, json_t **out);
 /* Like door_read, for an optional request: prints no error, and returns NULL on failure. */
 json_t *door_try(const struct options *o, const char *method, struct buf *path, struct span body);
-/* Like door_try, for a GET that is sent as by door_read_latest. */
+/* Like door_read_latest, for an optional request: prints no error, and returns NULL on failure. */
 json_t *door_try_latest(const struct options *o, struct buf *path);
 /* Sends one GET of a polling loop. Prints no error, and returns NULL on failure. Sets
  * *credential_is_invalid if the server has refused the password or token permanently. */
 json_t *door_poll(const struct options *o, struct buf *path, bool *credential_is_invalid);
-/* True if a GET request ends with status 404, even after this region has caught up with the home
- * region, if that is reachable. Prints nothing. */
+/* True if a GET request ends with status 404. If the home region is reachable, the 404 must persist
+ * after this region has caught up with it. Prints nothing. */
 bool door_is_missing(const struct options *o, struct buf *path);
 /* Warns if the named object does not exist, for writes in which the server would accept a mistyped
  * name. `collection` is its REST path up to the final slash. The warning suggests `confman KIND
@@ -61,4 +62,5 @@ void door_print(const json_t *value, bool lines);
  * EXIT_USAGE if the file cannot be opened or exceeds this limit. */
 enum { DOOR_FILE_MAX = 64 << 20 /* bytes */ };
 int door_file(const char *name, struct buf *out);
-void cli_words(struct jsonw *w, const char *list); /* writes "a,b" as an array of strings */
+/* Writes a comma-separated list, such as "a,b", as a JSON array of strings. */
+void cli_words(struct jsonw *w, const char *list);

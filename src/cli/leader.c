@@ -107,8 +107,9 @@ static bool is_not_ready(const char *page)
 enum probe_result { PROBE_PASSED, PROBE_NO_LEADER, PROBE_NOT_READY, PROBE_SILENT };
 
 /* Probes a member's readiness. The result is cached, because some commands reconnect for every
- * request. A cached success expires sooner than the probe's timeout, so a member that leaves a
- * request hanging is probed again on the next connection. */
+ * request. A success is cached for less time than the probe's timeout. If the member then leaves a
+ * request hanging, the cached success has expired by the next connection, and the member is probed
+ * again. */
 static enum probe_result probe_member(const struct options *o, const char *endpoint)
 {
     static struct {

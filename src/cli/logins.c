@@ -35,8 +35,9 @@ static int read_sessions(struct user_file *f, bool to_change, struct arena *aren
     return status;
 }
 
-/* Returns the stored login token for a list of endpoints, or NULL. If all endpoints have the same
- * newest token, returns that token. Otherwise looks for a line with exactly this list. */
+/* Returns the stored login token for a list of endpoints, or NULL. First finds the newest token of
+ * each endpoint, and returns it if it is the same for all of them. Otherwise returns the token of
+ * the line that has exactly this list of endpoints. */
 static const char *find_token(const struct session_line *lines, const char *endpoints, bool tls)
 {
     char one[TCP_ADDRESS_MAX];
@@ -120,7 +121,8 @@ static bool is_token_of(const struct session_line *lines, const char *endpoints,
 }
 
 /* Stores a login in the sessions file, replacing the lines for the same addresses. A NULL token
- * logs out, and also removes the other lines of that login. */
+ * logs out instead: it removes every line that holds the token of these addresses, including lines
+ * for other addresses. */
 static int store_in_sessions(const char *endpoints, const char *token, const char *members,
                              struct arena *arena)
 {

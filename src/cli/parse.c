@@ -416,9 +416,10 @@ static const char *suggest_long_option(const struct options *o, const char *word
                                                             : find_long_option(o->verb, word);
 }
 
-/* Parses a word such as -o or -Xmx1g, which is normally a short option. Where the verb expects a
- * value, the word is that value instead, as in `config set opts -Xmx1g`. Even there, -h is an
- * option, and so is a known option with its argument, such as `-o json`. */
+/* Parses a word such as -o or -Xmx1g, which is normally a short option. If the verb expects a value
+ * at this position, the word is taken as that value instead, as in `config set opts -Xmx1g`. Two
+ * things remain options even at that position: -h, and a known option followed by its argument,
+ * such as `-o json`. */
 static int add_dashed_word(struct parser *p, const char *word)
 {
     const struct options *o = p->out;

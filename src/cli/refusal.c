@@ -96,9 +96,9 @@ static int public_length(const struct options *o, const char *argument)
     return n < ARGUMENT_SHOWN_MAX ? (int)n : ARGUMENT_SHOWN_MAX;
 }
 
-/* True if error messages will cut off part of a user name, such as ":ci" in "service:ci". They hide
- * all text after a colon, in case the argument is NAME:PASSWORD. False if this command can take
- * NAME:PASSWORD. */
+/* True if `argument` is a user name that error messages will truncate. They hide all text after a
+ * colon in case it is a password, so "service:ci" is shown as "service". Returns false if this
+ * command accepts NAME:PASSWORD, because the hidden text then really is a password. */
 static bool is_cut_name(const struct options *o, const char *argument)
 {
     return strcmp(o->of->name, "user") == 0 && strchr(argument, ':') &&
@@ -263,8 +263,9 @@ static void write_culprit(const struct options *o, enum err e, struct buf *out)
         buf_format(out, " with --%s %s", culprits[e], given_value(o, culprits[e]));
 }
 
-/* etcd's API uses the same error for an empty permission range and for removing root's user or
- * role. Returns a message for the cause that fits the subcommand, or NULL if neither fits. */
+/* etcd's API returns the same error for two causes: a permission's key range is empty, or the
+ * request would remove root's user or role. Infers the cause from the subcommand and returns a
+ * message for it. Returns NULL if the subcommand fits neither cause. */
 static const char *explain_auth_error(const struct options *o)
 {
     bool is_role = strcmp(o->of->name, "role") == 0;
@@ -294,7 +295,8 @@ int cli_print_server_error(const struct options *o, int status, const char *code
         buf_format(&b, "user %.*s at %s: ", (int)strcspn(o->user, ":"), o->user, o->endpoint);
     if (e == ERR_AUTH_MGMT && !code && o->verb && explain_auth_error(o))
         buf_text(&b, explain_auth_error(o));
-    /* The APIs of etcd and Vault have no error code, and use this text for ERR_RATE_LIMITED too. */
+    /* The APIs of etcd and Vault send no error code, and use the same message for a rate limit
+     * (ERR_RATE_LIMITED) as for overload. So name both causes. */
     else if (e == ERR_TOO_MANY_REQUESTS && !code)
         buf_text(&b, "too many requests: a rate quota is exceeded, or the server is busy; try "
                      "again later, and see confman quota list");

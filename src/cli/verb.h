@@ -16,8 +16,9 @@ enum option_type {
     OPTION_HEX,     /* a 64-bit ID in hexadecimal */
     OPTION_SECONDS, /* a duration such as 1h30m; a bare number counts seconds */
     OPTION_MINUTES, /* a duration; a bare number counts minutes */
-    OPTION_MS,      /* a duration in milliseconds, such as 500ms; a bare number counts seconds */
-    OPTION_SIZE,    /* bytes, or a size such as 2GiB */
+    /* A duration that may have milliseconds, such as 500ms; a bare number still counts seconds. */
+    OPTION_MS,
+    OPTION_SIZE, /* bytes, or a size such as 2GiB */
 };
 
 /* If several verbs of a command declare an option with the same name, they must give it the same

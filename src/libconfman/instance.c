@@ -23,7 +23,7 @@ struct confman_instance {
     struct alloc alloc;
     struct buf body; /* body of the registration request */
     int64_t ttl_ms;
-    /* Protected by the client's lock: */
+    /* The following fields are protected by the client's lock. */
     bool closing, closed, registered;
     struct confman_error error; /* result of the last request */
     enum confman_health health;

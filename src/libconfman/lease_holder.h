@@ -11,7 +11,7 @@ struct lease_holder {
     struct alloc alloc;
     struct buf name, value;
     int64_t ttl_s;
-    /* Protected by the client's lock: */
+    /* The following fields are protected by the client's lock. */
     bool closing, closed;
     bool held;     /* the server has confirmed the lock or leadership */
     bool over;     /* the lease has expired, and will not be replaced */

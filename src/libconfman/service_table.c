@@ -96,11 +96,12 @@ static struct balance_table *table_of(struct confman_service *s, uint32_t subset
     return balance_build_table(targets, n, zoned ? home : 0, s->way, &s->alloc);
 }
 
-/* Builds the load-balancing table from the traffic policy's default route, which is its last. The
- * other routes match on request paths or headers, which the library does not see.
+/* Builds the load-balancing table from the traffic policy's default route, which is the last route
+ * in the policy. The other routes match on request paths or headers, which the library does not
+ * see.
  *
- * The route splits traffic among subsets of the instances. Traffic for an empty subset or for
- * another service is spread over the remaining subsets. */
+ * The route splits traffic among subsets of the instances. If it sends a share to an empty subset
+ * or to another service, that share is spread over the remaining subsets. */
 static struct balance_table *build(struct confman_service *s, struct balance_target **targets)
 {
     const struct mesh_traffic *t = &s->policy->traffic;

@@ -258,8 +258,8 @@ void agent_on_node_registration_attempted(struct agent *a)
     if (first)
         agent_start_serving_clients(a);
     process_return_memory();
-    /* Tell systemd that the agent is ready even if the cluster is unreachable, so that an outage
-     * does not hold up the host's boot. Do not do so if the cluster has refused this node. */
+    /* Tell systemd that the agent is ready, unless the cluster has refused this node. An
+     * unreachable cluster is not a refusal, so an outage does not hold up the host's boot. */
     if (a->ready || !a->sync.node_refused)
         process_notify("READY=1");
     if (a->ready)

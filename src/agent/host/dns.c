@@ -113,8 +113,9 @@ static void respond_with_code(struct dns_query *q, enum dns_code code)
 /* Finds a cached reply to the query. The cache can hold two replies to one question: a complete
  * one, and a newer one that was truncated for UDP.
  *
- * A TCP client can use only the complete reply. A UDP client gets the longer reply. If the complete
- * reply exceeds its size limit, it gets the truncated one. */
+ * A TCP client can use only the complete reply. A UDP client gets the complete reply if it is
+ * longer than the truncated one and fits the client's size limit. Otherwise it gets the truncated
+ * one. */
 static bool find_cached(struct dns_query *q, struct span *reply)
 {
     struct span truncated;

@@ -225,9 +225,9 @@ struct agent_registration {
     /* The service's tags as overridden in the catalog, in JSON. The agent keeps them when it
      * registers the service again to repair a difference. */
     struct buf kept_tags;
-    /* A service that the catalog did not list may just be hidden from the agent's ACL token. The
-     * agent then reads the service, and next its checks, with the service's own token. This field
-     * says which of those two reads is due. */
+    /* Says which extra read of this service is due. If the catalog did not list a service, it may
+     * just be hidden from the agent's ACL token. The agent then uses the service's own token to
+     * read first the service and then its checks. */
     enum { LIST_NOTHING, LIST_SERVICE, LIST_CHECKS } list_due;
     bool seen;
     /* For a maintenance entry: true if the catalog did not show this maintenance mode when the
@@ -395,8 +395,9 @@ struct late_write {
     bool on;
     bool reversed; /* A later write through this agent has made the opposite change. */
     /* True if this record applies only once the service is renamed. Such a record is made when
-     * maintenance mode is turned off without a quorum. A rename before that change commits stores
-     * "on" again, so the agent must then turn maintenance off a second time. */
+     * maintenance mode is turned off without a quorum. If the service is renamed before that change
+     * commits, the rename turns maintenance back on. The agent must then turn it off a second
+     * time. */
     bool only_if_renamed;
 };
 
@@ -413,8 +414,8 @@ struct agent_sync {
      * which needs a quorum. */
     bool record_unsent;
     /* A hash of this node's address in the catalog, saved whenever the catalog shows the node as
-     * dead. If the agent finds the same address there later, it is a leftover that may be
-     * overwritten. It does not mean that another host uses this node name. */
+     * dead. If the node later shows as alive with that same address, the address is a leftover that
+     * the agent may overwrite. It does not mean that another host uses this node name. */
     uint64_t old_address;
     /* Index of the member that gets the next heartbeat while the agent searches for a member with a
      * quorum. */
@@ -467,8 +468,8 @@ struct agent_sync {
     bool ambiguous;
     /* Set during shutdown if the node has to stay registered in the catalog. */
     bool keeps_node;
-    /* `leaving` is set when shutdown begins, with a last check of what is in maintenance mode.
-     * `left` is set once the last request of the shutdown has been sent. */
+    /* `leaving` is set when shutdown begins. Its first step is to check once more what is in
+     * maintenance mode. `left` is set once the last request of the shutdown has been sent. */
     bool leaving, left;
     bool warned;    /* The warning that the agent's token cannot read services has been logged. */
     char why[1024]; /* the error message of the last failure */

@@ -378,8 +378,8 @@ static void free_ended_marks(struct agent *a)
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];
         /* If a service's maintenance mode was last changed without a quorum, keep the agent's
-         * record of it. The catalog's response may omit it only because the agent's ACL token
-         * cannot read the service. */
+         * record of it. Its absence from the catalog's response proves nothing, because the agent's
+         * ACL token might be unable to read the service. */
         if (e->is.provisional && agent_registration_get(a, CONSUL_IS_SERVICE, e->is.service_id))
             continue;
         if (e->unlisted && (e->gone || (!e->is.service_id.len && !e->unsent)))

@@ -60,8 +60,8 @@ void agent_sync_send_request_to_server(struct agent *a, const char *method, stru
                                              .timeout_ms = AGENT_REQUEST_MS,
                                              .repeatable = true,
                                              .paced = true };
-    /* Use a short timeout until the agent has joined. Before that it sends no heartbeats, which
-     * would otherwise detect a member that hangs. */
+    /* Use a short timeout until the agent has joined. Normally the heartbeats detect a member that
+     * hangs, but the agent sends none before it has joined. */
     if (!a->joined && s->step <= STEP_MAINTENANCE)
         s->exchange.timeout_ms = agent_connect_timeout_ms(a);
     struct span headers = agent_build_node_name_and_token_headers(a, token, &s->arena);
@@ -321,9 +321,9 @@ static void release_lock(struct agent_sync *s)
 }
 
 /* Takes a host-wide lock, so that two agents on this host cannot use the same node name in the same
- * cluster. The members cannot detect that, because a second agent looks like a restart of the
- * first. The lock's name is a hash of the node name and the members' addresses, in any order.
- * Returns an error message, or NULL. */
+ * cluster. The members cannot detect such a clash, because a second agent looks like a restart of
+ * the first. The lock's name is a hash of the node name and the members' addresses, and does not
+ * depend on their order. Returns an error message, or NULL. */
 static const char *lock_node(struct agent *a, const struct jdoc *members)
 {
     struct agent_sync *s = &a->sync;
@@ -461,8 +461,10 @@ static enum sync_step step_after(struct agent_sync *s)
     return s->step + 1;
 }
 
-/* True if a rate limit has ended a routine comparison. Check results must not wait for the next
- * one, which needs several requests in a row and may fail too. */
+/* True if the agent may keep sending changes although its comparison with the catalog has failed.
+ * That is allowed if a routine comparison failed because of a rate limit. Check results must not
+ * wait for the next comparison, which needs several requests in a row and may be rate-limited
+ * too. */
 static bool may_send_without_comparison(const struct agent *a, const struct http1_response *r)
 {
     const struct agent_sync *s = &a->sync;
@@ -649,7 +651,9 @@ static void on_checks_listed(struct upstream_request *x, const struct http1_resp
     struct agent_registration *e = agent_registration_get(a, CONSUL_IS_SERVICE, a->sync.id);
     const struct jdoc *list = read_body(a, r, false);
     if (a->sync.leaving && is_transient_failure(r)) {
-        /* The service may be in maintenance mode, which its deregistration would end. */
+        /* The service's checks could not be read, so it may be in maintenance mode. Deregistering
+         * it would end that maintenance, so finish the shutdown without deregistering anything
+         * more. */
         on_left(x, r);
         a->sync.left = true;
         return;

@@ -116,9 +116,9 @@ static void apply_maintenance(struct client_write *w, bool provisional)
 {
     struct consul_definition d;
     consul_build_maintenance_definition(w->call.name, w->call.reason, w->token, &w->arena, &d);
-    /* Cached responses now show an outdated maintenance mode. Raising marks_version makes reads use
-     * the agent's own record instead, for all services. That record may be stale for the other
-     * services, so sync with the cluster at once. */
+    /* Cached responses now show an outdated maintenance mode. Incrementing marks_version makes
+     * reads take the maintenance mode of all services from the agent's own record instead. That
+     * record may be stale for services other than this one, so sync with the cluster at once. */
     w->agent->sync.marks_version++;
     agent_schedule_anti_entropy(w->agent, 0);
     if (!w->call.enable && !provisional) {
@@ -239,9 +239,9 @@ bool agent_is_not_found_response(const struct http1_response *r)
 /* Stops trusting this write's ACL token. Called when a member has refused a check update with 403
  * or "unknown check", which suggests that the token has lost its permission.
  *
- * The agent accepts updates from a trusted token (`reporter`) without asking a member, and later
- * sends them with the check's own token. So a token that stayed trusted could keep updating the
- * check. */
+ * If the token stayed trusted (`reporter`), it could keep updating the check. The agent accepts
+ * updates from a trusted token without asking a member, and later sends them with the check's own
+ * token. */
 static void forget_reporter(const struct client_write *w)
 {
     struct agent_registration *e = target_of(w);

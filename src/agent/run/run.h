@@ -90,9 +90,10 @@ struct service_registration *service_registration_open(const struct options *o,
                                                        struct confman *client, struct loop *loop);
 void service_registration_start(
     struct service_registration *s); /* call when the program has started */
-/* Called with `well` true when the started child process passes its health check. If a restart
- * times out before that, it is also called once with `well` false. The first start never times out,
- * because the normal startup time is not known yet. Setting a NULL callback cancels the wait. */
+/* Called with `well` true when the child process passes its health check after a start. If a
+ * restarted process does not pass in time, the callback is also called once with `well` false. The
+ * first start has no such timeout, because the normal startup time is not known yet. Setting a NULL
+ * callback cancels the wait. */
 typedef void served_ready(void *context, bool well);
 void service_registration_set_ready_callback(struct service_registration *s, served_ready *ready,
                                              void *context);

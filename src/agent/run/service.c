@@ -29,8 +29,9 @@ struct service_registration {
     struct health_check look;
     struct loop_timer timer;
     int failures;
-    int64_t registered_ms; /* when the instance was opened, or last known to be registered */
-    bool warned;           /* that the instance is not registered */
+    /* When registration began, or when the instance was last known to be registered. */
+    int64_t registered_ms;
+    bool warned; /* true once the warning that the instance is not registered has been printed */
     /* begun_ms is the time at which the process was started, or 0 once it is healthy or its startup
      * has timed out. slowest_ms is the duration of its slowest startup so far. */
     int64_t begun_ms, slowest_ms;
@@ -44,7 +45,8 @@ int service_registration_validate_options(const struct options *o)
     struct health_check look = { .fd = -1 };
     bool port = option_number(o, "port") > 0 && option_number(o, "port") <= 65535;
     static const char *const need_service[] = { "ns", "tags", "drain" };
-    /* Only a warning, because earlier releases accept these options without a service. */
+    /* Using these options without --service causes only a warning, because earlier releases accept
+     * it. */
     for (size_t i = 0; i < sizeof(need_service) / sizeof(need_service[0]); i++)
         if (!option_text(o, "service") && option_given(o, need_service[i]))
             cli_error(EXIT_DONE, "run: --%s has no effect without --service", need_service[i]);

@@ -26,7 +26,9 @@ enum {
     /* Delay before a retry after all members have failed. A random jitter of up to the same length
      * is added. */
     RETRY_MS = 1000,
-    CACHE_FALLBACK_MS = 3000, /* after this time a starting Envoy gets the cached configuration */
+    /* If no member has responded on a new xDS stream after this time, Envoy gets the cached
+     * configuration. */
+    CACHE_FALLBACK_MS = 3000,
     /* If the relay is connected to a member that may have no leader, it looks for a better member
      * after this time. */
     LEADERLESS_MS = 30000,

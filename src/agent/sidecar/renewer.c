@@ -28,10 +28,11 @@ enum {
 /* ---- requests to members ---- */
 
 enum request_flag {
-    /* With TLS, the service's certificate replaces the credentials in the options. */
+    /* If the connection uses TLS, authenticate with the service's certificate instead of the
+     * credentials in the command-line options. */
     AS_SERVICE = 1,
-    /* The request is public or carries its own proof. It must not depend on a login, which needs a
-     * quorum and a password that is still valid. */
+    /* The request is public, or proves the caller's identity by itself. It must not depend on a
+     * login, because a login needs a quorum and a password that is still valid. */
     NEEDS_NO_LOGIN = 2,
 };
 

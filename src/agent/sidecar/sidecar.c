@@ -250,8 +250,9 @@ static void end_process(struct supervisor *v, const int *id)
             process_kill(*id);
 }
 
-/* Stops the application before Envoy, so that it can call other services until it exits. During a
- * hot restart the new Envoy stops first, because it aborts if the old one does not answer it. */
+/* Stops the application before Envoy, so that the application can call other services until it
+ * exits. During a hot restart, the new Envoy is stopped before the old one, because it aborts if
+ * the old one does not answer it. */
 static void stop(struct supervisor *v)
 {
     struct sidecar *s = &v->sidecar;

@@ -47,9 +47,9 @@ static bool may_use_topic(struct sink_target *t, const struct position_search *s
                           "the topic belongs to another sink; set overwrite to take it over");
 }
 
-/* Checks that the topic does not belong to another sink or cluster. This must happen before we
- * initialize Kafka transactions, which would lock out the owner's producer. Without a transaction,
- * the feed position that is read here may be stale. */
+/* Checks that the topic does not belong to another sink or cluster. This must happen before the
+ * sink initializes Kafka transactions, because that would lock out the owner's producer. The feed
+ * position is therefore read without a transaction here, and may be stale. */
 static bool check_owner(struct sink_target *t)
 {
     struct position_search s = { .target = t };

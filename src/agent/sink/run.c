@@ -360,8 +360,8 @@ static int fail_permanently(struct runner *r, const char *why)
  * with the same members reuses the ID.
  *
  * Two signs together reveal this: the cluster has no saved position for the sink, and the target's
- * revision is ahead of the cluster's. The cluster's revision will eventually catch up, so the
- * result is saved in the sink's status key. */
+ * revision is ahead of the cluster's. The second sign disappears once the cluster's revision
+ * catches up, so the result is saved in the sink's status key. */
 static bool is_from_earlier_cluster(struct runner *r)
 {
     char *recorded = r->session.report.position;
@@ -464,12 +464,13 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
     return EXIT_DONE;
 }
 
-/* Finds the target's configs and flags that the cluster has deleted since `position`. Marks them
- * `verified`, which allows a snapshot to delete them, as following the feed would have done.
+/* Finds the target's configs and flags that the cluster has deleted since `position`, and marks
+ * them `verified`. That allows a snapshot to delete them, just as the sink would have done by
+ * following the feed.
  *
- * The cluster may be unable to list its deletions, for example after a disk rollback. Every entry
- * that has a version and is not newer than `position` is then assumed to be this sink's, and is
- * marked. That guess is skipped if the last comparison found entries unknown to the cluster,
+ * The cluster may be unable to list its deletions, for example after a disk rollback. The sink then
+ * assumes that it wrote every entry that has a version and is not newer than `position`, and marks
+ * those. It does not assume this if the last comparison found entries unknown to the cluster,
  * because another application may own them. */
 static int mark_deleted(struct runner *r, const struct feed_cursor *position)
 {
@@ -557,10 +558,11 @@ static int start_copying(struct runner *r)
 
 /* Starts a snapshot (a full copy) of the cluster's data.
  *
- * Unless `overwrite` or --resync is set, a new sink sends no empty snapshot to a webhook receiver
- * that stores no feed position. Such a receiver may hold another cluster's data, and an empty
- * snapshot would delete all of it. For the same reason, changing any webhook's scope to one that
- * matches nothing needs `overwrite`. */
+ * An empty snapshot makes a webhook receiver delete all of its data. So none is sent in two cases:
+ * - The sink is new, and the receiver stores no feed position, so it may hold another cluster's
+ *   data. Setting `overwrite` or --resync sends the snapshot anyway.
+ * - The sink's scope was changed to one that matches nothing. This is an error unless `overwrite`
+ *   is set. */
 static int begin_snapshot(struct runner *r)
 {
     struct sink_target *t = &r->target;
@@ -661,8 +663,8 @@ static int delete_orphans(struct runner *r)
 /* ---- comparing the target with the cluster ---- */
 
 /* True if it is time to compare the target with the cluster. A target that is too large, or
- * otherwise `incomparable`, is normally skipped. An interrupted repair is still finished, because
- * its own writes may have pushed the target over the size limit. */
+ * otherwise `incomparable`, is not compared unless a repair was interrupted. That repair must still
+ * be finished, because its own writes may have pushed the target over the size limit. */
 static bool comparison_due(const struct runner *r)
 {
     return r->ops->list && (!r->target.incomparable || r->session.report.repairing) &&

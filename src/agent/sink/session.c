@@ -227,9 +227,9 @@ static void load_report(struct sink_session *s, struct span text)
         for (size_t i = 0; i < NUMBERS; i++)
             *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
     }
-    /* A webhook sink detects a restore from a backup only by the old cluster ID in its saved feed
-     * position. So keep a position that has another cluster's ID. Do so even if the webhook's URL
-     * has changed, because the receiver may be the same.
+    /* Keep a webhook sink's saved feed position if it has another cluster's ID. That old ID is the
+     * only way for the sink to detect that the cluster was restored from a backup. Keep it even if
+     * the webhook's URL has changed, because the receiver may be the same.
      *
      * A sink that never sent anything has no saved position; `prefix` then holds the cluster ID. */
     const char *origin = position[0] ? position : prefix;
@@ -334,8 +334,8 @@ int sink_session_renew_lease(struct sink_session *s)
     buf_open(&request, &cli_heap);
     pb_lease_keep_alive_request_encode(&(struct pb_lease_keep_alive_request){ .id = s->lease },
                                        &request);
-    /* Do not retry a failed keep-alive. The pause before a retry renews the lease, and so would
-     * call this function recursively. */
+    /* Do not retry a failed keep-alive. The code that pauses before a retry also renews the lease,
+     * so it would call this function recursively. */
     const char *path = "/etcdserverpb.Lease/LeaseKeepAlive";
     int status =
         ensure_connected(s) ? client_call(s->client, path, &request, &answer) : EXIT_UNREACHABLE;

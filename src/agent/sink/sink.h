@@ -113,9 +113,10 @@ bool sink_target_read_password(struct sink_target *t);
 /* True if e, an entry read from the target, has the change's version and value. e may be NULL. */
 bool sink_entry_is_up_to_date(struct sink_target *t, const struct sink_entry *e,
                               const struct feed_change *c);
-/* True if the target's entry `e` was written from the change `c`. They must have the same version,
- * and the same timestamp or value. Requiring both would be too strict: a user may have edited the
- * value, or an SQL trigger may have changed the timestamp. */
+/* True if the target's entry `e` was written from the change `c`. Their versions must be equal, and
+ * so must either their timestamps or their values. Requiring equal timestamps and equal values
+ * would be too strict: a user may have edited the value, or an SQL trigger may have changed the
+ * timestamp. */
 bool sink_target_entry_matches_change(struct sink_target *t, const struct sink_entry *e,
                                       const struct feed_change *c);
 /* True if the entry exists at the target and matches this sink's settings for what to copy. */

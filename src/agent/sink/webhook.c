@@ -134,8 +134,9 @@ static bool post(struct sink_target *t, const char *body, struct span *answer)
     return f.status / 100 == 2 || set_status_error(t, &f);
 }
 
-/* Asks the webhook receiver for its change feed position, which it returns if it stores one. The
- * nonce gives each query a new webhook id. */
+/* Asks the webhook receiver for its change feed position, and copies it to `out`. Sets *forgets if
+ * the receiver does not store a position. The header webhook-id is a hash of the body, so a nonce
+ * in the body gives each query a new ID. */
 static bool request_position(struct sink_target *t, char out[POSITION_MAX], bool *forgets)
 {
     struct span answer;

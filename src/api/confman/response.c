@@ -71,7 +71,8 @@ static bool write_string(struct span json, struct arena *arena, struct buf *out)
     return true;
 }
 
-/* Writes a config's value as its stored bytes. `later_fields` starts with the field "type". */
+/* Converts a config's value from JSON back to its stored bytes, and writes them. `later_fields` is
+ * the JSON text after the value. It must start with the field "type", which says how to convert. */
 static bool write_config_value(struct span json, struct span later_fields, struct arena *arena,
                                struct buf *out)
 {
@@ -101,7 +102,8 @@ static bool write_field(const struct pb_shape_field *f, struct span json, struct
                         struct arena *arena, struct buf *out)
 {
     bool good = true;
-    /* The only bytes field is a config's value, for which null is valid. */
+    /* Omit a field that is null, unless it is a bytes field. The only bytes field is a config's
+     * value, and null is a valid value for a JSON config. */
     if (f->type != PB_IS_BYTES && span_is(json, "null"))
         return true;
     if (f->type < PB_IS_BYTES)

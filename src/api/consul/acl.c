@@ -297,8 +297,9 @@ static void translate_keys(struct consul_acl *a)
     grant_regions(&out);
 }
 
-/* Translates rules for events or prepared queries, whose keys start with "NAME/". An event's name
- * cannot contain a slash. */
+/* Translates the ACL rules for events or for prepared queries. Below `root`, their store keys start
+ * with "NAME/". An event rule whose name contains a slash is skipped, because no event can have
+ * such a name. */
 static void translate_names(struct consul_acl *a, enum acl_kind kind, enum keys_prefix_id root)
 {
     struct regions out = { .acl = a };
@@ -323,9 +324,10 @@ static void translate_sessions(struct consul_acl *a)
     grant(a, keys_prefix(KEYS_SESSION), keys_prefix_end(KEYS_SESSION), lowest);
 }
 
-/* Grants the access `level` on a service's store keys. They lie under three prefixes: health,
- * maintenance and registrations. `rest` follows the prefix and namespace, as in "web/". READ is
- * granted only on the registrations, because a lookup needs no other permission. */
+/* Grants the access `level` on a service's store keys, which lie under three prefixes: health,
+ * maintenance and registrations. `rest` is the part of the key after the prefix and the namespace,
+ * such as "web/". READ is granted only on the registrations, because a lookup needs no other
+ * permission. */
 static void add_catalog_region(struct regions *out, struct span rest, bool prefix, enum level level)
 {
     static const enum keys_prefix_id roots[] = { KEYS_HEALTH, KEYS_MAINTENANCE, KEYS_SERVICE };
@@ -360,8 +362,9 @@ static void add_nodes(struct regions *out)
 /* Translates a Consul service rule into permissions.
  *
  * In Consul, a token with service:write but without node:read can register the service but not look
- * it up. Such a token gets the prefix "NAME/", except for the key "NAME/" itself. No instance uses
- * that key, so registering works. A lookup needs the whole prefix, so it is denied. */
+ * it up. To reproduce this, such a token gets access to all keys with the prefix "NAME/" except the
+ * key "NAME/" itself. Registering works, because no instance uses that key. A lookup is denied,
+ * because it needs permission on the whole prefix. */
 static void add_service_rule(struct regions *out, const struct acl_rule *r, bool reads_nodes)
 {
     struct consul_acl *a = out->acl;

@@ -38,8 +38,8 @@ struct consul_acl {
     struct arena *arena;
     bool allows_by_default; /* Consul's default_policy */
     bool key_list_policy;   /* Consul's enable_key_list_policy */
-    /* The names of the existing services, in their original letter case. Case matters in Consul's
-     * ACL rules, but confman ignores it. */
+    /* The names of the existing services, in their original letter case. Consul's ACL rules are
+     * case-sensitive, whereas confman's service names are not. */
     const struct span *services;
     size_t n_services;
 

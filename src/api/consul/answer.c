@@ -20,16 +20,17 @@ static bool may_read_record(const struct consul_response_writer *t,
            v->may_read_record(v->context, kv_key(i->record));
 }
 
-/* True if the caller may read this node. A permission on this single node is enough; agent tokens
- * imported from Consul have such permissions. */
+/* True if the caller may read this node, through a permission on all nodes or on just this one.
+ * Agent tokens that were imported from Consul have the second kind. */
 bool consul_may_read_node_record(const struct consul_response_writer *t,
                                  const struct catalog_agent *a)
 {
     return consul_may_read_service(t, SPAN_NONE) || may_read_record(t, a->itself);
 }
 
-/* True if the caller may read the instance through the endpoints below agent/. Unlike service
- * lookups, these accept a permission on just that instance. */
+/* True if the caller may read the instance through the endpoints below agent/. These endpoints
+ * accept a permission on just that instance, whereas a service lookup needs one on the whole
+ * service. */
 static bool may_read_instance(const struct consul_response_writer *t,
                               const struct catalog_instance *i)
 {

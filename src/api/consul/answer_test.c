@@ -2,8 +2,8 @@
 #include "api/consul/consul_int.h"
 #include "base/test.h"
 
-/* The fixture has two hosts, each with an instance of "Web": a cluster member, and a host with its
- * own check. */
+/* The fixture has two hosts: a cluster member, and a host with its own check. Each runs an instance
+ * of "Web". */
 static struct {
     struct alloc heap;
     struct kv *kv;

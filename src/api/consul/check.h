@@ -31,9 +31,10 @@ bool consul_decode_check_fields(struct consul_request_parser *r, const struct jd
 /* Validates a check definition. On error, stores the error response in r and returns false. */
 bool consul_validate_check(struct consul_request_parser *r,
                            const struct parsed_check *c) MUST_CHECK;
-/* Rejects reserved check IDs. service_id is empty for a node's check. "serfHealth" is reserved for
- * the node. Only catalog/register accepts the IDs of maintenance checks, so that tools can copy
- * them from Consul, and there an instance can use only its own. */
+/* Rejects reserved check IDs. `service_id` is empty for a node's check.
+ * - "serfHealth" is allowed only for a node's check.
+ * - The IDs of maintenance checks are allowed only in catalog/register, so that tools can copy them
+ *   from Consul. An instance's check can then use only that instance's maintenance ID. */
 bool consul_validate_check_id(struct consul_request_parser *r, struct span id,
                               struct span service_id) MUST_CHECK;
 /* True if s is empty, "passing", "warning" or "critical". */

@@ -172,7 +172,8 @@ TEST(consul_filter_is_bounded)
     EXPECT(teardown());
 }
 
-/* True if a class that has `member` 1,000 times exhausts the budget on a name of 100,000 bytes. */
+/* True if matching a regex character class that repeats `member` 1,000 times against a name of
+ * 100,000 bytes exhausts the filter's CPU budget. */
 static bool class_exhausts_budget(const char *member)
 {
     struct buf text, json;

@@ -176,9 +176,10 @@ static bool is_users_file(const struct source *s)
 
 static bool is_replaced(const struct jdoc *field, const struct extra *extras, size_t n)
 {
-    /* Always drop the original "Token" field, because its type is never validated. Drop another
-     * field only if `extras` replaces it and it is a string or null. A value of any other type must
-     * stay, so that the decoder rejects it. */
+    /* Decide whether to drop this field from the definition:
+     * - "Token" is always dropped, because its type is never validated.
+     * - A field that `extras` replaces is dropped only if it is a string or null. A value of any
+     *   other type must stay, so that the decoder rejects it. */
     if (is_named(field, "Token", NULL))
         return true;
     for (size_t i = 0; i < n; i++)
@@ -576,9 +577,9 @@ void consul_write_check_registration_json(struct jsonw *w, const struct consul_d
     jsonw_put_string(w, "Status", catalog_status_text(status));
     jsonw_put_text(w, "AgentCheckType", c->type);
     put_duration(w, "TTL", CONSUL_AGENT_CHECK_TTL_S * INT64_C(1000));
-    /* DeregisterCriticalServiceAfter defaults to a practically infinite time here. If the field
-     * were omitted, the members would eventually hide a failing instance, and the agent would
-     * conclude that the cluster has lost the registration. */
+    /* Always send DeregisterCriticalServiceAfter, with a practically infinite time if the check has
+     * none. If the field were omitted, the members would eventually hide a failing instance, and
+     * the agent would conclude that the cluster has lost the registration. */
     put_duration(w, "DeregisterCriticalServiceAfter",
                  c->hide_after_ms && c->hide_after_ms < NEVER_HIDE_MS ? c->hide_after_ms
                                                                       : NEVER_HIDE_MS);

@@ -10,8 +10,9 @@
 
 enum { UUID_TEXT = 36 };
 
-/* A filter's CPU budget grows with the data that it is applied to, so an ordinary filter works on a
- * catalog of any size, and no filter costs more than a small multiple of reading that data. */
+/* The CPU budget for ?filter= grows by these amounts for each element and each stored byte that is
+ * read. An ordinary filter therefore works on a catalog of any size, and no filter costs more than
+ * a small multiple of reading the data. */
 enum { STEPS_PER_ELEMENT = 2048, STEPS_PER_STORED_BYTE = 4 };
 
 static size_t stored_bytes(const struct catalog_instance *i)
@@ -353,8 +354,8 @@ static void write_check_object(struct consul_response_writer *t,
     jsonw_put_text(&t->w, "ServiceName", own ? s->record.name : SPAN_NONE);
     jsonw_put_texts(&t->w, "ServiceTags", s->record.tags, own ? s->record.n_tags : 0);
     jsonw_put_text(&t->w, "Type", t->untyped ? SPAN_NONE : c->type);
-    /* As in Consul, readers see a check's full definition only if it was registered through
-     * catalog/register, not by an agent. */
+    /* As in Consul, the definition includes its headers, body and full URL only if the check was
+     * registered through catalog/register, not by an agent. */
     consul_write_check_definition_json(&t->w, c->definition, s->agent->named, &t->own);
     consul_write_raft_indexes_json(t, s->created, c->modified);
     jsonw_object_end(&t->w);

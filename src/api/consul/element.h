@@ -149,7 +149,8 @@ bool consul_node_response_includes_instance(const struct consul_response_writer 
                                             const struct catalog_instance *i);
 bool consul_may_read_node_record(const struct consul_response_writer *t,
                                  const struct catalog_agent *a);
-/* True if the node has a visible instance or a record, and the caller may read the node. */
+/* True if the caller may read the node, and the node has a record of its own or an instance that is
+ * not hidden. */
 bool consul_node_is_visible_to_caller(const struct consul_response_writer *t,
                                       const struct catalog_agent *a);
 /* Writes the checks of the node, and of those of its instances that the caller may read. */

@@ -76,7 +76,8 @@ static bool check_same_node(struct consul_request_parser *r, struct span given)
                                  SPAN_ARG(given), SPAN_ARG(node));
 }
 
-/* Parses one check. If its Definition has a target, the cluster's members probe it. */
+/* Parses one check of a catalog/register body. If its Definition has an address or URL to probe,
+ * the cluster's members run the check. */
 static bool read_external_check(struct consul_request_parser *r, const struct jdoc *v,
                                 struct consul_external_check *out)
 {
@@ -146,7 +147,8 @@ static bool read_datacenter(struct consul_request_parser *r, const struct jdoc *
     (void)into;
     if (v->type != JDOC_STRING)
         return consul_reject_wrong_json_type(r, v, "Datacenter", "string");
-    /* Go's client always sends this field, even if empty; that must not override ?dc=. */
+    /* An empty "Datacenter" must not override ?dc=, because Go's client sends the field even if it
+     * is not set. */
     if (v->text.len)
         r->call->datacenter = v->text;
     return true;
@@ -236,9 +238,9 @@ bool consul_parse_catalog_register(struct consul_request_parser *r)
     return read_entry(r, &g, &out) && read_registration(r, &g, out);
 }
 
-/* True if a catalog/deregister body seems to mean only a part of the node, not the whole node. The
- * sign is a field that belongs to catalog/register, such as Service or Check. NodeMeta and
- * TaggedAddresses count as such fields only in a body without Address. */
+/* True if a catalog/deregister body has a field that belongs to catalog/register, such as Service
+ * or Check. The client then probably wants to remove only a part of the node, not the whole node.
+ * NodeMeta and TaggedAddresses are ignored here if the body also has Address. */
 static bool describes_part(const struct given_entry *g)
 {
     return g->id.len || (!g->address.len && (g->facts.n_meta || g->facts.n_tagged)) ||

@@ -47,7 +47,8 @@ struct filter;
 const struct filter *consul_filter_compile(struct span text, const struct filter_field *fields,
                                            struct arena *arena, const char **why);
 
-/* True if a selector of the filter starts with this field of the element. */
+/* True if the filter reads the top-level field `name`, that is, if one of its selectors starts with
+ * that name. */
 bool consul_filter_uses_field(const struct filter *f, const char *name);
 
 /* The state of applying one request's filter to all elements of the response. `steps_left` is the

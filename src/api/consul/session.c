@@ -126,7 +126,8 @@ bool consul_parse_session(struct consul_request_parser *r)
     struct texts checks = g.node_checks.given ? g.node_checks : g.checks;
     size_t n_service_checks = g.service_checks ? g.service_checks->n : 0;
     /* As in Consul, a session gets the default check "serfHealth" in addition to the IDs in Checks.
-     * The default check is left out if the list is already at its size limit. */
+     * It is not added if Checks is an empty list, or if the session already has the maximum number
+     * of checks. */
     bool adds = checks.n && checks.n + n_service_checks < COORDINATE_CHECKS_MAX;
     if (!g.node_checks.given && (!checks.given || adds) && !has_null_checks(doc))
         checks = with_host_check(checks, r->arena);

@@ -16,8 +16,9 @@ struct consul_snapshot {
     struct span datacenter;
     struct element *first; /* the first element, if the response lists the whole catalog */
     const struct catalog_service *service; /* for the lookup of one service */
-    const struct catalog_agent *node;      /* for a list of one node; NULL if it was not found */
-    bool may_read_node;                    /* true if the caller may read `node` itself */
+    /* For a list of one node's services or checks; NULL if the node was not found. */
+    const struct catalog_agent *node;
+    bool may_read_node; /* true if the caller may read `node` itself */
 };
 
 static bool lists_services_of_node(enum consul_op op)

@@ -45,7 +45,9 @@ enum {
     /* Maximum number of registrations that are parsed for one response, to find tagged addresses
      * such as lan_ipv6. */
     ZONE_TAGGED_MAX = 1000,
-    ZONE_SCAN_MAX = 10000, /* after this many instances, no more SRV targets are looked up */
+    /* Once this many instances have been scanned for one response, the addresses of further SRV
+     * targets are not looked up. */
+    ZONE_SCAN_MAX = 10000,
 };
 
 struct dns_zone;
@@ -94,7 +96,7 @@ struct dns_zone_forward {
     /* Offset and length of the name to query at the recursor. name_len is 0 if no recursor is
      * needed. */
     size_t name_at, name_len;
-    size_t len;               /* length of the partial response, up to the end of its records */
+    size_t len; /* length of the partial response, up to the end of its records */
     /* Number of CNAME records that lead from the queried name to the name sent to the recursor. */
     uint16_t cnames;
     uint8_t scope;

@@ -299,8 +299,8 @@ static bool read_reverse(const struct dns_name *name, struct catalog_address *ou
     return good && name->n == 34 && span_is(kind, "ip6");
 }
 
-/* An address that is not in the catalog gets REFUSED, because this server is not authoritative for
- * it. */
+/* Answers a PTR query. An address that is not in the catalog gets REFUSED, because this server is
+ * not authoritative for it. */
 enum dns_code dns_zone_lookup_reverse(struct dns_lookup *l)
 {
     char text[CATALOG_ADDRESS_TEXT];

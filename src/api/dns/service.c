@@ -5,7 +5,8 @@
 #include "core/prepared/prepared.h"
 #include <strings.h>
 
-enum { ADDRESS_RECORD = 12 }; /* size of an additional record without its address */
+/* Size of an A or AAAA record in the additional section, excluding the address itself. */
+enum { ADDRESS_RECORD = 12 };
 
 /* An iterator that visits each instance of a list once, in a random order. It uses a random start
  * and a stride that is coprime to the list's length. With a fixed stride of 1, the instance after
@@ -17,13 +18,14 @@ struct walk {
     enum catalog_status worst; /* the worst status to include */
     const struct prepared_query
         *query; /* visit only the instances that this prepared query selects; may be NULL */
-    struct arena *scratch; /* for evaluating the prepared query */
-    struct map nodes;      /* see prepared_query_matches_instance */
+    struct arena *scratch;                /* for evaluating the prepared query */
+    struct map nodes;                     /* see prepared_query_matches_instance */
     const struct catalog_tags *last_miss; /* see matches_tag */
 };
 
-/* True if `tag` is empty or the instance has it. Instances with equal tags share one set, so
- * *last_miss, the latest set without the tag, saves most comparisons in a large service. */
+/* True if `tag` is empty or the instance has it. *last_miss remembers the last tag set that lacked
+ * the tag. Instances with equal tags point to the same set, so in a large service most of them are
+ * rejected by comparing one pointer. */
 static bool matches_tag(const struct catalog_instance *i, struct span tag,
                         const struct catalog_tags **last_miss)
 {
@@ -168,8 +170,9 @@ static bool put_new_address(struct dns_lookup *l, uint32_t slots, const struct c
     return *place != 0;
 }
 
-/* Returns false if the node's tagged addresses have already been searched. Only large records are
- * added to `searched`, so that ordinary queries allocate nothing. */
+/* True if the node's record must be searched for tagged addresses. A large record is searched only
+ * once, and is then added to `searched`. Small records are searched every time, so that ordinary
+ * queries allocate nothing. */
 static bool must_search_node(struct map *searched, const struct catalog_instance *node)
 {
     enum { LARGE_RECORD_BYTES = 2048 };
@@ -226,7 +229,8 @@ static void put_addresses(struct dns_lookup *l, struct walk *w,
         *other = NULL;
 }
 
-/* Writes an SRV record only if the address record of its target will also fit. */
+/* Writes an SRV record, but only if `reserved` bytes stay free after it for the targets' address
+ * records. Returns 0 if no record was written. */
 static size_t put_srv(struct dns_lookup *l, const struct catalog_instance *i, struct target t,
                       size_t reserved)
 {
@@ -530,8 +534,8 @@ enum dns_code dns_zone_lookup_prepared_query(struct dns_lookup *l, size_t n_labe
 
 /* ---- GeoDNS ---- */
 
-/* Finds the regions for the client subnet if the query has one, otherwise for the sender (RFC 7871
- * 7.2.1). */
+/* Finds the GeoDNS regions for the query's EDNS Client Subnet or, if it has none, for the sender's
+ * address (RFC 7871 7.2.1). */
 static struct geo_answer locate(struct dns_lookup *l)
 {
     uint8_t address[16];

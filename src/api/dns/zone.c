@@ -175,8 +175,8 @@ static bool is_other_region(const struct dns_zone_view *v, struct span name)
 }
 
 /* True if DNS label `i` could name a region whose catalog this member does not have. A keyword such
- * as "service" counts as a region name only if `alias` is set, meaning that the local datacenter is
- * configured with that name. */
+ * as "service" is normally not taken as a region name. The exception is `alias`, which means that
+ * the local datacenter is configured with the label as its name. */
 static bool lacks_catalog(const struct dns_lookup *l, size_t i, bool is_mirrored, bool alias)
 {
     return l->view->regions_loading || (!is_mirrored && (alias || !kind_of(l, i)));
@@ -192,7 +192,8 @@ static enum dns_code below(struct dns_lookup *l, size_t n, bool needs_datacenter
     bool alias = span_equal(last, l->zone->datacenter);
     l->pinned = other || alias || span_equal(last, v->datacenter);
     /* Answer SERVFAIL if the query names another region whose catalog this member does not have
-     * yet. This applies even if the local datacenter is configured with the same name. */
+     * yet. If the local datacenter is configured with the same name as that region, the name still
+     * means the other region. */
     if (lacks_catalog(l, n - 1, other, alias) && is_other_region(v, last))
         return DNS_SERVFAIL;
     l->catalog = other ? other->catalog : v->catalog;
@@ -228,7 +229,8 @@ enum dns_code dns_zone_lookup(struct dns_lookup *l)
     size_t n = l->n;
     if (!n)
         return lookup_apex(l);
-    /* The form NAME.DATACENTER.dc is tried last, because a service or region can be named "dc". */
+    /* A final label "dc" may be the keyword in NAME.DATACENTER.dc, or the name of a service or
+     * region. Look it up as a name first, and as the keyword only if that gives NXDOMAIN. */
     bool ends_in_dc = label_is(l, n - 1, "dc");
     enum dns_code code = below(l, n, false);
     if (code != DNS_NXDOMAIN || !ends_in_dc)
@@ -261,8 +263,8 @@ static enum dns_code look(struct dns_lookup *l, const struct dns_question *q)
     return code;
 }
 
-/* Finishes the response. The TC flag is set only over UDP: a TCP client cannot retry for more, and
- * resolvers would discard the response. */
+/* Finishes the response. The TC (truncated) flag is set only over UDP. A TCP client has no way to
+ * get a larger response, and resolvers would discard a response with that flag. */
 static size_t finish(struct dns_response *a, enum dns_code code, bool udp,
                      struct dns_zone_outcome *outcome)
 {

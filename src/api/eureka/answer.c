@@ -7,8 +7,9 @@
 #include "wire/xml/xml.h"
 
 /* Records that a service owns a VIP address (a name by which Eureka clients look up instances). A
- * service owns the VIP address "pay" if two conditions hold. One of its instances lists "pay", and
- * the user who registered that instance is allowed to register a service named "pay". */
+ * service owns the VIP address "pay" if both of these hold:
+ * - One of its instances lists "pay".
+ * - The user who registered that instance is allowed to register a service named "pay". */
 struct vip_owner {
     struct span vip; /* the VIP address, escaped and lower-cased by catalog_escape_name */
     const struct catalog_service *service;
@@ -262,9 +263,9 @@ static void add_owner(struct response_writer *t, const struct catalog_instance *
 {
     uint64_t hash = hash_bytes(vip, 0);
     struct vip_owner *first = map_get(&t->owners, hash);
-    /* Skip a service that is already listed as an owner of this VIP address, or may not use it.
-     * Only the head of the list can be a duplicate, because instances are visited service by
-     * service. */
+    /* Skip the service if it is already listed as an owner of this VIP address, or if it is not
+     * allowed to use the address. Instances are visited service by service, so a duplicate can only
+     * be at the head of the list. */
     if ((first && first->service == i->service && span_equal(first->vip, vip)) ||
         !t->view->may_join(t->view->context, i, vip))
         return;
@@ -302,12 +303,12 @@ static void find_owners(struct response_writer *t)
     arena_close(&scratch);
 }
 
-/* True if instance `i` may not use the VIP address because it belongs to another service. The use
- * is allowed if the user who registered `i` may also register that other service.
+/* True if the VIP address belongs to another service, and the user who registered instance `i` is
+ * not allowed to register that service.
  *
  * The address "pay" belongs to the service "pay", and to any service that lists it with permission
- * (struct vip_owner). Finding the latter requires reading every registration, so a request for a
- * single application skips them. */
+ * (struct vip_owner). Finding the second kind of owner requires reading every registration, so a
+ * request for a single application checks only the first kind. */
 static bool is_foreign_vip(struct response_writer *t, const struct catalog_instance *i,
                            struct span vip)
 {
@@ -325,8 +326,9 @@ static bool is_foreign_vip(struct response_writer *t, const struct catalog_insta
     return false;
 }
 
-/* An instance that was registered before authentication was enabled keeps all its VIP addresses,
- * because there is no user whose permissions could be checked. */
+/* True if the instance's VIP addresses must be checked against the permissions of the user who
+ * registered it. An instance that was registered before authentication was enabled has no such
+ * user, and keeps all its VIP addresses. */
 static bool needs_vip_check(const struct response_writer *t, const struct catalog_instance *i)
 {
     return t->view->may_join && !i->has_only_service_name && kv_author(t->view->kv, i->record).len;
@@ -337,8 +339,9 @@ static bool is_lookup_by_vip(const struct eureka_call *c)
     return c->op == EUREKA_VIP || c->op == EUREKA_SVIP;
 }
 
-/* Returns `list`, an instance's VIP addresses, without those that belong to another service. This
- * cannot be settled when the instance registers, because the other service may register later.
+/* Returns `list`, an instance's VIP addresses, without those that belong to another service. They
+ * are filtered on each read instead of at registration, because the other service may register
+ * later.
  *
  * Even the list of all applications needs this filter, because Java clients resolve VIP addresses
  * from that list. */
@@ -365,8 +368,8 @@ static struct span without_foreign_vips(struct response_writer *t, const struct 
 }
 
 /* True if a JSON field lists only VIP addresses that instance `i` may use. `text` is raw JSON
- * without escapes, starting at the colon after the field's name. Returns false if no string follows
- * the colon directly. */
+ * without escapes, and starts at the colon after the field's name. If anything but a string
+ * directly follows the colon, the field is not examined and the result is false. */
 static bool field_has_allowed_vips(struct response_writer *t, const struct catalog_instance *i,
                                    struct span text)
 {
@@ -563,8 +566,9 @@ static void write_service(struct response_writer *t, const struct catalog_servic
 
 /* ---- deregistered instances ---- */
 
-/* Some clients find the instance to delete by its address and VIP address instead of its ID, so
- * deletions that differ in those are not duplicates. */
+/* Returns the hash by which duplicate deletions in a delta are detected. Besides the instance ID,
+ * it covers the host, port and VIP address, because some clients use those to find the instance to
+ * delete. */
 static uint64_t deletion_hash(const struct eureka_info *info)
 {
     static const int fields[] = { EUREKA_APP_NAME, EUREKA_ID, EUREKA_HOST, EUREKA_VIP_NAME };
@@ -637,8 +641,9 @@ static void visit_tombstone(void *context, const struct catalog_key_parts *p,
     write_deleted(t, &info);
 }
 
-/* Adds an instance with a recent provisional write to the delta, as deleted if it no longer exists.
- * If the write is a deregistration, the committed record describes the instance. */
+/* Notes that an instance has a recent provisional write. If the instance no longer exists, adds it
+ * to the delta as deleted. A deregistration carries no record, so the instance is then described by
+ * its committed record. */
 static void visit_provisional(void *context, const struct catalog_key_parts *p,
                               const struct kv_version *record)
 {

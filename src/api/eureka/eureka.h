@@ -130,7 +130,8 @@ struct span eureka_instance_id(const struct eureka_info *info);
 enum eureka_status eureka_status_reported_by_instance(const struct catalog_instance *i,
                                                       struct arena *arena);
 /* True if the instance's registration record says that its Eureka status was overridden to UP. The
- * effective status can still differ, because a later override takes precedence. */
+ * effective status can still differ: an override to any other status is stored as maintenance mode,
+ * which takes precedence. */
 bool eureka_stored_status_override_is_up(const struct catalog_instance *i, struct arena *arena);
 /* Computes the instance's effective status. Returns false if Eureka clients should no longer see
  * it, as after an eviction. */
@@ -149,13 +150,16 @@ const char *eureka_merge_request_metadata_into_record(const struct catalog_insta
                                                       const struct eureka_call *c,
                                                       struct arena *arena,
                                                       struct catalog_record *out);
-/* Gives the status check of `r` another ID if its usual one, "service:ID:2", is the heartbeat check
- * of an instance "ID:2" on the host `agent`. A client must always be able to report DOWN. */
+/* Gives the status check of `r` another ID if its usual ID is taken, so that a client can always
+ * report DOWN. For an instance "web", the usual ID is "service:web:2". That is also the ID of the
+ * heartbeat check of an instance "web:2", which may run on the same host (`agent`). */
 void eureka_rename_status_check_if_taken(const struct catalog *c, struct span agent, struct span id,
                                          struct catalog_record *r, struct arena *arena);
-/* Different Eureka instances of one host can map to the same catalog ID or check ID. Returns an
- * error message if storing `r` under the catalog ID `id` on the host `agent` would replace another
- * Eureka instance that is not evicted, or take a check from one. Otherwise returns NULL. */
+/* Returns an error message if registering `r` would replace another Eureka instance that is not
+ * evicted, or would take a check from another Eureka instance. Otherwise returns NULL.
+ *
+ * Such conflicts arise because different Eureka instances of one host can map to the same catalog
+ * ID or check ID. `id` is the catalog ID of `r`, and `agent` is its host. */
 const char *eureka_find_id_conflict(const struct catalog *c, struct span agent, struct span id,
                                     const struct catalog_record *r, struct arena *arena);
 /* Finds an instance, even a hidden one, by its Eureka ID and sets *record. The instances of the
@@ -213,7 +217,8 @@ bool eureka_vip_list_contains(struct span list, struct span vip);
 /* Searches the instance's unparsed record for the VIP address. False means that the instance does
  * not have the address; true means that it may. This avoids parsing most records. */
 bool eureka_instance_might_have_vip(const struct catalog_instance *i, struct span vip);
-/* True if the instance cannot have `vip`, in any letter case. Does not read the record's text. */
+/* A cheap test that does not read the text of the instance's record. True means that the instance
+ * does not have `vip`, in any letter case; false means that it may. */
 bool eureka_index_rules_out_vip(const struct catalog_instance *i, struct span vip);
 /* True if the instance has `vip` as a plain or secure VIP address, ignoring case. */
 bool eureka_instance_has_vip(const struct catalog_instance *i, struct span vip,
@@ -224,12 +229,14 @@ enum { EUREKA_VIP_SET_MAX = 2 * EUREKA_VIPS_MAX };
 struct eureka_vip_set {
     struct span names[EUREKA_VIP_SET_MAX], lower_case[EUREKA_VIP_SET_MAX];
     size_t n;
-    uint64_t by_hash[256]; /* masks, by the low byte of the hash of the lower-case name */
+    /* A hash index: by_hash[b] is the mask of the names whose lower-case form has a hash with the
+     * low byte b. */
+    uint64_t by_hash[256];
 };
 void eureka_vip_set_add(struct eureka_vip_set *set, struct span vip, struct arena *arena);
-/* Returns the mask of the addresses that the service's instances have, reading each instance at
- * most once. For each of these addresses, sets oldest[k] to the lowest mod revision of an instance
- * that has it. `s` may be NULL. */
+/* Returns the mask of the VIP addresses in `set` that any instance of the service has. For each
+ * such address k, sets oldest[k] to the lowest mod revision of an instance that has it. Reads each
+ * instance at most once. `s` may be NULL. */
 uint64_t eureka_find_vips_of_service(const struct catalog_service *s,
                                      const struct eureka_vip_set *set, struct alloc *alloc,
                                      int64_t oldest[EUREKA_VIP_SET_MAX]);

@@ -481,8 +481,8 @@ const char *eureka_merge_request_metadata_into_record(const struct catalog_insta
 
 /* ---- ID conflicts ---- */
 
-/* True if `i` was registered through Eureka, with an app or Eureka ID other than that of the record
- * `r`, whose catalog ID is `id`. */
+/* True if `i` is a Eureka instance other than the one that the record `r` describes, that is, if
+ * its application or its Eureka ID differs. `id` is the catalog ID of `r`. */
 static bool is_other_eureka_instance(const struct catalog_instance *i, struct span id,
                                      const struct catalog_record *r, struct arena *arena)
 {
@@ -516,7 +516,9 @@ const char *eureka_find_id_conflict(const struct catalog *c, struct span agent, 
     const struct catalog_instance *i = catalog_find_instance(a, id);
     struct span taken =
         is_other_eureka_instance(i, id, r, arena) && !is_evicted(i) ? id : SPAN_NONE;
-    /* Evicted instances count here, because losing its failed check would revive one. */
+    /* A check ID is taken even if its instance is evicted. The instance is evicted because its
+     * heartbeat check has failed, so taking that check away would make the instance look alive
+     * again. */
     for (size_t k = 0, at; k < r->n_checks && !taken.len; k++) {
         i = catalog_find_instance_by_check_id(c, a, r->checks[k].id, &at, arena);
         if (i && !span_equal(catalog_instance_id(i), id) &&

@@ -33,8 +33,8 @@ static enum err field_error(struct info_reader *r, const char *name, const char 
     return ERR_BAD_REQUEST;
 }
 
-/* Reads a scalar as text, because numbers and booleans may also arrive as strings. Null gives an
- * empty text. */
+/* Returns a string, number or boolean as text, because clients may send numbers and booleans with
+ * or without quotes. Null gives an empty text. Returns false for an array or object. */
 static bool text_of(const struct jdoc *v, struct span *out)
 {
     *out = SPAN_NONE;

@@ -49,7 +49,8 @@ bool eureka_index_rules_out_vip(const struct catalog_instance *i, struct span vi
                                      : vip.len > kv_value(i->record).len);
 }
 
-/* Both arguments must be in lower case. */
+/* Searches an unparsed record for a VIP address. False means that the record does not have it; true
+ * means that it may. Both arguments must be in lower case. */
 static bool record_might_have_vip(struct span record, struct span vip)
 {
     return (json_may_escape(vip) && memchr(record.data, '\\', record.len)) ||
@@ -78,11 +79,14 @@ void eureka_vip_set_add(struct eureka_vip_set *set, struct span vip, struct aren
     set->by_hash[(uint8_t)hash_bytes(set->lower_case[k], 0)] |= UINT64_C(1) << k;
 }
 
-/* Returns the addresses in the mask `wanted` for which eureka_instance_has_vip is true. */
+/* Returns the mask of the VIP addresses that instance `i` has, as eureka_instance_has_vip decides
+ * it. Only the addresses in the mask `wanted` are tested. */
 static uint64_t vips_of_instance(const struct catalog_instance *i, const struct eureka_vip_set *set,
                                  uint64_t wanted, struct arena *arena)
 {
-    enum { SEARCHES_MAX = 8 }; /* With more addresses, parsing is faster than searching the text. */
+    /* For more VIP addresses than this, parsing the record once is faster than searching its text
+     * for each address. */
+    enum { SEARCHES_MAX = 8 };
     struct span record = ascii_lower_copy(kv_value(i->record), arena);
     bool parse = __builtin_popcountll(wanted) > SEARCHES_MAX;
     for (uint64_t m = wanted; m && !parse; m &= m - 1)

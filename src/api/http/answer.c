@@ -48,8 +48,8 @@ void http_write_error_detail_field(struct jsonw *w, enum err e, const char *deta
     buf_open(&text, w->out->alloc);
     if (detail && detail != err_text(e))
         err_translate(detail, &text);
-    /* Do not use the default message. It names --request-bytes-max, which is never the cause of
-     * this error in REST. */
+    /* The default message for this error blames --request-bytes-max, but that limit never causes it
+     * in REST. Name the limits that do. */
     else if (e == ERR_REQUEST_TOO_LARGE)
         buf_text(&text, "the request is too large; send less: one config or transaction must be "
                         "under 30 MiB, and the headers of a forwarded request under 64 KiB");

@@ -34,7 +34,9 @@ bool http_body_wants_dry_run(struct span body, struct arena *arena)
 {
     struct jdoc *doc;
     struct jdoc_fault error;
-    /* memchr is much faster than a search for the name, which can also be spelled with escapes. */
+    /* Parse the body only if it may contain the name "dry_run", either literally or spelled with
+     * Unicode escapes. Each substring search is preceded by a memchr for one of its bytes, which is
+     * much faster. */
     bool possible =
         body.len &&
         ((memchr(body.data, '_', body.len) && span_contains(body, SPAN("\"dry_run\""))) ||

@@ -17,7 +17,7 @@ enum { HTTP_ANSWER_HEADERS_MAX = 12 };
 
 struct http_answer {
     int status;
-    enum err problem; /* the error that http_build_error reported, otherwise ERR_OK */
+    enum err problem;   /* the error that http_build_error reported, otherwise ERR_OK */
     bool rule_violated; /* a schema, guard or reference refused the write */
     struct http_header headers[HTTP_ANSWER_HEADERS_MAX]; /* point into the arena or to constants */
     size_t header_count;
@@ -56,7 +56,8 @@ void http_write_error_detail_field(struct jsonw *w, enum err e, const char *deta
 /* Builds an error response that also contains the resource's current version. */
 void http_build_error_with_resource_version(enum err e, const char *detail, int64_t version,
                                             struct arena *arena, struct http_answer *out);
-/* Build an error response in two calls, between which the caller can write extra JSON fields. */
+/* These two functions build one error response. Between the calls, the caller can write extra JSON
+ * fields. */
 void http_begin_error_response(struct jsonw *w, struct buf *b, enum err e, const char *detail,
                                struct arena *arena);
 void http_finish_error_response(struct jsonw *w, struct buf *b, enum err e, const char *detail,
@@ -89,8 +90,8 @@ bool http_method_in_list(const char *methods, struct span method);
 /* True if the Content-Type is JSON or absent. For PUT, the form type is accepted too, because curl
  * sends it by default. That is safe because an HTML form cannot send a PUT. */
 bool http_body_is_json(const struct http_request *r);
-/* True if the body has a form's Content-Type or none, so that any web page could send it without a
- * CORS preflight (HTML 4.10.21, Fetch 2.2.2). */
+/* True if the body has the Content-Type of an HTML form, or none at all. Any web page could send
+ * such a body without a CORS preflight (HTML 4.10.21, Fetch 2.2.2). */
 bool http_body_is_form(const struct http_request *r);
 
 /* Encodes an error in the format of one API, as http_build_error does for REST. */

@@ -219,7 +219,8 @@ static bool check_modern(const struct message *m, struct span version)
     return true;
 }
 
-/* A tool builds its own REST query, so these parameters of the URL would have no effect. */
+/* Rejects REST query parameters, such as ?environment=, in the URL of an MCP request. They would
+ * have no effect, because each tool builds its own REST query. */
 static enum err refuse_rest_parameter(void *context, struct span name, struct span value)
 {
     static const char *const names[] = { "environment", "namespace", "ns", "consistency",

@@ -75,8 +75,9 @@ static enum err draft_by_edit(const struct draft_request *d, const struct kv *kv
     return ERR_OK;
 }
 
-/* Converts a rollback's target revision to a time at which its keys had the same values. Unlike a
- * revision, a time is valid in every region. Returns 0 if the history yields no such time. */
+/* Converts a rollback's target revision to a time at which the rollback's keys had the same values
+ * as at that revision. Unlike a revision, a time is valid in every region. Returns 0 if the history
+ * yields no such time. */
 static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
 {
     enum { VERSIONS_MAX = 100 }; /* maximum number of versions examined per key */
@@ -99,9 +100,9 @@ static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
 /* Replaces a rollback's target revision with a time, before the request is forwarded to the home
  * region. Each region numbers its revisions independently, but a time is valid in all of them.
  *
- * Fails unless the request declares the revision as this region's, with ?consistency=local. A
- * client can hold either kind: reads return local revisions, but forwarded writes return the home
- * region's. */
+ * Fails unless the request has ?consistency=local, which declares that the revision is this
+ * region's. That cannot be assumed: reads return this region's revisions, but forwarded writes
+ * return the home region's. */
 static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
                                  struct arena *arena, struct http_request *http,
                                  const char **detail)
@@ -140,7 +141,8 @@ enum err rest_translate_revisions_for_home_region(const struct rest_call *c, con
 }
 
 /* Reads the integer between the first `label` and the next comma. Returns its digits, or an empty
- * span. A label with quotes cannot match inside a JSON string, where quotes are escaped. */
+ * span. If `label` contains quotes, it cannot match by accident inside a string value, because
+ * quotes are escaped there. */
 static struct span number_after(struct span json, struct span label, int64_t *out)
 {
     const uint8_t *at = memmem(json.data, json.len, label.data, label.len);
@@ -169,8 +171,8 @@ static int64_t published_revision(const struct kv *kv, int64_t id, struct arena 
                                                                        : 0;
 }
 
-/* Finds the draft's revision fields by text search, because the response may be too large for the
- * JSON parser. The first match is always the top-level field, because a draft's JSON has these
+/* The draft's revision fields are found by text search, because the response may be too large for
+ * the JSON parser. The first match is always the top-level field, because a draft's JSON has these
  * fields before any nested object (head_write in change/draft_write.c). */
 void rest_translate_draft_revision_to_local_region(const struct rest_call *c, const struct kv *kv,
                                                    struct arena *arena, struct http_answer *a)

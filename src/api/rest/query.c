@@ -140,7 +140,8 @@ static enum err check_write(const struct rest_call *c, const struct query *q, co
     return ERR_OK;
 }
 
-/* Rejects query parameters that would select other data than this read returns. */
+/* Rejects query parameters that this read does not support, such as ?prefix= on a single config. If
+ * they were ignored, the client would get different data than it asked for. */
 static enum err check_read(const struct rest_call *c, const struct query *q, const char **detail)
 {
     bool has_prefix =

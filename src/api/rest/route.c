@@ -184,7 +184,8 @@ static enum err check_repeated_params(struct span query, struct arena *arena, co
     return ERR_BAD_REQUEST;
 }
 
-/* Looks only for known codings, because some clients send a character set in this header. */
+/* True if Content-Encoding names a compression. Only known codings are recognized, because some
+ * clients put a character set in this header. */
 static bool has_compressed_body(const struct http_request *http)
 {
     static const char *const codings[] = { "gzip", "x-gzip", "deflate", "br", "zstd", "compress" };
@@ -251,7 +252,8 @@ void query_remove_all(struct span *query, struct span name, struct arena *arena)
     *query = span_of(kept, len);
 }
 
-/* Parses ?consistency= and removes it from the query. A second value never weakens the first. */
+/* Parses ?consistency= and removes it from the query. If the parameter is repeated, a later value
+ * cannot lower a level that needs a read index. */
 static enum err extract_consistency(struct span *query, struct arena *arena, struct rest_call *c,
                                     const char **detail)
 {
@@ -322,8 +324,8 @@ static enum err check_staleness(struct rest_call *c, bool reads, const char **de
     return ERR_OK;
 }
 
-/* True if the request may write configs in the environment "default". In a list of changes, only
- * those without an "environment" field of their own are considered. */
+/* True if the request may write configs in the environment "default". In a list of changes, a
+ * change that has its own "environment" field is ignored. */
 static bool writes_default(const struct rest_call *c)
 {
     if (c->route == ROUTE_CONFIG)

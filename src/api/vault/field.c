@@ -248,8 +248,9 @@ json_t *vault_normalize_params(const char *fields, json_t *parameters, struct ar
     {
         struct field f;
         bool known = find_field(fields, span_text(name), &f);
-        /* {"cas": 0} is not empty: it is a write condition under a misspelled "options". A
-         * top-level "cas": 0 must be ignored, because Terraform sends it with every write. */
+        /* Ignore an unknown field if its value is empty. An unknown field with the value {"cas": 0}
+         * is rejected instead, because it is a write condition under a misspelled "options". A
+         * top-level "cas": 0 must still be ignored, because Terraform sends it with every write. */
         if (!known && vault_is_empty_value(given) && !vault_has_field(given, "cas"))
             continue;
         json_t *value = known ? read_value(&r, &f, given) : NULL;

@@ -45,8 +45,9 @@ static uint64_t address_hash(const struct selection *c, const struct xds_instanc
                       port_of(c, i));
 }
 
-/* Selects the instances to use. gRPC rejects all endpoints if an address appears twice, so among
- * duplicates a healthy instance is preferred, and then the newest registration. */
+/* Selects the instances to use. Only one instance is kept for each address, because gRPC rejects
+ * all endpoints if an address appears twice. A healthy instance is preferred, and then the newest
+ * registration. */
 static void select_instances(struct selection *c, struct xds_service *v, unsigned subset,
                              struct arena *a)
 {

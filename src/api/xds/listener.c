@@ -156,9 +156,9 @@ static struct span local_replies(struct arena *a)
                        MSG(header, 1, TEXT(key, 1, XDS_UNREACHED), TEXT(value, 2, "1")))));
 }
 
-/* Turns on path normalization if the service has access rules with paths, because those would not
- * match a path such as "/v1/./pay". Other services get the path unchanged, because some APIs give
- * "%2F" and "//" a meaning. */
+/* Turns on path normalization if the service has access rules with paths. Without it, a rule for
+ * "/v1/pay" would not match "/v1/./pay". Other services get the path unchanged, because some APIs
+ * give "%2F" and "//" a meaning. */
 static struct span normalization(struct xds_builder *m)
 {
     struct arena *a = m->arena;

@@ -80,7 +80,8 @@ static struct span action(struct xds_builder *m, const struct xds_service *v,
     if (t->pick == MESH_PICK_HASH)
         xds_list_append(
             a, &more, MSG(hash_policy, 15, MSG(header, 1, BYTES(header_name, 1, t->hash_header))));
-    if (!m->client->grpc) /* 0 disables Envoy's default timeout of 15 s */
+    /* Always send the timeout to Envoy, because a value of 0 disables its default of 15 s. */
+    if (!m->client->grpc)
         xds_list_append(a, &more, DURATION(timeout, 8, route->timeout_ms));
     else if (route->timeout_ms)
         xds_list_append(

@@ -148,7 +148,8 @@ static void read_record(const struct catalog_instance *i, const struct map *befo
             out->mesh_port = (uint16_t)port;
 }
 
-/* The address of the node that was read last. A node's instances are consecutive in a service. */
+/* Caches the address of the node that was read last. One entry is enough, because a service lists
+ * the instances of each node consecutively. */
 struct node_address {
     const struct catalog_agent *agent;
     struct buf text;

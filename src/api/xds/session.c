@@ -151,7 +151,8 @@ static bool is_name_byte(uint8_t c)
     return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '-' || c == '_';
 }
 
-/* True if the text has the resource's whole name: "web-api" does not mention "web". */
+/* True if the NACK's text contains the resource's name as a whole word. For example, "web-api" does
+ * not mention "web". */
 static bool reason_mentions(struct span reason, const struct xds_session_resource *e)
 {
     struct span name = e->named.name;
@@ -169,8 +170,9 @@ static bool reason_mentions(struct span reason, const struct xds_session_resourc
     return false;
 }
 
-/* Handles an ACK or NACK. A NACK covers a whole response. It is attributed to the resources named
- * in its error text or, if it names none, to all that the response changed. */
+/* Handles an ACK or NACK. A NACK rejects a whole response, so the resources at fault must be
+ * inferred. They are those that its error text names or, if it names none, all those that the
+ * response changed. */
 static void on_ack_or_nack(struct xds_session *s, const struct xds_request *r)
 {
     struct xds_watch *w = &s->watches[r->type];
@@ -226,7 +228,9 @@ static const char *handle_request(struct xds_session *s, const struct xds_reques
         *rejected = r->rejects ? r->type : XDS_TYPES;
     }
     if (!r->nonce.len && !s->delta)
-        w->in_flight = false; /* The client has dropped its state for this type and starts over. */
+        /* A request without a nonce means that the client has dropped its state for this type and
+         * starts over. */
+        w->in_flight = false;
     if (s->delta)
         apply_delta_request(s, r);
     else

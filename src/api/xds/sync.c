@@ -99,8 +99,9 @@ static void drop_unused(struct xds_session *s)
  * service are examined even if none is sent. */
 enum { RESPONSE_INSTANCES_MAX = 500000 };
 
-/* The limit on route targets for one response. A sidecar cannot reach it: its 64 upstreams have at
- * most 2,049 targets each, and count twice if it is also an HTTP proxy. */
+/* The maximum number of route targets (traffic shares and mirrors) in one response. A sidecar
+ * cannot reach it. It has at most 64 upstreams with 2,049 targets each, and the targets are counted
+ * twice if the sidecar is also an HTTP proxy: 262,272 in all. */
 enum { RESPONSE_TARGETS_MAX = 300000 };
 
 bool xds_charge_route_targets(struct xds_builder *m, const struct xds_service *service)

@@ -162,10 +162,12 @@ static void warn_of_misspelled_variables(void)
     }
 }
 
-/* Warns about environment variables that the SDKs read but this command ignores. They are ignored
- * because they are often set for an application, and must not redirect the writes of scripts that
- * inherit them. `confman agent` also ignores the connection variables, because it uses a different
- * API. */
+/* Warns about environment variables that the SDKs read but this command ignores. These variables
+ * are often set for an application. A script that inherits them could otherwise send its writes to
+ * the wrong place.
+ *
+ * For `confman agent`, this also warns about the connection variables. The agent ignores them
+ * because it uses a different API. */
 static void warn_of_sdk_variables(const struct options *o)
 {
     static const struct {
@@ -197,8 +199,8 @@ static void warn_of_sdk_variables(const struct options *o)
     }
 }
 
-/* True if a dry run is requested only by an environment variable. confman does not support that
- * variable, but a user who sets it expects that nothing is written. */
+/* True if CONFMAN_DRY_RUN is set for a writing verb, but --dry-run is not given. confman does not
+ * support that variable, but a user who sets it expects that nothing is written. */
 static bool dry_run_is_only_in_variable(const struct options *o)
 {
     const char *value = getenv("CONFMAN_DRY_RUN");
@@ -255,7 +257,8 @@ static int run(const struct cli_command *c, int argc, char **argv)
 static void reserve_closed_streams(void)
 {
     for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++)
-        if (fcntl(fd, F_GETFD) < 0) /* open reuses fd, the lowest free descriptor. */
+        /* If fd is closed, it is the lowest free descriptor, so the open call below returns it. */
+        if (fcntl(fd, F_GETFD) < 0)
             (void)open("/dev/null", (fd == STDIN_FILENO ? O_WRONLY : O_RDONLY) | O_CLOEXEC);
 }
 

@@ -19,8 +19,8 @@ const char *health_fetch_write_failure_reason(const struct options *o, struct ar
  * is shown as "stalled". */
 const char *health_member_state(const json_t *member);
 
-/* The table columns that health_add_table_cells fills from a member's entry in the health report,
- * which may be NULL. */
+/* The table columns that health_add_table_cells fills. That function takes a member's entry in the
+ * health report, or NULL if there is none. */
 /* clang-format off */
 #define HEALTH_COLUMNS                                                                             \
     { "STATE", " state=%s", .optional = true },                                                    \

@@ -462,10 +462,10 @@ static int import_seal(struct init *x, struct span config)
     return status;
 }
 
-/* Creates the data directory for the first member of a new region. The user root gets a random
- * password that is never shown, so that nobody can write keys yet. Existing keys could prevent the
- * cluster from being added as a region. Once it is added, the cluster uses the root user of the
- * existing regions. */
+/* Creates the data directory for the first member of a new region. The cluster should stay empty
+ * for now, because existing keys could prevent it from being added as a region. So the user root
+ * gets a random password that is never shown, and nobody can write keys. Once the cluster is added,
+ * it uses the root user of the existing regions. */
 int setup_init_data_dir_for_new_region(const struct setup *s, struct span seal_config)
 {
     struct init x = { .setup = *s,
@@ -549,7 +549,8 @@ static int report_result(const struct init *x, bool generated)
                      x->setup.dir);
 }
 
-/* Returns the absolute path of `file` if later commands can read it too, and otherwise NULL. */
+/* Returns the absolute path of `file`, so that later commands can read it again. Returns NULL if it
+ * is not a regular file that can be read again, such as standard input or a path under /dev. */
 static const char *reusable_path(const char *file, struct arena *arena)
 {
     struct stat st;

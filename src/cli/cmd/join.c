@@ -255,8 +255,9 @@ static int store_answer(struct join *j)
     return status == EXIT_DONE ? setup_write_settings_file(s) : status;
 }
 
-/* Describes the deadline for the new member's first start: when its pending join or its certificate
- * expires, whichever is first. It cannot renew the certificate before it has joined. */
+/* Describes the deadline for the new member's first start. The member must start before its pending
+ * join expires. It must also start before its certificate expires, because it cannot renew the
+ * certificate until it has joined. */
 static const char *start_deadline(const struct join *j)
 {
     struct x509_cert_info info;

@@ -52,7 +52,9 @@ static int renew_over_one_connection(struct lease_renewal *renewal)
         status = renew_once(c, renewal, &ttl_s);
         if (status != EXIT_DONE || !renewal->on_renewed(renewal, ttl_s))
             break;
-        client_expect(c, ERR_AUTH_TOKEN); /* The next connection logs in again. */
+        /* Print no error if the token is rejected later, because the next connection logs in
+         * again. */
+        client_expect(c, ERR_AUTH_TOKEN);
         nanosleep(&(struct timespec){ ttl_s / 3 > 0 ? ttl_s / 3 : 1, 0 }, NULL);
     }
     if (status != EXIT_DONE && renewal->expires_ms && client_refusal_is_temporary(c))

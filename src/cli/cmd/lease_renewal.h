@@ -14,6 +14,7 @@ struct lease_renewal {
     bool (*on_renewed)(const struct lease_renewal *renewal, int64_t ttl_s);
 };
 
-/* Renews the lease every third of its TTL. After a temporary failure, reconnects until expires_ms,
- * and then returns EXIT_UNREACHABLE. Returns EXIT_REFUSED if the lease is gone. */
+/* Renews the lease every third of its TTL. After a temporary failure it keeps trying to reconnect,
+ * and returns EXIT_UNREACHABLE if it has not succeeded by expires_ms. Returns EXIT_REFUSED if the
+ * lease is gone. */
 int lease_renewal_run(struct lease_renewal *renewal);

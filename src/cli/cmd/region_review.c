@@ -173,9 +173,9 @@ static bool discard_write(const struct options *o, const json_t *c, bool *incomp
 
 /* Restores the losing write of the conflict `c`. Returns true on success.
  *
- * One key can have several conflicts, so `outcomes` has the answer to each key's last restore, or
- * false if that failed. After a success, `c` may overwrite the restored value, but not a later
- * write. After a failure, `c` is skipped. */
+ * One key can have several conflicts. `outcomes` therefore maps each key to the response to its
+ * last restore, or to false if that restore failed. If it succeeded, `c` may overwrite the value
+ * that it restored, but not a later write. If it failed, `c` is skipped. */
 static bool restore_write(const struct options *o, const json_t *c, json_t *outcomes,
                           bool *incomplete)
 {
@@ -237,10 +237,10 @@ static void order_deletions_last(json_t *conflicts)
     json_decref(deletions);
 }
 
-/* Keeps a restore from deleting a secret that was later written again. The list can hold a secret's
- * deletion followed by newer writes of that secret. Restoring the deletion would erase the new
- * versions. So this marks the deletion as "recreated" and moves it to the end of the list. There it
- * is discarded, once the writes are restored. */
+/* Prevents a restore of conflicts from deleting a secret that was later written again. The list can
+ * hold a secret's deletion followed by newer writes of that secret, and restoring the deletion
+ * would erase the new versions. This function marks such a deletion as "recreated" and moves it to
+ * the end of the list. The deletion is then discarded after the writes have been restored. */
 static void defer_removals_of_recreated_secrets(json_t *conflicts)
 {
     json_t *written = json_object();
@@ -274,9 +274,10 @@ static void move_to_front(json_t *conflicts, const char *prefix, bool exact)
     }
 }
 
-/* Fetches the connected region's own conflicts, and adds those that `found` lacks. `found` comes
- * from a query of all regions, which hides a conflict while the key holds the losing value. A
- * hidden conflict must still be resolved, or it would reappear when the key changes. */
+/* Fetches the conflicts of the region that the command is connected to, and adds those that `found`
+ * lacks. `found` comes from a query of all regions, and that query omits a conflict while the key's
+ * current value is the one that lost. Such a conflict must still be resolved, or it would reappear
+ * when the key changes. */
 static int add_hidden_conflicts(const struct options *o, json_t *found, bool *incomplete)
 {
     json_t *local = json_array(), *ids = json_object();

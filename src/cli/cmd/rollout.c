@@ -245,7 +245,8 @@ static int wait_for_rollout(const struct options *o, long long id, bool exists, 
         json_decref(r);
         buf_reset(path);
         buf_format(path, "/v1/rollouts/%lld", id);
-        /* Only the last attempt prints its error. An invalid credential skips to that attempt. */
+        /* Poll silently, and print an error only if the last allowed attempt fails. If the
+         * credential is invalid, retrying cannot help, so make the next attempt the last. */
         if (failures < POLL_FAILURES_MAX) {
             bool credential_is_invalid;
             r = door_poll(o, path, &credential_is_invalid);

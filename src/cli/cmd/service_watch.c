@@ -13,9 +13,11 @@ struct watch_state {
     const struct options *o;
     struct buf text; /* received bytes of an incomplete line */
     bool services;   /* the current server-sent event has the type "services" */
-    bool failed, final; /* the current event ends the subscription; a reconnect would not help */
-    bool running;       /* the current connection has delivered instances */
-    json_t *known;      /* its keys are the IDs of the instances that are up */
+    /* `failed` is true if the current event ends the subscription. `final` is true if a reconnect
+     * would not help either. */
+    bool failed, final;
+    bool running;  /* the current connection has delivered instances */
+    json_t *known; /* its keys are the IDs of the instances that are up */
     bool received_any;
 };
 
@@ -34,8 +36,9 @@ static void print_list(const char *word, const json_t *list)
     }
 }
 
-/* Updates w->known. A full list, as after a reconnect, names no removals, so this prints the
- * instances that it lacks. */
+/* Updates w->known from a message. A full list, such as the one sent after a reconnect, does not
+ * say which instances were removed. So this prints as removed the known instances that such a list
+ * lacks. */
 static void track_instances(struct watch_state *w, const json_t *message)
 {
     json_t *before = jsonr_get_bool(message, "full") ? w->known : NULL, *item;
@@ -98,7 +101,8 @@ static int handle_line(struct watch_state *w, struct span line)
         struct span type = span_from(line, event.len);
         w->services = span_is(type, "services");
         w->failed = span_is(type, "denied") || span_is(type, "error");
-        /* A running subscription is also denied when its token expires, which a new login fixes. */
+        /* A denial is final only if it comes before any instances were delivered. Later it may only
+         * mean that the token has expired, which a reconnect with a new login fixes. */
         w->final = span_is(type, "denied") && !w->running;
         w->running |= w->services;
     } else if (w->failed && span_starts(line, data)) {

@@ -399,8 +399,8 @@ static int try_listeners(const struct setup *s, const struct setting *one, struc
         if (tcp_parse(item, &a, NULL) != ERR_OK ||
             (!a.port[0] && strcmp(one->name, "listen-dns") == 0))
             return cli_error(EXIT_USAGE, "%s: %s is not HOST:PORT", one->name, item);
-        /* Skip Unix sockets and privileged ports. The server may get access to them as a system
-         * service, even if this command has none. */
+        /* Skip Unix sockets and privileged ports. This command may lack the permission to open
+         * them, while the server has it when it runs as a system service. */
         if (strtol(a.port, NULL, 10) < UNPRIVILEGED_PORT_MIN)
             continue;
         enum err e = tcp_listen(&a, &held->fds[held->n], why);
@@ -521,8 +521,9 @@ static struct span read_certificates(const struct setup *s, const char *name)
     return found;
 }
 
-/* True if no certificate in `chain` is one of the CAs in `cas` or is signed by one. Returns false
- * if `chain` or `cas` is empty. */
+/* True if the CAs in `cas` vouch for no certificate in `chain`. They vouch for a certificate that
+ * one of them has signed, or that is itself one of them. Returns false if `chain` or `cas` is
+ * empty. */
 static bool is_untrusted(struct span chain, struct span cas, struct arena *arena)
 {
     struct x509_cert_info info;
@@ -611,8 +612,8 @@ static bool remove_own_files(struct setup *s)
     return good;
 }
 
-/* Fails if remove_own_files would delete `path`, which may be NULL. `exempt` lists paths, relative
- * to the member's directory, that may be deleted. */
+/* Refuses the input file `path` if remove_own_files would delete it. `path` may be NULL. `exempt`
+ * lists the files whose deletion is acceptable, as paths relative to the member's directory. */
 static int check_is_kept(const struct setup *s, const char *path, const char *exempt)
 {
     char dir[PATH_MAX], real[PATH_MAX];
@@ -660,10 +661,10 @@ static void note_entry(void *context, const char *name)
                              space_separated_list_contains(". .. lost+found " MARKER_FILE, name));
 }
 
-/* Fails if the directory is not empty, unless an interrupted setup left its files. An interrupted
- * setup leaves both the marker file "unfinished" and the pending settings file, which is written
- * first and removed last. The marker alone is not enough evidence, because a failed join removes
- * its other files but keeps the marker. */
+/* Fails if the directory is not empty, except when it holds the files of an interrupted setup. Such
+ * a setup is recognized by two files: the marker file "unfinished", and the pending settings file,
+ * which is written first and removed last. The marker alone is not enough evidence, because a
+ * failed join removes its other files but keeps the marker. */
 static int check_unused(const struct setup *s)
 {
     struct contents c = { 0 };
@@ -767,8 +768,9 @@ int setup_validate_options_and_lock_dir(struct setup *s, const struct options *o
     return status;
 }
 
-/* Covers the inputs that check_value skips. A missing one is not an error, because the user can
- * add files to the member's directory only after the setup. */
+/* Warns if a setting names a missing input file inside the member's directory; check_value skips
+ * those files. This is not an error, because the user can add files to that directory only after
+ * the setup. */
 static void warn_of_missing_inputs(const struct setup *s)
 {
     for (const struct setting *one = s->settings; one < s->settings + s->n_settings; one++)

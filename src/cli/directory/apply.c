@@ -50,8 +50,9 @@ static enum outcome_of_write outcome_of(const struct directory_command *r, int s
                : WRITE_REFUSED;
 }
 
-/* Writes an object that is not part of a transaction. Unversioned kinds have no conditional write,
- * so such an object is read and compared just before it is written. */
+/* Writes an object that is not part of a transaction. If its kind has no versions, the server
+ * offers no conditional write. The object is then read just before the write, to check that nobody
+ * else has changed it. */
 static enum outcome_of_write write_object(struct directory_command *r, struct planned_change *c,
                                           bool undo)
 {
@@ -66,9 +67,10 @@ static enum outcome_of_write write_object(struct directory_command *r, struct pl
         cli_error(EXIT_REFUSED, "%s was changed by someone else", label_of(r, c));
         return WRITE_REFUSED;
     }
-    /* To undo the creation of a Vault policy, delete its store key directly. A deletion through
-     * Vault's API also saves the policy's ACL restrictions, so that they stay in force. If an older
-     * policy with this name was once deleted, its saved restrictions would be overwritten. */
+    /* To undo the creation of a Vault policy, delete its store key directly instead of through
+     * Vault's API. That API also saves the deleted policy's ACL restrictions, so that they stay in
+     * force. Doing so here would overwrite the restrictions that were saved when an older policy of
+     * the same name was deleted. */
     if (undo && c->kind == KIND(POLICY) && !to.len) {
         int deleted = directory_delete_raw_key(r, c->kind, c->name);
         c->written = deleted != EXIT_DONE;

@@ -99,7 +99,8 @@ static const char *catch_up_failure(struct directory_command *r, int status,
 {
     if (status == EXIT_UNREACHABLE)
         return "the check for the latest writes got no response";
-    /* The home region answers 401 if it has authentication enabled and this region does not. */
+    /* Status 401 counts as a failure to catch up. The home region returns it if authentication is
+     * enabled there but not in this region. */
     if (r->http_status < 500 && r->http_status != 401 && r->http_status != 409 &&
         r->http_status != 429)
         return NULL;

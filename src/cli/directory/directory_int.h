@@ -242,13 +242,15 @@ const struct jdoc *directory_parse_json(struct span json, struct arena *arena);
 /* ---- kinds.c ---- */
 
 const struct object_kind *directory_find_object_kind(struct span section);
-/* These functions convert between a config's value and type in the REST API, and the normal form in
- * which values are compared. The type is NULL if the value implies it. */
+/* The first function converts a config's value and type, as the REST API has them, to the normal
+ * form in which values are compared. The second converts back, and sets *type to NULL if the value
+ * implies its type. */
 struct span directory_config_value_to_comparable_json(const struct jdoc *value, struct span type,
                                                       struct arena *arena);
 struct span directory_split_config_value_and_type(struct span normalized, const char **type);
 struct span directory_encode_quota_limits(const struct jdoc *quota, struct arena *arena);
-/* Writes an item of /v1/txn. An empty value deletes, and a negative version is left out. */
+/* Writes one item of a /v1/txn request. If `value` is empty, the item deletes the object. If
+ * `version` is negative, the item has no version. */
 void directory_write_txn_item_json(struct jsonw *w, const struct object_kind *kind,
                                    struct span name, struct span value, int64_t version);
 const char *directory_object_url_path(const struct object_kind *kind, struct span name,
@@ -366,7 +368,8 @@ void directory_check_object_count_and_quota_nesting(struct directory_command *r)
 
 /* ---- permissions.c ---- */
 
-/* Warns if the caller lacks a permission that an undo of the steps needs. */
+/* Warns if the caller lacks a permission that would be needed to undo the steps of a failed
+ * apply. */
 void directory_warn_if_undo_lacks_permission(struct directory_command *r);
 
 /* ---- quotas.c ---- */
@@ -403,8 +406,8 @@ void directory_split_large_txn_in_two(struct directory_command *r, size_t step_i
  * The server's dry run cannot check this, because it sees one step at a time, and so does not know
  * whether an earlier step deletes the child. */
 int directory_check_no_parent_env_is_deleted(struct directory_command *r);
-/* True if the change declares an environment that others already use as their parent. Undoing it
- * then requires a forced deletion. */
+/* True if the change declares an environment that other environments already name as their parent.
+ * Undoing such a change must delete a parent environment, which requires force. */
 bool directory_change_creates_parent_env(struct directory_command *r,
                                          const struct planned_change *c);
 /* The configs whose references are affected by changing an environment's parent, as reported by the
@@ -423,8 +426,9 @@ int directory_check_references_still_resolve(struct directory_command *r,
 
 /* ---- plan.c ---- */
 
-/* True if an apply must write or delete the object. `stored` or `desired` is NULL if the cluster or
- * the directory lacks it. Only owned objects are deleted, and never permanent ones. */
+/* True if an apply must write or delete the object. `stored` is NULL if the cluster lacks the
+ * object, and `desired` is NULL if the directory lacks it. An object is deleted only if the
+ * directory owns it. A permanent object, such as the policy "default", is never deleted. */
 bool directory_object_needs_write_or_delete(const struct directory_command *r,
                                             const struct managed_object *stored,
                                             const struct managed_object *desired);

@@ -86,7 +86,8 @@ static bool has_target(struct view *v, struct span at, struct target t)
 
 /* True if a flag in the environment `at` can find its dependency `t`, a shared rule or a
  * prerequisite flag. `t` must exist either in `at` or in every child environment of `at`. The
- * latter is enough because a child evaluates an inherited flag with its own rules and flags. */
+ * second case is enough because a child that inherits the flag looks up `t` among its own rules and
+ * flags. */
 static bool is_provided(struct view *v, struct span at, struct target t, int depth)
 {
     const struct directory_objects *lists[] = { &v->run->desired, &v->run->environments };

@@ -1,5 +1,6 @@
-/* The table of the kinds of object, with the normal form and the validation of each. Values are
- * validated by the server's own parsers. */
+/* The table of the object kinds that a directory can define. Each kind says how its values are
+ * normalized for comparison and how they are validated. Validation uses the server's own
+ * parsers. */
 #include "api/rest/rest.h"
 #include "base/text.h"
 #include "cli/directory/directory_int.h"

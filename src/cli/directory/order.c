@@ -44,7 +44,8 @@ static bool fits(const struct directory_command *r, struct load l)
 
 struct tracked {
     const struct simulated_value *value;
-    /* The value's validation errors (FAULT_ bits) once the changes scheduled so far are applied. */
+    /* The value's validation errors (VIOLATION_ bits) once the changes scheduled so far are
+     * applied. */
     uint64_t violations;
     struct watch *watches;
 };
@@ -104,7 +105,8 @@ static struct simulation_result evaluate(struct orderer *o, struct tracked *t,
 }
 
 /* Returns the strictest tolerance level that accepts the validation errors `e` of the config or
- * flag `t`. If the current transaction writes `t`, all errors count. Otherwise only new ones do. */
+ * flag `t`. If the current transaction writes `t`, all its errors count. Otherwise the errors that
+ * `t` had before this transaction are ignored. */
 static enum tolerance tolerance_for(const struct tracked *t, struct simulation_result e)
 {
     bool written = e.source && e.source->after && e.source->simulated && !e.source->ordered;

@@ -600,8 +600,8 @@ const char *directory_explain_why_plan_cannot_be_draft(struct directory_command 
     int status = directory_send_request(
         r, "POST", directory_add_cli_options_to_url_query(r, "/v1/rollouts?dry_run=true"),
         directory_build_txn_body(r, r->steps.items[0], false), &answer);
-    /* A 403 does not mean that the rollout is impossible, because a user with more permissions may
-     * run the apply. */
+    /* Do not report a 403 as an obstacle to the rollout. The apply may later be run by a user with
+     * more permissions. */
     if (status != EXIT_REFUSED || r->http_status == 403)
         return NULL;
     return arena_format(r->arena,

@@ -226,8 +226,8 @@ static uint64_t evaluate_rule(struct plan_simulation *s, const struct environmen
     return violations;
 }
 
-/* Validates a flag's prerequisites and returns FAULT_ bits. Indirect prerequisites are checked only
- * for cycles; their other errors do not count against this flag. */
+/* Validates a flag's prerequisites and returns VIOLATION_ bits. Indirect prerequisites are checked
+ * only for cycles; their other errors do not count against this flag. */
 static uint64_t evaluate_prerequisites(struct plan_simulation *s, struct environment_node *e,
                                        const struct jdoc *flag, int depth)
 {

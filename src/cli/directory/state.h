@@ -19,7 +19,7 @@ struct environment_node {
     struct planned_change *change;       /* the change to this environment's record, or NULL */
     struct environment_node *parents[2]; /* the parent before and after `change` is applied */
     bool described;  /* the directory owns or defines objects in this environment */
-    bool reparented; /* the apply changes this environment's ancestors */
+    bool reparented; /* true if applying the plan changes this environment's ancestors */
     /* This environment and its descendants, before or after the apply. A descendant is listed only
      * if the directory owns or defines objects in it. */
     VEC(struct environment_node *) heirs;

@@ -24,8 +24,10 @@ static void disconnect(struct migration *m)
 }
 
 /* Connects to confman's REST API and to its Consul API. The Consul API has no login, so it uses the
- * token from the REST login. Also checks that the user has the role root, by listing the roles, so
- * that no planned write can fail for lack of permission. */
+ * token from the REST login.
+ *
+ * Also checks that the user has the role root, so that no planned write can fail for lack of
+ * permission. The check is an attempt to list the roles. */
 static int connect_both(struct migration *m)
 {
     struct span answer;
@@ -384,7 +386,8 @@ static int put_raw(struct migration *m, const struct migration_write *w)
     pb_put_request_encode(&(struct pb_put_request){ .key = span_text(w->path), .value = w->body },
                           &b);
     m->rest.options.quiet = false;
-    m->rest.options.consistency = "home"; /* forwards the write to the home region of accounts */
+    /* Have the write forwarded to the home region of the service accounts. */
+    m->rest.options.consistency = "home";
     int status = client_call(m->rest.client, "/etcdserverpb.KV/Put", &b, &answer);
     m->rest.options = before;
     buf_close(&b);

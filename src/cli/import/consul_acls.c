@@ -198,8 +198,8 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
 }
 
 /* Reports a Consul rule `node "NAME" write` as skipped if confman maps NAME to an IP address, as it
- * does for a member's name. The rule would match nothing: confman stores that node under its
- * address, or as NAME-agent if it runs an agent. */
+ * does for a member's name. Such a rule would match nothing, because confman never stores that node
+ * under NAME. It stores it under its address, or as NAME-agent if the node runs an agent. */
 static void omit_rules_on_addresses(struct migration *m, const struct consul_acl *a)
 {
     struct catalog_address ip;

@@ -132,8 +132,8 @@ static int write_flags(const struct options *o, json_t *flags, const json_t *sha
     return status;
 }
 
-/* Returns the shared rules that the environment will have after the import: those of the file,
- * which replace the environment's own, and those that it inherits. */
+/* Returns the shared rules that the environment will have after the import. These are the file's
+ * rules, which replace the environment's own, plus the rules that the environment inherits. */
 static json_t *rules_after_import(const struct options *o, const json_t *file)
 {
     json_t *rules = json_object();

@@ -24,9 +24,12 @@ struct import_session {
     struct sink_error error; /* once an error is recorded, no more values are added */
 };
 
-/* Each import_add_* function adds one config. If environment is SPAN_NONE, the source has no
- * environments and --environment names the target; otherwise --environment is a filter. "${" in
- * text is escaped, because it is the application's placeholder and not a confman reference. */
+/* Each import_add_* function adds one config. If the source has no environments, pass SPAN_NONE as
+ * `environment`, and the config goes to the one that --environment names. Otherwise --environment
+ * only selects which of the source's environments are imported.
+ *
+ * "${" in text is escaped, because it is the application's placeholder and not a confman
+ * reference. */
 void import_add_text_config(struct import_session *h, struct span environment, struct span name,
                             struct span value);
 void import_add_json_config(struct import_session *h, struct span environment, struct span name,

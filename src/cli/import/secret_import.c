@@ -209,8 +209,8 @@ static bool is_unset(const json_t *v)
                    !json_object_size(v);
 }
 
-/* Copies the Vault settings in the JSON object `there` to confman, and releases that object.
- * Settings that differ in confman are kept, unless --overwrite is given. */
+/* Copies the Vault settings in the JSON object `there` to confman, and releases that object. If
+ * confman already has different settings, they are left unchanged unless --overwrite is given. */
 static void sync_settings(struct import *im, const char *kind, const char *path, json_t *there)
 {
     json_t *here, *value;
@@ -657,16 +657,20 @@ static int confirm_overwrite(const struct options *o)
     return cli_prompt_confirmation(o);
 }
 
-/* Waits until the server has the home region's latest writes. An item that it has not received
- * would otherwise look new, and be overwritten. Vault's API catches up before a write but has no
- * such read, so this sends an empty dry run. The mount need not exist. */
+/* Waits until the server has the home region's latest writes. Otherwise an item that the server has
+ * not received yet would look new, and the import would overwrite it.
+ *
+ * Vault's API catches up with the home region only before a write, never before a read. So this
+ * sends an empty write as a dry run. The mount in its path need not exist. */
 static void catch_up_with_home_region(struct import *im)
 {
     json_t *body = json_pack("{s{}sb}", "secrets", "dry_run", true);
     json_decref(request_confman(im, "sys/import/secret/", body));
     json_decref(body);
     int http = client_http_status(im->client);
-    /* The server checks its seal after it has caught up, and only some items need the seal. */
+    /* Ignore the error "Vault is sealed". The server checks its seal only after it has caught up,
+     * so the wait has succeeded. The import can also go on, because only some items need the
+     * seal. */
     if (im->status == EXIT_DONE && http > 404 && strcmp(im->why, "Vault is sealed") != 0)
         im->status = client_report_refusal(im->client);
 }

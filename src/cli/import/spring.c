@@ -40,7 +40,9 @@ struct repository {
     const char *at, *folder; /* path and name of the folder being listed */
     int depth;
     VEC(struct source_file) files;
-    json_t *stems, *profiles; /* JSON objects used as sets */
+    /* Two sets, stored as JSON objects: the file names without their extensions, and the profile
+     * names. */
+    json_t *stems, *profiles;
     /* The property values as JSON text, keyed by profile, application and property name. */
     json_t *values;
     /* An index that finds the entries of `values` that a new property overrides, without scanning
@@ -258,9 +260,9 @@ static void remove_overridden(json_t *properties, json_t *indexed, const char *n
         json_object_clear(indexed);
 }
 
-/* Removes from every application the values that the property `name` overrides. Call it when `name`
- * is set for all applications of a Spring profile, because the new value takes precedence over the
- * earlier ones. */
+/* Call this when the property `name` is set for all applications of a Spring profile. The new value
+ * takes precedence over earlier ones, so this removes the values that it overrides from every
+ * application. */
 static void remove_from_all(json_t *applications, json_t *holders, const char *name)
 {
     const char *application;

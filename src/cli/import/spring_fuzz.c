@@ -42,7 +42,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     jsonr_use(&heap);
     arena_open(&arena, &heap);
     buf_open(&text, &heap);
-    /* The parsers require UTF-8. Like the import, this reads other input as ISO 8859-1. */
+    /* The parsers require UTF-8. Convert input that is not valid UTF-8 from ISO 8859-1, as the
+     * import does. */
     if (utf8_valid(span_of(data, size)))
         buf_put(&text, data, size);
     else

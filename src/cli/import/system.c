@@ -62,7 +62,9 @@ struct import_state {
 
 /* ---- the marker key, which records the environments that this import mirrors ---- */
 
-/* The marker is written in the home region, and etcd's API forwards a call only on request. */
+/* Makes a gRPC call about the marker key in the home region, where that key is written. etcd's API
+ * forwards a call there only if the client asks for it, so this sets the consistency level "home"
+ * unless the user chose one. */
 static int call_home_region(struct import_state *m, const char *path, struct buf *request,
                             struct span *answer)
 {
@@ -303,8 +305,8 @@ static int read_source(struct import_state *m)
 }
 
 /* Refuses the import if the source has probably lost its data: all previously imported values are
- * gone, and there are few new ones. A test for an empty source would miss the loss as soon as
- * someone wrote a new value. */
+ * gone, and there are few new ones. Testing only for an empty source would not be enough, because
+ * one value written after the loss would hide it. */
 static int check_deletions(const struct import_state *m)
 {
     int64_t kept = -m->added;

@@ -198,9 +198,9 @@ struct ca_serial_list ca_list_revoked_serials(const struct ca_state *a,
 void ca_prune_obsolete_issuers_and_serials(const struct ca_state *ca,
                                            struct ca_region_record *regional);
 /* Updates this region's progress in a CA rotation, from the shared state `ca` and the other
- * regions' records. A rotation step has two waits: older certificates must expire, and then this
- * region's sidecars must receive the change. Returns true if the first wait is over and the step is
- * not yet marked as done. */
+ * regions' records. In each rotation step, the region first waits for its older certificates to
+ * expire, and then for its sidecars to receive the change. Returns true if the region is in the
+ * second wait: the certificates have expired, but the step is not yet marked as done. */
 bool ca_update_local_region_rotation_state(const struct ca_state *ca,
                                            struct ca_region_records *regions, int64_t now_s);
 /* True if a rotation is waiting for this region. */

@@ -1,4 +1,5 @@
-/* authority_int: the record encoding, a format byte followed by varints and sized strings. */
+/* authority_int: how the CA's records are encoded. A record is a format byte followed by varints
+ * and length-prefixed strings. */
 #pragma once
 #include "core/authority/authority.h"
 

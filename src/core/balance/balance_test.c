@@ -244,7 +244,9 @@ TEST(balance_ejects)
     EXPECT(balance_eject_and_restore_targets(all, 3, &usual, 32000, &next_ms) &&
            next_ms == 32000 + 60000);
     EXPECT(balance_eject_and_restore_targets(all, 3, &usual, 92000, &next_ms));
-    fail(&targets[1], 5); /* 20 s after its last ejection ended, so the next one lasts only 30 s */
+    /* The last ejection ended 20 s ago. That has reduced the ejection count to 0, so this ejection
+     * lasts only 30 s. */
+    fail(&targets[1], 5);
     EXPECT(balance_eject_and_restore_targets(all, 3, &usual, 112000, &next_ms) &&
            next_ms == 112000 + 30000);
     /* An ejected target is restored if it is the only one. */

@@ -302,8 +302,8 @@ static void place_instance(struct catalog *c, struct catalog_instance *i, struct
 }
 
 /* Raises the revision of the service `s` to at least that of its host `node`. Normally a change to
- * a host raises the revisions of its services at once. That misses the services that an index
- * rebuild loads after the host. */
+ * a host raises the revisions of its services at once. But a rebuild of the index can load a
+ * service after its host, and the service must then pick up the host's revision here. */
 static void inherit_node_revisions(struct catalog *c, struct catalog_service *s,
                                    const struct catalog_instance *node)
 {
@@ -475,9 +475,9 @@ static bool name_matches_key(struct catalog *c, const struct catalog_record *r,
            span_equal(catalog_escape_name(r->name, &c->spare), p->service);
 }
 
-/* Reloads one instance into the index from its record, health and maintenance keys. After a
- * deletion, pass the deletion's revision as `revision`, because the remaining keys do not have
- * it. */
+/* Reloads one instance into the index from its record, health and maintenance keys. If one of these
+ * keys was just deleted, pass the deletion's revision as `revision`, because it cannot be read from
+ * the keys that remain. */
 static void refresh(struct catalog *c, const struct kv *kv, const struct catalog_key_parts *p,
                     int64_t revision)
 {

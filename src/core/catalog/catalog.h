@@ -105,9 +105,10 @@ struct catalog_check {
     size_t n_headers;
     /* tls turns on TLS for probe kinds whose target has no URL scheme, such as "tcp". */
     bool tls, skip_verify;
-    /* The number of consecutive probe results needed before the check becomes critical (failures),
-     * warning (warnings) or passing (successes). For failures and successes, 0 means that the first
-     * result counts. For warnings, 0 means never. */
+    /* How many consecutive probe results it takes to change the check's status:
+     * - `failures` to become critical; 0 means that the first failure is enough.
+     * - `warnings` to become warning; 0 means never.
+     * - `successes` to become passing; 0 means that the first success is enough. */
     uint16_t failures, warnings, successes;
     int64_t interval_ms, timeout_ms; /* for checks that members probe */
     /* ttl_ms is the check's TTL, or 0 if it has none. hide_after_ms is Consul's
@@ -277,8 +278,9 @@ void catalog_apply_kv_changes(struct catalog *c, const struct kv *kv,
 void catalog_begin_rebuild(struct catalog *c);
 bool catalog_rebuild_step(struct catalog *c, const struct kv *kv, size_t budget);
 bool catalog_is_ready(const struct catalog *c);
-/* Returns the revision at which the host's own record was removed, or 0. The end of a host's
- * maintenance or last check removes that record, and can change the status of its instances. */
+/* Returns the revision at which the host's own record was removed, or 0. That record is removed
+ * when the host's maintenance ends or its last check is removed. Either event can change the status
+ * of the host's instances. */
 int64_t catalog_host_tombstone_revision(const struct catalog *c, const struct catalog_agent *a);
 
 /* Sets the list of cluster members, in any order. If several share an address, the first is used.
@@ -416,8 +418,8 @@ struct catalog_check_timer {
     /* `output` is a hash of the check's stored output. `since` is the time of the check's last
      * status change, truncated to 32 bits. */
     uint32_t output, since;
-    /* Token bucket that limits writes which change only this check's output, stored as the time at
-     * which the bucket will be full again. */
+    /* A rate limit on the writes that change only this check's output. It is a token bucket, stored
+     * as the time at which the bucket will be full again. */
     int64_t output_ms;
     uint8_t at; /* index of the check in its instance */
     uint8_t via;
@@ -506,7 +508,8 @@ struct catalog_check_timer *catalog_find_check_timer(const struct catalog_instan
                                                      size_t check_index);
 /* Schedules the check's next regular probe. */
 void catalog_schedule_probe(struct catalog *c, struct catalog_check_timer *t);
-/* Schedules a probe within 2 seconds, unless the check's stored result changes first. */
+/* Schedules another probe within 2 seconds. If the check's stored result changes before then, the
+ * check returns to its regular schedule instead. */
 void catalog_retry_probe(struct catalog *c, struct catalog_check_timer *t);
 /* True if a probe result must be stored, because it changes the check's status or counters. */
 bool catalog_probe_result_changes_check_state(const struct catalog_instance *i, size_t check_index,
@@ -588,10 +591,11 @@ typedef void catalog_tombstone_visit(void *context, const struct catalog_key_par
 void catalog_visit_deregistered_since(const struct catalog *c, struct span ns, int64_t revision,
                                       catalog_tombstone_visit *visit, void *context);
 
-/* Callback for catalog_visit_provisional_value_history, which reports provisional changes in the
- * default namespace. They have no revision, so the store's history does not show them. It reports
- * current provisional values and those recently replaced, merged or dropped, so an instance can
- * appear several times. `record` is NULL for a health or maintenance key. */
+/* The callback for catalog_visit_provisional_value_history. That function reports the provisional
+ * changes in the default namespace, which the store's history does not show because they have no
+ * revision. It reports both the current provisional values and those that were recently replaced,
+ * merged or dropped, so an instance can appear several times. `record` is NULL if the value belongs
+ * to a health or maintenance key. */
 typedef void catalog_uncommitted_visit(void *context, const struct catalog_key_parts *instance,
                                        const struct kv_version *record);
 void catalog_visit_provisional_value_history(const struct catalog *c,
@@ -692,10 +696,12 @@ enum err catalog_build_external_registration_txn(const struct catalog_write_cont
                                                  struct span id, const struct catalog_record *r,
                                                  const struct catalog_check *checks, size_t n,
                                                  struct txn *out) MUST_CHECK;
-/* Builds a transaction that removes duplicates of an instance's ID and check IDs from the other
- * instances on its host. Returns false if there is none that can be removed now. One transaction
- * may not remove them all, so call this again after the commit. `service` is escaped. The first
- * compare is that of the instance's own stored record. */
+/* Builds a transaction that makes an instance's ID and check IDs unique on its host, by removing
+ * duplicates from the host's other instances. Returns false if no duplicate can be removed now. One
+ * transaction may not remove them all, so call this again after the commit.
+ *
+ * `service` is the escaped service name. The transaction's first compare requires the instance's
+ * own stored record to be unchanged. */
 bool catalog_build_remove_duplicates_txn(const struct catalog_write_context *context,
                                          struct span service, struct span id, struct txn *out);
 /* Builds the transaction that reverts the write of `keys` at `revision`. Returns false if one of
@@ -793,9 +799,10 @@ struct catalog_write {
     /* The instance's service name, if the client gave one. If it is set, a registration cannot
      * replace another service's instance that has the same ID. */
     struct span service;
-    /* For CATALOG_DEREGISTER: if set, the host to which the instance has moved. The write fails
-     * with ERR_INSTANCE_NOT_FOUND unless the instance is still registered there. Its transaction
-     * also fails if that record changes before the commit. */
+    /* For CATALOG_DEREGISTER: the host to which the instance has moved, or empty. If it is set, the
+     * instance must still be registered on that new host, or the write fails with
+     * ERR_INSTANCE_NOT_FOUND. The transaction also fails if the record on the new host changes
+     * before the commit. */
     struct span moved_to;
     /* For CATALOG_REGISTER with `anew`: the host that the instance is moving from, or empty. The
      * new registration is based on the one from that host, so the transaction fails if the record
@@ -873,6 +880,6 @@ void catalog_build_txn_to_sync_blocking_query_indexes(struct catalog *c, struct 
 /* Adds a write that raises the X-Consul-Index of all queries on the namespace, except the list of
  * services. `ns` is escaped. The write wakes no blocking query. */
 void catalog_add_blocking_index_bump_to_txn(struct span ns, struct txn *out);
-/* Returns the revision of the namespace's "/floor" key, or 0. Queries on the namespace's services
- * and nodes never report a lower revision. */
+/* Returns the lowest revision that queries on the namespace's services and nodes may report. This
+ * is the revision of the namespace's "/floor" key, or 0 if there is no such key. */
 int64_t catalog_min_blocking_query_revision(const struct catalog *c, struct span ns);

@@ -23,8 +23,8 @@ enum catalog_key_kind catalog_classify_key(struct span key, struct catalog_key_p
  * later. "late_ms" is the time from the client's request to the commit. */
 #define CATALOG_LATE "{\"late_ms\":"
 /* The start of the stored JSON when a provisional edit of a health check is committed. The field
- * holds the commit delay. Registrations use "late_ms" instead, so that conflict resolution does not
- * mistake a check edit for a newer registration. */
+ * holds the commit delay. Its name differs from the "late_ms" of registrations, so that conflict
+ * resolution does not mistake a check edit for a newer registration. */
 #define CATALOG_CHECK_LATE "{\"check_late_ms\":"
 #define CATALOG_AGE_MS_MAX (INT64_C(1) << 48)
 /* Returns the time from a client's request to its commit, for a value that was accepted without a
@@ -88,12 +88,14 @@ struct catalog_ns {
     /* The revision at which an instance was last deregistered or hidden. A query for a service
      * without visible instances reports this revision. */
     int64_t missing;
-    int64_t floor;   /* lowest revision that queries report; see CATALOG_FLOOR_SUFFIX */
-    int64_t list;    /* revision of the key that holds the service list hash */
+    int64_t floor;        /* lowest revision that queries report; see CATALOG_FLOOR_SUFFIX */
+    int64_t list;         /* revision of the key that holds the service list hash */
     uint64_t stored_hash; /* the hash of the service list as last written to the store */
-    uint64_t listed; /* the hash of the service list as computed from the index */
-    int64_t buried;  /* revision of the newest tombstone */
-    size_t touched_at; /* index of its entry in the catalog's `touched`; may be out of date */
+    uint64_t listed;      /* the hash of the service list as computed from the index */
+    int64_t buried;       /* revision of the newest tombstone */
+    /* The index of this namespace's entry in catalog.touched, the list of blocking queries to wake.
+     * It may be out of date, so check the entry before using it. */
+    size_t touched_at;
 };
 
 /* The record of a deregistered instance. Tombstones are ordered by revision. */
@@ -157,8 +159,8 @@ struct catalog {
      * TTL starts for a check that has never had a heartbeat. */
     int64_t now_ms, floor_ms;
     int64_t expiring_ms; /* when this member began to expire checks as the leader */
-    /* Token bucket that limits, for the whole cluster, writes which change only a check's output.
-     * It is stored as the time at which the bucket will be full again. */
+    /* A rate limit, for the whole cluster, on the writes that change only a check's output. It is a
+     * token bucket, stored as the time at which the bucket will be full again. */
     int64_t output_ms;
     /* The secondary index of checks and addresses. It maps a hash to a linked list of struct
      * catalog_named. */
@@ -255,7 +257,9 @@ void catalog_set_instance_address(struct catalog *c, struct catalog_instance *i,
 
 /* query.c */
 bool catalog_address_from_node_name(struct span name,
-                                    struct catalog_address *out); /* parses "ip-10-0-0-5" */
+                                    /* Parses a node name that encodes an address, such as
+                                     * "ip-10-0-0-5". */
+                                    struct catalog_address *out);
 /* Returns NULL if the namespace is unknown. */
 const struct catalog_ns *catalog_find_namespace(const struct catalog *c, struct span name);
 /* Finds an agent by its address, or returns NULL. `escaped_ns` is the agent's namespace, escaped as

@@ -48,8 +48,8 @@ static bool is_critical_too_long(const struct catalog_instance *i, const struct 
  *
  * During a partition, the leader misses the registrations and heartbeats that other members accept.
  * After reconnecting, it therefore waits for their provisional writes to be merged, and then for
- * one TTL or probe interval. The TTL is capped, because an agent's checks have a practically
- * infinite one. */
+ * one TTL or probe interval. That second wait is capped, because an agent's checks have a
+ * practically infinite TTL. */
 static int64_t postponement_ms(const struct catalog_check_timer *t, int64_t contact_ms)
 {
     enum { MERGE_MS = 60 * 1000, TTL_MS_MAX = 3600 * 1000 };
@@ -122,7 +122,8 @@ enum err catalog_build_expire_instance_txn(const struct catalog_write_context *c
 
 /* ---- tombstones ---- */
 
-/* True if a host's tombstone is the newest change of one of the host's services. */
+/* True if one of a host's services takes its revision from `t`, the tombstone of that host's own
+ * record. That is the case if the service has not changed since the tombstone was written. */
 static bool sets_revision_of_a_service(const struct catalog_tombstone *t)
 {
     struct catalog_key_parts p;
@@ -135,7 +136,8 @@ static bool sets_revision_of_a_service(const struct catalog_tombstone *t)
     return false;
 }
 
-/* True if a rebuild of the index would report a lower revision without this tombstone. */
+/* True if the tombstone must be kept. Without it, some query would report a lower revision after
+ * the index is rebuilt from the store. */
 static bool is_needed(const struct catalog_tombstone *t)
 {
     int64_t revision = t->record->mod_revision;

@@ -1,8 +1,9 @@
 /* Protects against mass failure, because a network problem looks like many instances dying at once.
  *
- * An instance that refuses the connection or returns an error fails immediately. During a burst of
- * timeouts, a single member's probes may mark only a fifth of a service's instances critical: at
- * least one instance, but never the last. A second member must confirm any further timeouts. */
+ * An instance that refuses the connection or returns an error fails immediately. Timeouts are
+ * treated with more caution. During a burst of them, a single member's probes may mark only a fifth
+ * of a service's instances critical. That limit always allows one instance to fail, unless it is
+ * the last one. A second member must confirm any further timeouts. */
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
 

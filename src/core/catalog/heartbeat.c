@@ -128,7 +128,8 @@ static void probe_soon(struct catalog *c, struct catalog_check_timer *t)
 }
 
 /* Updates a check's probe timer. This is called for all checks of an instance whenever one of them
- * is written. So a scheduled retry is canceled only if this check's own result has changed. */
+ * is written. A write of another check must not cancel this check's scheduled retry, so the retry
+ * is canceled only if this check's own result has changed. */
 static void set_probe_timer(struct catalog *c, struct catalog_check_timer *t,
                             const struct catalog_check *check)
 {

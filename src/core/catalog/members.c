@@ -1,4 +1,5 @@
-/* Presents cluster members as nodes, each with a built-in instance that has no key. */
+/* Presents cluster members as catalog nodes. Each has a built-in instance of the service "consul",
+ * which exists only in the index and has no key in the store. */
 #include "base/check.h"
 #include "core/catalog/catalog_int.h"
 

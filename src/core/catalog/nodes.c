@@ -37,8 +37,9 @@ static void put_check(const struct catalog_write_context *x, struct catalog_reco
                       const struct catalog_check *check)
 {
     struct catalog_check *old = catalog_record_find_check(r, check->id), c = *check;
-    /* A check without a definition only reports a result. The client that registered the TTL still
-     * sends heartbeats, which would fail without it. */
+    /* If the given check has no type, the caller is only reporting a result. Keep the old check's
+     * TTL definition in that case. The client that registered the TTL still sends heartbeats, and
+     * they would fail if the check had no TTL. */
     if (old && old->ttl_ms && !old->target.len && !c.type.len) {
         c.type = old->type;
         c.ttl_ms = old->ttl_ms;

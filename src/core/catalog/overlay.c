@@ -231,8 +231,10 @@ static void mark(struct catalog *c, struct span key, int more)
         c->overlay.index = lowest;
     c->overlay.index++;
     /* Update the blocking index of the namespace (i = 0), and then of the service (i = 1).
-     * `highest` saves the namespace's index, so that service queries never fall below it later.
-     * They use the namespace's index while a host's own checks or maintenance are provisional. */
+     *
+     * While a host's own checks or maintenance are provisional, queries on services report the
+     * namespace's index. `highest` saves that index, so that those queries never report a lower one
+     * afterwards. */
     uint64_t highest = 0;
     for (int i = 0; i < 2; i++) {
         struct mark *m = map_get(&c->overlay.marks, keys[i]);
@@ -281,11 +283,11 @@ static uint64_t index_of_uncommitted_writes(const struct catalog *c, struct span
 }
 
 /* Returns the lowest blocking index that a response at `revision` may report: the saved minimum
- * f->index, plus 1 for each later revision.
+ * f->index, plus 1 for each revision after f->revision.
  *
- * More than 255 provisional writes can push f->index above the normal index (revision * 256) of the
- * next commits. Without the added 1, those commits would not raise the index, and blocking queries
- * would miss them. */
+ * The addition is needed because more than 255 provisional writes can push f->index above the
+ * normal index (revision * 256) of the next commits. Those commits would otherwise leave the index
+ * unchanged, and blocking queries would miss them. */
 static uint64_t floor_index(const struct index_floor *f, int64_t revision)
 {
     return f->index + (uint64_t)(revision > f->revision ? revision - f->revision : 0);
@@ -392,9 +394,9 @@ static void remove_from_history(struct catalog *c, struct history_entry *h)
     mem_free(c->alloc, h, sizeof(*h));
 }
 
-/* Saves `v` as its key's most recent uncommitted value, and takes ownership of it. A tombstone does
- * not replace a saved registration, because the registration is needed to report which instance was
- * removed. */
+/* Saves `v` in the overlay's history as its key's most recent uncommitted value, and takes
+ * ownership of it. If `v` is a tombstone and a registration is already saved, the registration
+ * stays, because it is needed to report which instance was removed. */
 static void move_to_history(struct catalog *c, struct kv_version *v)
 {
     struct span key = kv_key(v);

@@ -381,8 +381,9 @@ enum err catalog_build_overwrite_instance_txn(const struct catalog_write_context
     apply_statuses(context, &old, &d);
     enum err e = deregister_duplicates(context, service, id, out);
     for (size_t i = 0; i < r->n_checks; i++) {
-        /* If another instance has this check ID, add it to `others`, so that it loses the check
-         * below. Pass a copy of the check, because adopt_check overwrites its results. */
+        /* If another instance has a check with this ID, add that instance to `others`, so that
+         * remove_adopted_checks removes the check from it. Pass a copy of our check, because
+         * adopt_check overwrites the results in the check that it is given. */
         struct catalog_check found = r->checks[i];
         adopt_check(context, id, &found, &others);
     }
@@ -400,7 +401,8 @@ bool catalog_build_remove_duplicates_txn(const struct catalog_write_context *con
     if (!i || !i->record)
         return false;
     *out = (struct txn){ .arena = context->arena };
-    /* Without this compare, two instances could each remove the other's copy. */
+    /* Require this instance's own record to be unchanged. Otherwise two instances that share an ID
+     * or a check could remove it from each other concurrently, and neither would keep it. */
     guard_key(out, arena_copy(context->arena, kv_key(i->record)), i->record);
     enum err e = deregister_duplicates(context, service, id, out);
     catalog_read_instance_record(i, context->arena, &r);
@@ -410,7 +412,9 @@ bool catalog_build_remove_duplicates_txn(const struct catalog_write_context *con
             context->catalog, i, r.checks[k].id, others.items, CATALOG_CHECKS_MAX, context->arena);
         e = remove_adopted_checks(context, &others, &r, out);
     }
-    /* The compare of a key with a provisional value would fail until that value is merged. */
+    /* Give up if the transaction depends on a provisional value. Such a key is compared with the
+     * impossible revision INT64_MAX, so the transaction would keep failing until the value is
+     * merged. */
     for (size_t k = 0; k < out->n_compares; k++)
         if (out->compares[k].number == INT64_MAX)
             return false;
@@ -480,7 +484,8 @@ enum err catalog_build_move_instance_txn(const struct catalog_write_context *con
          * the one being moved. */
         if (from.was[k] && !to.there)
             put(out, to.key[k], kv_value(from.was[k]));
-        /* Leave no tombstone, which would win against an unmerged provisional registration. */
+        /* Delete the old key instead of writing a tombstone. A tombstone would win the conflict
+         * against a provisional registration that has not been merged yet. */
         delete_if_present(out, from.key[k], from.was[k]);
     }
     return ERR_OK;

@@ -211,7 +211,8 @@ TEST(catalog_guard_lets_a_fifth_go)
         catalog_allow_critical_on_unconfirmed_timeout(g, s->instances.items[10], 170001, 9000000));
     catalog_mass_failure_guard_close(g);
     EXPECT(teardown(&w));
-    for (int n = 1; n < 4; n++) { /* one instance may be marked failed, unless it is the only one */
+    /* One instance may be marked as failed, unless it is the service's only instance. */
+    for (int n = 1; n < 4; n++) {
         setup(&w, n, "passing");
         s = catalog_find_service(w.c, SPAN("default"), SPAN("web"));
         g = catalog_mass_failure_guard_open(&w.heap);

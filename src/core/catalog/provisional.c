@@ -107,7 +107,8 @@ static uint64_t slot_of(const struct catalog_write *w)
 {
     uint64_t kind = (uint64_t)w->op * 2 + w->replace;
     /* Include the registration's effect on checks and maintenance in the hash. A provisional write
-     * replaces an earlier one with the same hash, which is wrong if their effects differ. */
+     * replaces an earlier one with the same hash, so two writes with different effects must get
+     * different hashes. */
     if (w->op == CATALOG_REGISTER)
         kind += (uint64_t)(w->anew ? 2 + (w->text.len > 0) : w->replace && w->on) << 8;
     uint64_t slot =
@@ -199,13 +200,14 @@ static bool creates_check(const struct provisional_instance_writes *g,
     return false;
 }
 
-/* True if the newer provisional write `e` may replace the client write `old`. It may not if:
- * - `old` was also proposed to Raft (its stamp is set). That proposal may still commit.
- * - The current merge includes `old` but not `e`. A client that keeps writing could otherwise
- *   postpone its merge forever.
- * - The writes differ in caller or service. The merge might authorize `old` and refuse `e`.
- * - `e` registers by service name and ID, while `old` gave only the ID. Only `old` can then take
- *   the ID over from another service. */
+/* True if the newer provisional write `e` may replace the client write `old`. `old` must be kept in
+ * these cases:
+ * - `old` was also proposed to Raft (its stamp is set), and that proposal may still commit.
+ * - The current merge includes `old` but not `e`. If `old` were replaced, a client that keeps
+ *   writing could postpone its merge forever.
+ * - The writes differ in caller or service, so the merge might authorize `old` but refuse `e`.
+ * - `e` registers by service name and ID, while `old` gave only the ID. `old` can then take the ID
+ *   over from another service, but `e` cannot. */
 static bool may_replace(const struct provisional *p, const struct provisional_entry *old,
                         const struct provisional_entry *e)
 {
@@ -216,12 +218,14 @@ static bool may_replace(const struct provisional *p, const struct provisional_en
 }
 
 /* Removes the instance's older provisional writes that the write at index `at` makes unnecessary.
+ * Two registrations are exceptions, and are kept:
  *
  * The client's first registration is kept, because its later writes need the instance to exist.
  *
- * A deregistration that names a service keeps the last registration that gave only an instance ID.
- * Suppose that this registration moved the ID from service A to B, and the client then deregistered
- * from B. Dropping the registration would leave the instance registered in A. */
+ * If the write at `at` is a deregistration that names a service, the last registration that gave
+ * only an instance ID is kept too. Suppose that this registration moved the ID from service A to B,
+ * and the client then deregistered from B. Dropping the registration would leave the instance
+ * registered in A. */
 static void supersede(struct provisional *p, struct provisional_instance_writes *g, size_t at)
 {
     const struct provisional_entry *e = g->entries.items[at];
@@ -325,9 +329,12 @@ static enum err add(struct provisional *p, struct provisional_entry head,
     return e == ERR_CORRUPT ? ERR_BAD_REQUEST : e;
 }
 
-/* Returns the time by which a new write is ordered. Normally that is its arrival. But the time of a
- * write that was copied from another member is only an estimate. If the two are too close to be
- * ordered, the new write follows the copy, because it was validated against it. */
+/* Returns the time that decides a new write's place among the instance's provisional writes.
+ * Normally that is arrived_ms.
+ *
+ * A write that was copied from another member has only an estimated time, give or take
+ * uncertainty_ms. If the new write arrived within that range, it is ordered after the copied write,
+ * because it was validated against a catalog that already showed the copied write. */
 static int64_t time_after_close_copies(struct provisional *p, const struct catalog_key_parts *at,
                                        int64_t arrived_ms)
 {
@@ -354,9 +361,9 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
     const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
     if (w->op == CATALOG_CHECK_UPDATE) /* truncate the output to save journal space */
         b.write.text = utf8_truncate(w->text, CATALOG_OUTPUT_MAX);
-    /* Set `on` if this registration may change the instance's maintenance mode when it commits. It
-     * may end a maintenance that is active now, or start one. With `replace`, the caller
-     * decides. */
+    /* Set `on` if this registration may change the instance's maintenance mode when it commits.
+     * That is the case if the instance is in maintenance now, or if the registration starts a
+     * maintenance. For a registration with `replace`, keep the caller's value of `on`. */
     if (w->op == CATALOG_REGISTER && !w->replace)
         b.write.on |= (i && i->own == CATALOG_MAINTENANCE) || (w->anew && w->text.len);
     struct provisional_entry head = { .accepted_ms =

@@ -139,9 +139,9 @@ void provisional_writes_record_health_check_edit_time(struct provisional *p,
                                                       const struct catalog_write *w,
                                                       const struct catalog_key_parts *key_parts,
                                                       int64_t accepted_ms);
-/* Selects the provisional writes for the next merge: all that exist now. Call it before requesting
- * the merge's read index. The merge checks each write's permissions again, and this order makes it
- * see every permission that was revoked before the write. */
+/* Selects all provisional writes that exist now for the next merge. Call it before requesting the
+ * merge's read index. The read index then covers every permission that was revoked before these
+ * writes, which the merge must see when it authorizes them again. */
 void provisional_writes_select_all_for_next_merge(struct provisional *p);
 /* Starts merging the next batch of provisional writes. Appends a request to `peer_request`, which
  * the caller sends to the other members. It asks how long ago the conflicting committed writes were

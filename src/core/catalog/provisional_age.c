@@ -44,11 +44,13 @@ struct provisional_write_time provisional_writes_get_time_write_was_accepted(str
     const struct kv_version *v = kv_get(p->now.kv, key, 0);
     if (a.exact || a.at_ms == PROVISIONAL_NEVER || !v || v->mod_revision != revision)
         return a;
-    /* An edit of checks keeps the registration's time, so the edit's timestamp does not count. */
+    /* Editing a check rewrites the instance's record, but does not count as a new registration. So
+     * skip such edits, and use the timestamp of the last registration. */
     if (span_starts(key, SPAN(CATALOG_SERVICES)))
         v = provisional_writes_find_last_registration_version(p, v);
-    /* A follower can apply a write after its client has already sent the next one. So prefer the
-     * write's timestamp to an estimate, unless they differ so much that a clock must be wrong. */
+    /* The estimate `a` can be too late, because a follower may apply a write only after the client
+     * has already sent its next one. So use the write's own timestamp if it is earlier. Ignore the
+     * timestamp if it is so much earlier that a clock must be wrong. */
     int64_t stamped_ms =
         p->now.clock_ms - (p->now.wall_ms - committed_write_accepted_at_unix_ms(v));
     if (stamped_ms < a.at_ms && stamped_ms >= a.at_ms - ESTIMATE_ERROR_MS)
@@ -85,10 +87,12 @@ void provisional_write_mark_committed(struct provisional *p, const struct provis
     VEC_PUSH(&p->merged, p->alloc, e->id);
     note_arrival(p, e->id, (struct provisional_write_time){ p->now.clock_ms, false });
     /* Remember when this check update was accepted, so that it wins against older provisional
-     * updates. The store cannot always tell, because repeating a status writes nothing.
+     * updates. The store does not always have that time, because an update that repeats the current
+     * status writes nothing.
      *
-     * This must wait until the commit, because the merge could refuse the update. Only the
-     * accepting member does it, because the others lack the exact time. */
+     * The time is recorded only now, at the commit, because the merge could have refused the
+     * update. Only the member that accepted the update records it, because the others lack the
+     * exact time. */
     if (e->op == CATALOG_CHECK_UPDATE && e->accepted_here)
         record_update_time(p, e);
 }
@@ -136,7 +140,8 @@ void provisional_writes_record_health_check_edit_time(struct provisional *p,
     struct provisional_write_time a = { accepted_ms, true };
     if (w->op == CATALOG_CHECK_ADD)
         note_arrival(p, event_id(key_parts, w->check->id, CHECK_DEFINED), a);
-    /* A catalog registration reports the status of its checks, even if that is unchanged. */
+    /* A registration through Consul's catalog API (CATALOG_PUT) counts as a status report for each
+     * of its checks, even if the status is unchanged. */
     for (size_t k = 0; w->op == CATALOG_PUT && k < w->n_checks; k++)
         note_arrival(p, event_id(key_parts, w->check[k].id, (int)w->check[k].status), a);
     if (w->op != CATALOG_REGISTER || w->anew)
@@ -153,9 +158,9 @@ void provisional_writes_record_health_check_edit_time(struct provisional *p,
  * example, defining a check again cancels its removal. Stores the actions' IDs in `out` and returns
  * their number.
  *
- * Set `registered` if the merge commits a provisional registration before `b`. That registration
- * may remove existing checks. A `b` that adds a check is then still needed, even if the check was
- * defined again later. */
+ * Set `registered` if the merge commits a provisional registration before `b`. If `b` adds a check,
+ * a later definition of that check then does not cancel `b`. The registration may remove the check,
+ * so `b` is still needed to add it back. */
 static size_t list_overrides(const struct provisional_write *b, bool registered, uint64_t out[2])
 {
     const struct catalog_write *w = &b->write;
@@ -253,7 +258,9 @@ static void request_age(struct provisional *p, enum catalog_op op,
     buf_u64(out, version_id(key, provisional_writes_get_committed_key_revision(p, key)));
 }
 
-/* Asks when the committed checks that the registration `b` would remove were last defined. */
+/* Finds the committed checks that the registration `b` omits, and so would remove. For each,
+ * appends a question to the request for the other members: when did a client last define this
+ * check? */
 static void request_ages_of_omitted_checks(struct provisional *p, const struct provisional_write *b,
                                            struct buf *out)
 {
@@ -369,13 +376,14 @@ static bool has_effect_of_write(struct provisional *p, const struct kv_version *
     return catalog_decode_maintenance(kv_value(v), &p->scratch, &reason) == b.write.on;
 }
 
-/* Removes the provisional copy of a write that has now committed as the key version `v`. A copy
- * exists if the write's Raft proposal timed out, and the write was then accepted provisionally.
- * Later provisional writes to the key are marked as having seen `v`, so that they do not conflict
- * with it.
+/* Removes the provisional copy of a write that has now committed as the key version `v`. Such a
+ * copy exists if the write's Raft proposal timed out, and the write was then accepted
+ * provisionally. Later provisional writes to the key are marked as having seen `v`, so that they do
+ * not conflict with it.
  *
- * A proposal is recognized by its timestamp, which another member's write can share. So if `v` has
- * other content, the copy is kept and ordered after `v`. */
+ * The copy is matched to `v` by the proposal's timestamp. Another member's write can have the same
+ * timestamp, so the content is compared too. If it differs, the copy is kept and ordered after
+ * `v`. */
 static void match_own_proposal(struct provisional *p, struct provisional_instance_writes *g,
                                const struct kv_version *v, struct provisional_write_time *a)
 {

@@ -123,7 +123,9 @@ uint64_t provisional_writes_encode_pending(const struct provisional *p, uint64_t
 enum err provisional_writes_decode_and_add_pending(struct provisional *p, struct span in,
                                                    int64_t since_ms, bool estimated)
 {
-    enum { JITTER_MS = 20 }; /* Allows for rounding, and for slower copies by other members. */
+    /* A margin that is added to the uncertainty of each copied write's time. It covers rounding,
+     * and other members whose copies of the same write took longer to arrive. */
+    enum { JITTER_MS = 20 };
     struct decoder t = { .rest = in };
     enum err e = ERR_OK;
     while (t.rest.len && e == ERR_OK) {

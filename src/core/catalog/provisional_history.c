@@ -141,9 +141,10 @@ provisional_writes_resolve_committed_service(struct provisional *p,
     return key_parts;
 }
 
-/* True if the record `before` was deleted by a deregistration, which cancels the provisional write
- * `e`. False if it was deleted by automatic cleanup, which must not cancel unrelated writes.
- * Cleanup affects only a host's own record, when its last check or its maintenance is removed. */
+/* Tells why the record `before` was deleted. Returns true for a deregistration, which cancels the
+ * provisional write `e`. Returns false for automatic cleanup, which must not cancel unrelated
+ * writes. Cleanup deletes only a host's own record, when the host's last check or its maintenance
+ * is removed. */
 static bool is_deregistration(const struct provisional_entry *e, const struct catalog_key_parts *at,
                               const struct catalog_record *before)
 {
@@ -172,9 +173,9 @@ provisional_writes_read_committed_history(struct provisional *p, const struct pr
         before = previous_version(p, own && own->mod_revision == v->mod_revision ? own : v);
         if (!before && own && own->mod_revision < v->mod_revision)
             before = own;
-        /* For a provisional registration `e`, stop at the last committed write that changed more
-         * than health checks. `e` has already won against that write, so the rest of the history
-         * counts as older than `e`, regardless of timestamps. */
+        /* If `e` is a provisional registration, stop at the newest committed write that changed
+         * more than health checks. `e` has already won its conflict with that write. So that write
+         * and all earlier ones count as older than `e`, whatever their timestamps. */
         if (e->op == CATALOG_REGISTER &&
             !instance_versions_differ_only_in_health_checks(p, before, v))
             break;

@@ -36,8 +36,8 @@ struct provisional_entry {
     /* True if an earlier batch of merges found that another member has committed this write. */
     bool merged;
     int64_t uncertainty_ms; /* for a copy from another member, the possible error of accepted_ms */
-    bool accepted_here; /* false for a copy from another member or from the journal file */
-    bool replaces_checks; /* true if the write removes every check that it does not name */
+    bool accepted_here;     /* false for a copy from another member or from the journal file */
+    bool replaces_checks;   /* true if the write removes every check that it does not name */
     uint8_t n_checks;
     uint32_t checks[CATALOG_CHECKS_MAX]; /* hashes of the check IDs that the write names */
     size_t size;
@@ -71,9 +71,10 @@ struct provisional_instance_writes {
     bool changed;
     /* True if the previous batch of merges skipped the instance because of a concurrent commit. */
     bool postponed;
-    /* True if the last merge of this instance's provisional writes is final for all members. False
-     * if we dropped a write that another member may still commit. That member may know more than we
-     * do, such as the write's exact time or a heartbeat from the instance. */
+    /* True if the last merge of this instance's provisional writes is final for all members. It is
+     * not final if this member dropped a write that another member may still commit. The other
+     * member can decide differently because it may know more, such as the write's exact time or a
+     * heartbeat from the instance. */
     bool conclusive;
     size_t size;
     uint8_t name[];

@@ -67,8 +67,9 @@ static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
 /* Resolves a conflict between the provisional write `e` and the committed version of `key`. The
  * write that was accepted later wins. Returns whether `e` wins, loses or must wait.
  *
- * Sets *sure if `e` loses by the recorded acceptance time of the committed write. Any other loss is
- * uncertain, because another member may still report that time. */
+ * Sets *sure if `e` loses because the recorded acceptance time of the committed write is later. Any
+ * other loss is uncertain, because another member may still report when the committed write was
+ * accepted. */
 static enum provisional_fate compete(struct provisional *p,
                                      const struct provisional_instance_writes *g,
                                      const struct provisional_entry *e, struct span key, bool *sure)
@@ -132,8 +133,8 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
     if (is_check_edit(e))
         return h.deregistered || provisional_history_has_health_check_edit(&h, id);
     /* Drop a provisional status update if its health check has since been removed or redefined.
-     * Look for that in the history of the instance's registration. The stored check results would
-     * not show it, because redefining a check resets its status without rewriting them. */
+     * Detect that from the history of the instance's registration, not from the stored check
+     * results. Redefining a check resets its status, but does not rewrite the stored results. */
     bool removed = h.deregistered || provisional_history_has_health_check_removal(&h, id);
     if ((removed && !registered) ||
         (provisional_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
@@ -142,9 +143,9 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
     return h.health_changed && c && c->since_ms > provisional_write_accepted_at_unix_ms(p, e);
 }
 
-/* True if a provisional check update is still current. Its age must be below the check's TTL, and
- * below one hour. After the TTL, either a heartbeat has replaced the update or the check has
- * expired. */
+/* True if a provisional check update is still current: its age is below the check's TTL, and below
+ * one hour. An update that is older than the TTL no longer matters, because by then either a
+ * heartbeat has replaced it or the check has expired. */
 static bool is_within_ttl(struct provisional *p, const struct provisional_instance_writes *g,
                           const struct provisional_entry *e, const struct provisional_write *b)
 {
@@ -173,11 +174,12 @@ static bool survives_registration(struct provisional *p, const struct provisiona
     return c && (b->write.status == c->initial || b->write.status == CATALOG_CRITICAL);
 }
 
-/* True if `e` is a provisional update of a check's status that must be dropped. The reasons are:
+/* True if `e` is a provisional update of a check's status that must be dropped, for one of these
+ * reasons:
  * - A later update reported a different status.
  * - `e` is too old.
- * - A later registration may have reset the status, and the stored statuses have changed. `e` is
- *   still kept if it reports "critical" or the check's initial status.
+ * - The stored statuses have changed, and a later registration may have reset this check's status.
+ *   This reason does not apply if `e` reports "critical" or the check's initial status.
  * Removed checks and other conflicts are not examined here. */
 static bool is_stale_update(struct provisional *p, const struct provisional_instance_writes *g,
                             const struct provisional_entry *e, const struct provisional_write *b,
@@ -199,8 +201,9 @@ static bool is_stale_update(struct provisional *p, const struct provisional_inst
 }
 
 /* Called when the provisional registration or deregistration at index `lost` is dropped. That write
- * may have overridden earlier provisional writes to health checks, for example by removing a check
- * that one of them added. Drops those writes too, so that they do not take effect again. */
+ * may have undone earlier provisional writes to health checks, for example by removing a check that
+ * one of them added. This function drops those earlier writes too, because they would otherwise
+ * take effect again. */
 static void drop_undone_check_writes(struct provisional_instance_writes *g, size_t lost)
 {
     const struct provisional_entry *later = g->entries.items[lost];
@@ -456,8 +459,11 @@ static bool was_deregistered_later(struct provisional *p, const struct provision
     return (!v || catalog_is_tombstone(kv_value(v))) && was_written_later(p, gone, e);
 }
 
-/* True if the registration `e` removes a check that a client has registered again since, and no
- * later provisional write adds it. */
+/* True if the merge must add `check` back after applying the provisional registration `e`. That is
+ * so if all of these hold:
+ * - `e` removes the check.
+ * - A client has defined the check again after `e`.
+ * - No later provisional write adds the check anyway. */
 static bool must_restore_check(const struct provisional *p,
                                const struct provisional_instance_writes *g,
                                const struct provisional_entry *e, const struct provisional_write *b,
@@ -512,7 +518,9 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
         later.write.text = c->output;
         step.accepted_ms =
             e->accepted_ms + (c->since_ms - provisional_write_accepted_at_unix_ms(p, e));
-        /* A restored check stays critical, because a repeated failure does not change since_ms. */
+        /* If the check was just restored and is critical, reapply that status even if it began
+         * before `e`. A repeated failure does not update since_ms, so the check may have failed
+         * again after `e`. */
         if (restore && c->status == CATALOG_CRITICAL && step.accepted_ms <= e->accepted_ms)
             step.accepted_ms = e->accepted_ms + 1;
         if (step.accepted_ms > e->accepted_ms && !c->held)
@@ -537,9 +545,9 @@ static void restore_later_maintenance(struct provisional *p, struct provisional_
     apply(p, g, &step, &b, true);
 }
 
-/* Applies one side effect of a provisional write `e` that has lost its conflict: ending the
- * instance's maintenance mode. Only a deregistration or a registration with `replace` has that
- * effect. Maintenance that began after `e` is kept. */
+/* Ends the instance's maintenance mode on behalf of the provisional write `e`, although `e` has
+ * otherwise lost its conflict. This applies only if `e` is a deregistration, or a registration with
+ * `replace`. Maintenance that began after `e` is kept. */
 static void end_earlier_maintenance(struct provisional *p, struct provisional_instance_writes *g,
                                     const struct provisional_entry *e, struct provisional_write b)
 {
@@ -669,8 +677,10 @@ static bool write_shadow(const struct provisional *p, const struct catalog_overl
 }
 
 /* True if another member may still commit the provisional write `e`, which this member is dropping.
- * For a check update, that is possible only if this member has restarted and `e` is at least an
- * hour old. Members that have not restarted may keep such an update. */
+ *
+ * For a check update, that is possible in only one case: this member has restarted, and `e` is at
+ * least an hour old. This member drops such an update for its age, but members that have not
+ * restarted may keep it. */
 static bool may_win_elsewhere(const struct provisional *p, const struct provisional_entry *e)
 {
     if (e->op == CATALOG_CHECK_UPDATE)

@@ -13,7 +13,7 @@ struct member {
     struct provisional *p;
     int64_t now_ms;
     int64_t commit_delay_ms; /* how much older a committed write's timestamp is than now_ms */
-    bool proposes;           /* True if provisional writes were also proposed. */
+    bool proposes;           /* True if each provisional write also counts as proposed to Raft. */
 };
 
 static struct provisional *journal(struct member *m)
@@ -204,9 +204,9 @@ static enum err copy_journal(struct member *from, struct member *to, int64_t age
     return e;
 }
 
-/* Member b has a copy of a's pending writes, and must not commit them again after a has done so.
- * The times in b's copy are inexact, and b may ask for the ages of conflicting writes before a
- * merges. */
+/* Member b has a copy of member a's pending writes, and must not commit them again after member a
+ * has done so. Two things make this harder. The times in b's copy are inexact. Member b may also
+ * ask for the ages of conflicting writes before member a has merged. */
 TEST(provisional_copy_is_not_merged_again)
 {
     for (uint64_t seed = 0; seed < SEEDS; seed++) {
@@ -305,10 +305,9 @@ TEST(provisional_update_of_a_vanished_check_leaves_no_time)
                                              { .op = CATALOG_DEREGISTER },
                                              { .op = CATALOG_CHECK_REMOVE, .check_id = c.id },
                                              { .op = CATALOG_REGISTER, .record = &other } };
-    struct provisional_write older = {
-        .place = { .ns = SPAN(CATALOG_NS), .agent = SPAN("10.0.0.1") },
-        .write = { .check_id = c.id, .status = CATALOG_CRITICAL }
-    };
+    struct provisional_write older = { .place = { .ns = SPAN(CATALOG_NS),
+                                                  .agent = SPAN("10.0.0.1") },
+                                       .write = { .check_id = c.id, .status = CATALOG_CRITICAL } };
     struct catalog_write update = { .op = CATALOG_CHECK_UPDATE, .check_id = c.id };
     int recorded = 0;
     for (int i = 0; i < 4; i++) {
@@ -385,7 +384,8 @@ TEST(provisional_write_follows_an_earlier_write_that_is_applied_later)
 {
     EXPECT(merge_with_delayed_commit(STEP_MS + 1) == 2);
     EXPECT(merge_with_delayed_commit(STEP_MS - 1) == 3);
-    EXPECT(merge_with_delayed_commit(900) == 3); /* The proposer's clock is taken to be wrong. */
+    /* The timestamp is so old that the proposer's clock is assumed to be wrong. */
+    EXPECT(merge_with_delayed_commit(900) == 3);
 }
 
 TEST(provisional_write_is_not_mistaken_for_another_with_the_same_timestamp)
@@ -393,8 +393,9 @@ TEST(provisional_write_is_not_mistaken_for_another_with_the_same_timestamp)
     EXPECT(merge_with_delayed_commit(STEP_MS) == 2);
 }
 
-/* As above, but then a check is added, with a timestamp that is `check_delay_ms` old. A merged
- * check can be older than the registration. */
+/* Like merge_with_delayed_commit, but a check is added before the merge, with a timestamp that is
+ * `check_delay_ms` old. That timestamp can be older than the registration's, as happens when the
+ * check comes from a merged provisional write. */
 static int merge_after_check_edit(int64_t delay_ms, int64_t check_delay_ms)
 {
     struct member a, b;

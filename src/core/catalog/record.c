@@ -302,8 +302,10 @@ bool catalog_decode_maintenance(struct span value, struct arena *arena, struct s
 /* ---- writing: fields with their default value are omitted ---- */
 
 /* Writes a check's output, replacing invalid UTF-8. The output may be any bytes, such as a
- * compressed or truncated HTTP body. Other fields keep invalid UTF-8, so that their record fails
- * to decode and is refused. */
+ * compressed or truncated HTTP body.
+ *
+ * In all other fields, invalid UTF-8 is deliberately written unchanged. The record then fails to
+ * decode, and so the write is refused. */
 static void put_output(struct jsonw *w, struct span output)
 {
     w->keeps_invalid_utf8 = false;

@@ -259,8 +259,8 @@ static void put_node(struct kv *kv, const struct entry *e, int64_t revision, str
         CHECK(kv_put(kv, &(struct kv_put){ .key = e->key, .value = e->record }, &result) == ERR_OK);
 }
 
-/* True if the node still has an instance at this revision. The index may be out of date, so each of
- * its instances is looked up in the store. */
+/* True if the node still has an instance at this revision. The catalog's index may be out of date,
+ * so each instance that it lists for the node is looked up in the store. */
 static bool node_is_used(const struct catalog_mirror *m, struct span ns, struct span agent,
                          int64_t revision)
 {
@@ -304,8 +304,9 @@ void catalog_mirror_apply_remote_region_change(struct catalog_mirror *m,
     const struct kv_change *changes;
     struct entry e;
     size_t n;
-    /* Advance the local copy of the remote catalog to the main store's revision, so that an
-     * X-Consul-Index is never below the revision of the change. The copy may already be ahead. */
+    /* Advance the local copy of the remote catalog to the main store's revision. Queries on the
+     * copy then never report an X-Consul-Index below the revision at which the main store received
+     * this change. Nothing is needed if the copy is already ahead. */
     CHECK(behind <= 0 || kv_skip(m->kv, behind) == ERR_OK);
     int64_t old = kv_revision(m->kv);
     kv_begin(m->kv, 0, SPAN(""));

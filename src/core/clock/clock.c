@@ -22,8 +22,8 @@ static bool remembers(const struct clock_verdict *v, const struct clock_readings
 }
 
 /* True if a majority of voters agrees on a time that differs from our wall clock. If our clock has
- * jumped, we vote for the time that it would show without the jump. A cluster of two members needs
- * that vote to reach a majority against a wrong clock. */
+ * jumped, we vote for the time that it would show without the jump. Without that vote, a cluster of
+ * two members could never reach a majority against a wrong clock. */
 static bool find_majority(struct clock_verdict *v, const struct clock_readings *poll, size_t needed)
 {
     for (size_t i = 0; i < poll->n_bases; i++) {

@@ -403,7 +403,8 @@ bool batch_build_txn_to_apply_step(const struct batch *b, const struct kv_versio
     return good;
 }
 
-/* Reads one entry of a completed step, which has no values. */
+/* Reads one entry of a completed step. An entry has the key and says whether it was deleted, but
+ * has no value. */
 static bool read_written_key(struct span *data, struct change *x)
 {
     uint8_t deleted = 0;
@@ -609,9 +610,9 @@ void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
     *q = (struct batch_quota_check){ .limits = limit_copy_prefixes(m->limit, arena->alloc),
                                      .revision = kv_revision(m->kv),
                                      .id = b->id };
-    /* Add the batch's metadata key and the fence key to the predicted usage. No quota check is
-     * needed yet. Storing the first step only adds usage, so that step's check detects any
-     * excess. */
+    /* Add the batch's metadata key and the fence key to the predicted usage. The quotas need not be
+     * checked here. Storing the first step can only increase the usage, so the check of that step
+     * also detects any excess caused here. */
     batch_build_txn_to_store_metadata(b, arena, &txn);
     if (m->level >= MACHINE_LEVEL_GUARDS)
         config_txn_force_concurrent_writes_to_retry(&txn, arena);

@@ -156,9 +156,10 @@ static struct span next_referrer(const struct verifier *v, struct span prefix, s
     return span_starts(key, prefix) ? key : SPAN_NONE;
 }
 
-/* True if a write to `key` may change how references between configs resolve. False only for an
- * existing config that contains no reference and that nothing refers to. A deleted config always
- * counts, because its deletion can expose an inherited config that has references. */
+/* True if a write to `key` may change how references between configs resolve. That is assumed
+ * unless `key` is an existing config that contains no reference and that nothing refers to.
+ * Deleting a config always gives true, because the deletion can expose an inherited config that has
+ * references. */
 static bool may_affect_references(struct verifier *v, struct span key)
 {
     const struct kv_version *now = kv_get(v->kv, key, 0);

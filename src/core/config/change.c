@@ -70,8 +70,8 @@ struct kv_op change_log_build_put_op(struct span key, struct span message, struc
     return (struct kv_op){ .type = KV_OP_PUT, .put = log };
 }
 
-/* Returns the change log message of the key version `v`, or an empty span. A key that is too long
- * for the buffer has no message, because every config and flag key fits. */
+/* Returns the change log message of the key version `v`, or an empty span. The buffer is large
+ * enough for every config and flag key, so a longer key cannot have a message. */
 struct span change_log_get_message_for_key_version(const struct kv *kv, const struct kv_version *v)
 {
     uint8_t buffer[KEYS_BUFFER_BYTES];
@@ -395,8 +395,8 @@ bool change_set_exceeds_one_txn(const struct change_set *c)
     return c->n > (c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX) || bytes > CHANGE_BYTES_MAX;
 }
 
-/* Builds the change set's transaction. It is also built for a dry run, in which
- * config_validate_request validates it and keeps it from being written. */
+/* Builds the change set's transaction. A dry run needs the transaction too: config_validate_request
+ * validates it, and then keeps it from being written. */
 void change_set_build_txn(struct change_set *c, struct arena *arena, struct change_outcome *out)
 {
     size_t max = c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX;

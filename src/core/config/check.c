@@ -325,9 +325,9 @@ static bool violates(struct validator *c, const struct schema *schema, enum impa
 
 /* True if the config `v` already violated the schema before the transaction.
  *
- * `v` may have no old value, as when its environment inherits it from a new parent. We then resolve
- * the inherited config twice: in the environment that defines it, and in the new parent. Returns
- * true if either result violates the schema. */
+ * `v` may have no old value, for example if its environment gets a new parent and now inherits `v`
+ * from it. We then resolve the inherited config twice: in the environment that defines it, and in
+ * the new parent. Returns true if either result violates the schema. */
 static bool was_invalid(struct validator *c, const struct impact_value *v,
                         const struct schema *schema)
 {
@@ -629,9 +629,9 @@ static void report_reach(struct validator *c)
 
 /* ---- transactions ---- */
 
-/* True if the transaction should get a compare that detects a concurrently started rollout. False
- * if the transaction has no room for another compare. The write then succeeds, and ends any new
- * rollout of its keys. */
+/* True if the transaction should get a compare that detects a concurrently started rollout. The
+ * compare is left out if the transaction has no room for it. The write then succeeds even if a
+ * rollout of its keys has just started, and ends that rollout. */
 static bool must_detect_rollout_start(const struct validator *c, size_t n_compares)
 {
     return c->callbacks->guards_11 && c->conflicts_with_rollouts && n_compares < KV_OPS_MAX;
@@ -798,7 +798,8 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
     if (c->guards && guard_forbids_schema_change(c->callbacks, c->kv, key, c->arena, &f))
         add_error(c, ERR_PERMISSION_DENIED, &f);
     check_active_rollout(c, op, key);
-    /* An error about variants quotes the shared rules, so it must not follow a denial. */
+    /* Check the variants only if the permission check passes. An error about variants quotes the
+     * shared rules, which a denied caller must not see. */
     if (!deletes && check_prerequisites(c, &op->put))
         check_variants(c, &op->put);
     if (deletes || span_starts(key, keys_prefix(KEYS_FLAGSET)))

@@ -280,7 +280,7 @@ struct resolve_context {
     const struct kv_txn *txn; /* pending transaction whose writes count as applied, or NULL */
     struct read_set *seen;    /* records the keys that were read; may be NULL */
     const struct rollout_view *view; /* the rollout values that this reader gets, or NULL */
-    bool secrets;          /* true to decrypt secrets, false to leave their references unresolved */
+    bool secrets; /* true to decrypt secrets, false to leave their references unresolved */
     /* True to compute template_hash, the hash of the configs' unresolved texts, even if secrets are
      * not decrypted. */
     bool hashes_templates;
@@ -684,7 +684,8 @@ enum err batch_validate_step(const struct config_callbacks *author, const struct
                              const struct kv *kv, struct kv_txn *step, struct arena *arena,
                              struct config_errors *errors) MUST_CHECK;
 /* True if the completed steps of a stopped batch have been undone or overwritten, or are being
- * undone. Resuming the batch would then write only a part of its changes. */
+ * undone. A resumed batch writes only its remaining steps, so the result would then be
+ * incomplete. */
 bool batch_was_undone(const struct batch *b, const struct kv *kv, struct arena *arena);
 /* Builds the transaction that deletes a batch and all its keys. */
 void batch_build_txn_to_delete_batch(const struct batch *b, struct arena *arena,
@@ -863,7 +864,7 @@ struct draft_request {
     enum draft_verb verb;
     int64_t id, at_ms;
     struct span title, text;
-    struct span state; /* state filter for listing; empty for all */
+    struct span state;       /* state filter for listing; empty for all */
     struct span environment; /* if set, the draft must belong to this environment */
     int64_t before, limit;
     int64_t edit;     /* precondition on the draft's edit number; 0 for none */
@@ -898,7 +899,7 @@ struct draft {
     const struct jdoc *changes, *base;
     const struct jdoc *earlier_authors; /* the authors of its earlier edits; may be NULL */
     enum draft_state state;
-    int64_t at_ms; /* scheduled publication time */
+    int64_t at_ms;    /* scheduled publication time */
     bool forced, now; /* the options force=true and now=true, if it was scheduled with them */
     /* The draft's edit number when the draft was scheduled or its rollout began. It is 0 if an
      * older release scheduled the draft or started the rollout. */

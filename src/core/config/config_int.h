@@ -254,8 +254,8 @@ struct dangling_refs_search {
     void *context;
     struct parsed_flagset *flagsets; /* parsed shared flag rules, cached in flagsets_arena */
     struct arena *flagsets_arena;
-    int64_t rule_checks; /* work so far for all shared rules that the write removes */
-    size_t looked; /* number of referring keys examined so far */
+    int64_t rule_checks; /* work done so far to check the shared rules that the write removes */
+    size_t looked;       /* number of referring keys examined so far */
     /* The config, flag or shared rule that is being deleted. The search looks for references to
      * it. */
     struct span environment, name;
@@ -291,8 +291,8 @@ bool change_would_end_active_rollout(const struct change_set *c, struct span key
 void change_set_record_unchanged_key(struct change_set *c, struct span key);
 /* Returns the keys of the flags that a scheduled draft will delete, or will write as enabled (even
  * if they are enabled already). These flags matter because publishing the draft could undo an
- * operator's emergency switch-off. If the drafts are too large to read, it includes the prefix of
- * all flags. */
+ * operator's emergency switch-off. If the drafts are too large to read, the result includes the key
+ * prefix of all flags, which stands for every flag. */
 struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena *arena);
 /* Removes the changes that would only write a key's current value again, like
  * change_set_drop_noops. It keeps such a change if writing it would end a running rollout of the

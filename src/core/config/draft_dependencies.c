@@ -135,7 +135,9 @@ static void push_rules(struct closure *c, struct flag_target **list, const struc
     }
 }
 
-/* Parses each definition once, however many environments and guarded values depend on it. */
+/* Returns the prerequisites and shared rules that the flag definition `text` refers to. The result
+ * is cached, so each definition is parsed only once, however many environments and guarded values
+ * depend on it. */
 static const struct flag_target *targets_of_flag(struct closure *c, struct span text)
 {
     struct fval definition;
@@ -371,13 +373,13 @@ static struct reached find_reached(const struct impact *m, const struct map *gua
 
 /* What an approval stores about a draft, and is later compared with. */
 struct approval_scope {
-    struct span digest; /* of the new dependencies; empty if a limit was exceeded */
+    struct span digest; /* digest of the new dependencies; empty if a limit was exceeded */
     struct reached all;
     struct reached guarded; /* the values that need approvals, and those that they depend on */
 };
 
-/* Without guards, nothing has dependencies to protect, so the changes are analyzed only if
- * `needs_all` is set. */
+/* Computes what an approval of the changes in `c` covers. If no guard exists, there are no
+ * dependencies to protect, so the changes are then analyzed only if `needs_all` is set. */
 static struct approval_scope find_scope(const struct change_set *c, const struct kv *kv,
                                         bool needs_all, struct arena *arena)
 {
@@ -602,7 +604,7 @@ static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *st
         } else {
             /* A rollout's new value depends on the configs that it refers to. For Spring clients it
              * also depends on the ancestors' configs of the same name, which supply any property
-             * that it lacks. Check whether the write affects a config of either kind. */
+             * that the new value lacks. Check whether the write affects a config of either kind. */
             rollout_parse_key_environment_and_name(op->put.key, &environment, &name);
             s->named = map_get(&s->names, hash_bytes(name, 0)) != NULL;
             config_for_each_reference(op->put.value, op->put.type, arena, on_staged_reference, s);

@@ -20,8 +20,9 @@ int64_t draft_scheduled_time_ms(const struct kv_version *due)
     return draft_parse_schedule_key(kv_key(due), &at_ms, &id) ? at_ms : 0;
 }
 
-/* Adds the flag `name`, or the prefix of all flags, in each ancestor of the environment. The
- * item's `before` is the draft's record: a flag that is newer already conflicts with the draft. */
+/* Adds to `out` the key of the flag `name` in each ancestor of the environment. An empty `name`
+ * adds the prefix of all flags. Each item's `before` is set to the draft's record, so that callers
+ * can skip flags written after the draft. Such flags already conflict with the draft. */
 static void add_inherited_flags(const struct kv *kv, const struct draft *d, struct span environment,
                                 struct span name, struct arena *arena, struct change_set *out)
 {

@@ -79,8 +79,9 @@ static bool compare_file_step(struct batch_planner *g, size_t budget)
     struct change_set *c = g->c;
     for (; g->at < g->n_given && budget; g->at++, budget--) {
         struct change *x = &c->items[g->at];
-        /* The flags' keys were unknown when the request was authorized. The response reveals
-         * their stored definitions, even by only counting the unchanged ones. */
+        /* Check read permission on each flag here, because the flags' keys were not known when the
+         * request was authorized. The response reveals something about their stored definitions,
+         * even if it only counts the unchanged ones. */
         g->err = c->import->flags ? config_authorize_read(c->world, x->key, SPAN_NONE) : ERR_OK;
         if (g->err != ERR_OK)
             return false;
@@ -229,7 +230,8 @@ static void undo_key(void *context, struct span key, bool deleted)
 {
     struct batch_planner *g = context;
     const struct kv_version *was = NULL, *now = kv_get(g->kv, key, 0);
-    /* The keys were unknown when the request was authorized, and any response reveals them. */
+    /* Check read permission here, because the keys were not known when the request was authorized,
+     * and any response would reveal them. */
     enum err e = g->err == ERR_OK ? config_authorize_read(g->c->world, key, SPAN_NONE) : g->err;
     if (e == ERR_OK)
         e = kv_get_from_retained_history(g->kv, key, g->undone_revision - 1, &was);
@@ -252,7 +254,8 @@ static void undo_key(void *context, struct span key, bool deleted)
         add_conflict_error(g, key);
         return;
     }
-    /* An undo that fits in one transaction also detects a write between now and its commit. */
+    /* Require the key's current version, unless the undo is forced. An undo that fits in one
+     * transaction then fails if the key is written between now and the commit. */
     struct change *x = add_change(g, key, was, now != NULL);
     x->has_version = !g->c->consent->forced;
     x->version = now ? kv_version_counted_across_deletes(now) : 0;

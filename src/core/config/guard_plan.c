@@ -168,8 +168,9 @@ static bool is_within(const struct jdoc *a, const struct jdoc *b, bool flags)
 
 /* True if no wave in `a` is larger than the required wave at the same position.
  *
- * NULL means the default waves, whose sizes depend on the clients and are unknown here. They
- * satisfy a guard only if it also uses the default waves, or allows all clients in one wave. */
+ * NULL means the default waves, whose sizes depend on the clients and are unknown here. The default
+ * waves therefore satisfy a guard only if the guard also uses them, or allows all clients in one
+ * wave. */
 static bool is_as_gradual(const struct jdoc *a, struct setting required)
 {
     const struct jdoc *b = required.json;
@@ -198,8 +199,10 @@ static bool selects_by_label(const struct jdoc *waves)
 /* True if the waves `a` satisfy a guard that requires the waves `b`. They do in three cases:
  * - `a` equals `b`.
  * - `b` updates all clients at once.
- * - `a` is at least as gradual as `b`, and neither selects clients by label. A label may match no
- *   client of the guarded value, whose clients would then all change in the last wave. */
+ * - `a` is at least as gradual as `b`, and neither selects clients by label.
+ *
+ * Labels are excluded because a label may match none of the guarded value's clients. All those
+ * clients would then change at once, in the last wave. */
 static bool can_replace(const struct jdoc *a, struct setting b)
 {
     return is_equal(a, b.json) || (b.json && covers_all(b.json->items)) ||
@@ -361,12 +364,12 @@ static void list_environment(struct merged_plan *all, const struct impact_value 
 /* Merges into `all` the rollout plans that guards require for the value `v`. Returns an error
  * message, or NULL.
  *
- * If a guard with a plan matches the name of `v`, all guards are treated as nested, like "shop/"
- * and "shop/db/". An inner plan can then only make the outer one stricter.
+ * When guards are nested, like "shop/" and "shop/db/", the inner plan can only make the outer one
+ * stricter. If some guard with a plan matches the name of `v`, all guards are treated as nested.
  *
- * Otherwise the guards are on other configs, which clients read merged with `v`. Such guards may
- * belong to unrelated applications, so they are nested only if one name is a prefix of the
- * other. */
+ * If none matches, the guards belong to other configs, which clients read merged with `v`. Such
+ * guards may belong to unrelated applications, so two of them count as nested only if one's name is
+ * a prefix of the other's. */
 static const char *merge_value(struct merged_plan *all, const struct impact_value *v)
 {
     struct value_guards found = find_guards(all, v);
@@ -406,9 +409,9 @@ bool guard_rollout_wave_qualifies_as_canary(const struct rollout_wave *w)
 }
 
 /* Merges the default rollout settings into `all` if some value needs a rollout but has no
- * prescribed plan. The defaults stand in for the user's settings: once a guard on any value
- * prescribes a plan, the user cannot choose them. The bake time is skipped, because its minimum is
- * enforced separately. */
+ * prescribed plan. Normally the user would choose the settings for that value. But once a guard
+ * prescribes a plan for any value, the user cannot choose, so the defaults are used. The bake time
+ * is skipped, because its minimum is enforced separately. */
 static const char *merge_unplanned(struct merged_plan *all)
 {
     const char *why = NULL;
@@ -433,9 +436,10 @@ static const char *apply_minimum(const struct merged_plan *all, struct rollout_p
          * requires several stages. Clear the list to get the default waves, which satisfy both
          * guards. */
         p->n_waves = 0;
-    /* Find the canary wave, which must be small. Normally it is the first wave. But one value may
-     * have to follow a plan that was prescribed for other values. Its clients may lack that plan's
-     * labels, so in that case skip the waves that select by label. */
+    /* Find the canary wave, which must be small. Normally it is the first wave. But a value without
+     * a prescribed plan (all->unplanned) has to follow the plan of the other values, and its
+     * clients may lack the labels that this plan selects. In that case, skip the waves that select
+     * by label. */
     while (all->unplanned.value && first < p->n_waves && p->waves[first].where)
         first++;
     if (!p->n_waves ||

@@ -230,7 +230,7 @@ struct staged_config {
     const struct impact_value *value; /* identifies the config by its name and environment */
     /* a running rollout whose new values were used to resolve the config */
     const struct rollout *rollout;
-    enum err err[2];                  /* ERR_NOT_FOUND if the config is missing */
+    enum err err[2]; /* ERR_NOT_FOUND if the config is missing */
     struct typed_value read[2];
     /* True if the write affects this config, and resolving the config's references reads a key that
      * the caller is not allowed to read. */
@@ -324,17 +324,18 @@ struct guard_requirements guard_find_demands(const struct change_set *c, const s
 void guard_count_deletion(struct guard_counts *all, const struct guard_iterator *w, bool hide_name,
                           struct arena *arena);
 
-/* True if entry i of the deletion counts exceeds the percentage that its guard allows. Deleting a
- * single config is always allowed. The caller must check m->over afterwards. */
+/* True if the write deletes a larger percentage of values than a guard allows. `i` selects that
+ * guard's entry in `all`. Deleting a single config is always allowed. The caller must check m->over
+ * afterwards. */
 bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, struct impact *m,
                                    struct arena *arena, struct config_error *out);
 
 /* ---- draft_permissions.c ---- */
 
 /* Explains why an action on a draft was denied. Returns a message if a change in `keys` sets an
- * environment's parent or shared rules, and the caller lacks the admin permission there. Returns
- * NULL otherwise, and also if the caller may not read all keys of `c`. `action` is a word for the
- * message, such as "publishing". */
+ * environment's parent or shared rules, and the caller lacks the admin permission in that
+ * environment. Otherwise returns NULL. A caller who may not read all keys of `c` always gets NULL.
+ * `action` is a word for the message, such as "publishing". */
 const char *draft_explain_missing_admin_permission(const struct change_set *c,
                                                    const struct change_set *keys,
                                                    const char *action, struct arena *arena);
@@ -456,9 +457,9 @@ enum { FENCE_COMPARES_MIN = 2 };
 size_t impact_build_race_detecting_txn_compares(const struct impact *m, struct kv_txn *txn,
                                                 struct kv_compare *out, size_t capacity,
                                                 struct arena *arena);
-/* Builds the compares that make a raw write fail if a concurrent write invalidates its analysis
- * `m`. [deleted, deleted_end) must cover all ranges that the write deletes. The compares also fail
- * if a key is put in that range. */
+/* Builds the compares that make a raw write fail if a concurrent write invalidates the impact
+ * analysis `m`. The caller passes one range, [deleted, deleted_end), that encloses everything the
+ * raw write deletes. The compares also fail if a concurrent write puts a key in that range. */
 void impact_build_race_detecting_raw_write_compares(const struct impact *m, struct span deleted,
                                                     struct span deleted_end,
                                                     struct request_fence *out, struct arena *arena);

@@ -151,8 +151,8 @@ const struct rollout *impact_find_rollout_changing_new_dependency(struct impact 
     return NULL;
 }
 
-/* Looks for a key that is being rolled out, and that the value `v` depends on before the write but
- * not after it. Returns that key's rollout, or NULL. */
+/* Looks for a key that is being rolled out, and on which the value `v` stops depending because of
+ * the write. Returns that key's rollout, or NULL. */
 static const struct rollout *find_dropped_rollout(struct impact *m, const struct impact_value *v,
                                                   struct arena *arena)
 {

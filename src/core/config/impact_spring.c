@@ -140,9 +140,9 @@ static bool has_reference(const struct jdoc *a)
  * is one property, like a scalar. `a` must not be an object with fields. */
 static bool hides(const struct jdoc *override, const struct jdoc *a)
 {
-    /* Only an empty object hides `a`. For a config named "db", {} sets the property "db" itself,
-     * while {"port": 1} sets only "db.port". If `a` has a reference, even {} may not hide it,
-     * because the reference could resolve to an object with fields. */
+    /* If `override` is an object, it hides `a` only if it is empty. For a config named "db", {}
+     * sets the property "db" itself, while {"port": 1} sets only "db.port". If `a` has a reference,
+     * even {} may not hide it, because the reference could resolve to an object with fields. */
     if (jdoc_is(override, JDOC_OBJECT))
         return !override->n && !has_reference(a);
     return override && (override->type != JDOC_ARRAY || !override->n || a->type == JDOC_ARRAY);
@@ -358,8 +358,9 @@ static bool ancestor_moves(const struct impact_environment *e, enum impact_side 
     return !found;
 }
 
-/* Checks whether Spring clients see a change in the unchanged config `v`. Spring merges `v` with
- * the ancestors' configs of the same name, so two things can change the result:
+/* Checks whether Spring clients see a change in the config `v`, although `v` itself is unchanged.
+ * Spring merges `v` with the ancestors' configs of the same name, so two things can change the
+ * result:
  * - An ancestor is added, removed or reordered.
  * - An ancestor's config refers to a changed value.
  *

@@ -273,7 +273,8 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
     const struct import *m = c->import;
     import_convert_file_to_changes(c, arena);
     for (size_t i = 0; i < c->n && !c->n_faults; i++) {
-        /* The request was authorized only for as many flags as fit in one transaction. */
+        /* Check read permission on every flag. The request's earlier authorization covered only as
+         * many flags as fit in one transaction. */
         enum err e =
             m->flags ? config_authorize_read(c->world, c->items[i].key, SPAN_NONE) : ERR_OK;
         if (e != ERR_OK)

@@ -23,7 +23,8 @@ struct span links_parse_parent(const struct links *l, struct span key, struct sp
 size_t environment_ancestry_with_index(const struct links *l, const struct kv *kv,
                                        const struct kv_txn *txn, struct span name, int64_t revision,
                                        struct arena *arena, struct span *out);
-/* True if environment_parse_parent needs the JSON parser, as it can after a raw write. */
+/* True if environment_parse_parent needs the JSON parser to read this record. That can be the case
+ * for a record from a raw write. */
 bool environment_record_needs_parser(struct span record);
 
 /* Returns the index, or NULL if there is none or `callbacks` is NULL. */

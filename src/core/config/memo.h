@@ -15,5 +15,5 @@ typedef bool value_test(struct span value, struct arena *scratch);
 /* Returns the result of `test` for the value. The arena must outlive the memo. */
 bool value_memo_test(struct value_memo *memo, value_test *test, struct span value,
                      struct arena *arena);
-/* The same for resolve_has_references. */
+/* Like value_memo_test, with resolve_has_references as the test. */
 bool value_memo_has_references(struct value_memo *memo, struct span value, struct arena *arena);

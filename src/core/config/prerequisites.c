@@ -230,8 +230,8 @@ static bool rule_is_denied(struct prerequisite_checker *c, struct span first)
     return false;
 }
 
-/* True if `rule` refers to an unreadable shared rule that its previous version `old` did not refer
- * to. `old` may be NULL. */
+/* True if `rule` adds a reference to a shared rule that the caller may not read. `old` is the
+ * previous version of `rule`, or NULL. */
 static bool adds_denied_rule(struct prerequisite_checker *c, const struct fval *rule,
                              const struct fval *old)
 {
@@ -498,9 +498,10 @@ size_t flag_build_txn_compares_for_prerequisite_acl(const struct prerequisite_ch
         out[n++] =
             config_build_no_puts_in_range_precondition(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
-    /* out[0] covers all flags and the shared rules, which sort after them. The loop above added
-     * compares for the flags, so move the start of out[0] past the last flag. The start key must
-     * keep the flag prefix, or the compare would need read permission (see is_fence_compare). */
+    /* So far, out[0] covers all flags and also the shared rules, which sort after the flags. The
+     * loop above added separate compares for the flags, so move the start of out[0] past the last
+     * flag. The start key must keep the flag prefix, or the compare would need read permission (see
+     * is_fence_compare). */
     out[0].key = ARENA_JOIN(arena, flags, SPAN("\xff"));
     return n;
 }

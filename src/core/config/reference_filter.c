@@ -7,7 +7,8 @@
 
 enum {
     REFERENCES_BEFORE_BUILD = 1000,
-    LINKS_PER_REFERENCE = 4, /* Following this many links costs as much as one resolution. */
+    /* Following this many links in the index costs as much as resolving one reference. */
+    LINKS_PER_REFERENCE = 4,
 };
 
 struct filter_target {
@@ -17,7 +18,8 @@ struct filter_target {
 
 /* Names with the same hash share an entry, which can only cause false positives. */
 struct filter_name {
-    struct filter_target *targets; /* The index has one for each environment with a referrer. */
+    /* One item for each environment that has a referrer in the index. */
+    struct filter_target *targets;
     bool passes;
 };
 
@@ -167,7 +169,8 @@ bool reference_filter_passes_config(const struct reference_filter *f, struct spa
     return passes_name(f, name);
 }
 
-/* True if the key is in one of the environments, and no earlier one overrides it. */
+/* True if the config `key` is stored in one of the environments in `levels`, and no environment
+ * earlier in that list overrides it. */
 static bool is_visible(const struct kv *kv, struct span key, const struct span *levels, size_t n,
                        struct arena *scratch)
 {

@@ -22,9 +22,13 @@ struct reference_filter {
     struct arena arena;
     struct map names; /* struct filter_name, by the hash of a config's name */
     VEC(struct filter_name *) queue;
-    /* The store keys of the configs that are changed, refer to a changed secret, or may depend on a
-     * change through a reference that specifies an environment. Every chain of references to a
-     * change includes one of them that the reader's own environment has or inherits. */
+    /* The store keys of three kinds of config:
+     * - those that are changed
+     * - those that refer to a changed secret
+     * - those that may depend on a change through a reference that specifies an environment
+     *
+     * If a chain of references leads from a reader to a change, it includes one of these configs
+     * that the reader's own environment has or inherits. */
     VEC(struct span) origins;
 };
 
@@ -36,15 +40,17 @@ void reference_filter_close(struct reference_filter *f);
 bool reference_filter_should_build(const struct reference_filter *f);
 /* Marks a config as changed, whether or not it exists. The store key must outlive the filter. */
 void reference_filter_add_config(struct reference_filter *f, struct span key);
-/* Accounts for the new values of these rollouts, which the reference index does not cover. */
+/* Adds the references in the new values of these rollouts to the filter. The reference index does
+ * not contain them. */
 void reference_filter_add_rollouts(struct reference_filter *f, const struct rollout_view *view);
 /* Builds the filter, unless it is built already. Nothing can be added afterwards. */
 void reference_filter_build(struct reference_filter *f);
 
 /* False if the config with this store key cannot depend on a change. */
 bool reference_filter_passes_config(const struct reference_filter *f, struct span key);
-/* False if no config of these environments can depend on a change when it is read in levels[0].
- * Returns true if the check would cost more than examining the caller's `n_configs` configs. */
+/* Returns false if it is certain that no config of these environments, when read in levels[0],
+ * depends on a change. The check is skipped, and the result is true, if it would cost more than
+ * examining the caller's `n_configs` configs. */
 bool reference_filter_passes_environments(const struct reference_filter *f,
                                           const struct span *levels, size_t n_levels,
                                           size_t n_configs);

@@ -439,8 +439,8 @@ void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv
  * all of them is allowed.
  *
  * A flag's guard also protects its prerequisites, but only those of the stored definition. A
- * rollout with a single wave serves the new definition before storing it. A new prerequisite would
- * be unprotected in between. */
+ * rollout with a single wave serves the new definition before storing it. Until the definition is
+ * stored, no guard would protect a new prerequisite. */
 static const char *check_prerequisites(const struct rollout_start *s, const struct kv *kv,
                                        struct arena *arena)
 {
@@ -461,7 +461,9 @@ static const char *check_prerequisites(const struct rollout_start *s, const stru
     return NULL;
 }
 
-/* Searches the record's text instead of parsing it. The field's name could be escaped. */
+/* True if the environment may define shared rules of its own. To avoid parsing the record, this
+ * searches its text for "$evaluators". A Unicode escape also counts as a match, because it could
+ * hide that name. */
 static bool may_have_own_rules(const struct kv *kv, struct span environment, struct arena *arena)
 {
     const struct kv_version *v = kv_get(kv, flagset_shared_key(arena, environment), 0);
@@ -470,8 +472,9 @@ static bool may_have_own_rules(const struct kv *kv, struct span environment, str
 }
 
 /* True if the flag stored at `key` must be compiled separately for `environment`. That is the case
- * if the environment defines the flag, or inherits it and has shared rules of its own. Any other
- * inheriting environment gets the same result as its parent. */
+ * if the environment defines the flag, or inherits the flag and has shared rules of its own. An
+ * environment that inherits the flag and has no rules of its own gets the same result as its
+ * parent. */
 static bool compiles_flag(const struct kv *kv, struct span environment, bool has_own_rules,
                           struct span key, struct arena *arena)
 {
@@ -498,7 +501,8 @@ static size_t shared_rules_bytes(const struct kv *kv, struct span environment, s
     return bytes;
 }
 
-/* Adds the size of the flags and rules that it compiles to *bytes. */
+/* Checks that the merged flag definitions in `mixes` compile in one environment. Returns an error
+ * message, or NULL. Increases *bytes by the size of the flags and rules that were compiled. */
 static const char *check_mixes_in(const struct rollout_plan *p, const struct span *mixes,
                                   struct span environment, const struct kv *kv, size_t *bytes,
                                   struct arena *arena)
@@ -572,9 +576,9 @@ static const char *check_shared_rules(const struct rollout_plan *p, const struct
     return why;
 }
 
-/* During a rollout, a flag's old and new definitions are served as one merged definition. Checks
- * that each flag can be merged, using the second to last wave, where the result is largest. Returns
- * an error message, or NULL. */
+/* During a rollout, a flag's old and new definitions are served as one merged definition. This
+ * checks that each flag can be merged. It builds the merged definition for the second to last wave,
+ * in which that definition is largest. Returns an error message, or NULL. */
 static const char *check_mixes(const struct rollout_start *s, const struct kv *kv,
                                struct arena *arena)
 {
@@ -692,7 +696,7 @@ static bool has_gate(const struct rollout_plan *p, const struct rollout_gate *g)
 }
 
 /* Returns the number of waves that a guard's plan requires. That includes a final wave for all
- * clients, even if the plan omits it. A plan with the default waves requires two. */
+ * clients, even if the plan omits it. A plan that uses the default waves requires two waves. */
 static size_t required_waves(const struct rollout_plan *p)
 {
     return p->n_waves ? p->n_waves + !rollout_wave_targets_all_clients(&p->waves[p->n_waves - 1])
@@ -839,7 +843,8 @@ const char *rollout_build_state_transition_txn(const struct rollout *r,
         if (why)
             return why;
         /* Fail the transaction if a guard or schema changes before it commits. The rollout's final
-         * write (`done`) is skipped here, because its validation adds the same kind of compares. */
+         * write (`done`) needs no compares here, because its validation adds the same kind of
+         * compares. */
         if (!done) {
             c->guards[c->n_guards++] = config_build_prefix_unchanged_precondition(kv, KEYS_GUARD);
             c->guards[c->n_guards++] = config_build_prefix_unchanged_precondition(kv, KEYS_SCHEMA);
@@ -965,8 +970,9 @@ bool rollout_affects_client(const struct rollout_plan *p, const struct rollout_r
     for (size_t i = 0; i < reader->n_levels && reader->resolves && !does; i++) {
         bool filtered = reader->filter->built;
         does = environment_refers_to_plan(p, reader, i, kv, arena);
-        /* The search stops when it builds the filter. It then starts again, so that all readers
-         * reach its limits in the same way, in whatever order they are examined. */
+        /* If the search built the filter, it stopped early, so run it again from the start. That
+         * way, the search's limits apply to every reader in the same way, whatever the order in
+         * which the readers are examined. */
         if (filtered != reader->filter->built)
             does = environment_refers_to_plan(p, reader, i, kv, arena);
     }

@@ -224,7 +224,7 @@ static bool compiles(struct flag_scope *s, struct span definition)
 
 /* During a rollout, the old and new definitions of the flag `key` are served as one merged
  * definition, `mix`. Returns true if `mix` does not compile in this environment although the stored
- * definition does. Returns false if the environment overrides the flag. */
+ * definition does. An environment that overrides the flag is not affected, and gets false. */
 static bool mix_breaks_flag(struct flag_scope *s, struct span key, struct span mix)
 {
     const struct kv_txn *txn = s->side == IMPACT_AFTER ? s->impact->txn : NULL;
@@ -268,8 +268,9 @@ static const struct rollout *find_broken_mix(struct impact *all, const struct im
 }
 
 /* During a rollout, a flag is served as a combination of its old and new definitions. Returns true
- * if the change to `v` could break such a combination. Either `v` is a shared targeting rule whose
- * text changes, or an environment starts to inherit a flag that is being rolled out. */
+ * if the change to `v` could break such a combination. That is possible if `v` is a shared
+ * targeting rule whose text changes, or if an environment starts to inherit a flag that is being
+ * rolled out. */
 static bool may_break_mix(const struct impact *all, const struct impact_value *v)
 {
     if (v->kind == LINK_RULE)

@@ -47,8 +47,8 @@ struct consul_session {
     const struct span *node_checks, *service_checks;
     size_t n_node_checks, n_service_checks;
     /* True if the session depends on its node's "serfHealth" check, and that check existed in the
-     * catalog when the session was created. A node without such a check is only assumed to pass
-     * it. */
+     * catalog when the session was created. If the node had no such check, the check is simply
+     * assumed to pass. */
     bool has_heartbeat;
     int64_t created, modified; /* the session's create and modify revisions */
 };

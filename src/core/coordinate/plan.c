@@ -22,7 +22,7 @@ enum {
      * change of its value. With more than BLIND_SLOTS_MAX keys, each gets one compare instead,
      * which fails on any change.
      *
-     * At most SESSION_GUARDS_MAX sessions get a compare that checks that they still exist. */
+     * SESSION_GUARDS_MAX limits the compares that check that a session still exists. */
     BLIND_SLOTS_MAX = 8,
     SESSION_GUARDS_MAX = 16,
     /* Limit on the result bytes for keys that a transaction reads again after a get-tree. Without
@@ -62,9 +62,9 @@ struct plan {
     struct span listed[COORDINATE_OPS_MAX]; /* prefixes of the finished get-tree operations */
     size_t n_listed, repeated_bytes;
     struct coordinate_error *errors;
-    size_t ops_max; /* capacity of the array out->ops */
+    size_t ops_max;  /* capacity of the array out->ops */
     size_t capacity; /* capacity of the result array out->results */
-    size_t op;      /* index of the current operation */
+    size_t op;       /* index of the current operation */
 };
 
 __attribute__((format(printf, 2, 3))) static bool fail(struct plan *p, const char *format, ...)
@@ -267,8 +267,8 @@ static bool set(struct plan *p, struct slot *s, const struct consul_kv_op *op)
     return true;
 }
 
-/* True if the key's modify index equals `index`. No index matches a key that this transaction has
- * written, because its revision is not known yet. */
+/* True if the key's modify index equals `index`. Always false for a key that this transaction has
+ * written, because the key's new revision is not known yet. */
 static bool has_index(const struct slot *s, uint64_t index)
 {
     return s->entry.modified && (uint64_t)s->entry.modified == index;
@@ -317,8 +317,8 @@ static bool check_none(struct plan *p, struct slot *s, const struct consul_kv_op
     return !s->there || fail(p, "key \"%.*s\" exists", SPAN_ARG(op->key));
 }
 
-/* Deletes the key but keeps a running lock delay, because clients often delete a lock's key after
- * losing the lock. */
+/* Deletes the key but keeps a running lock delay. Clients often delete a lock's key after losing
+ * the lock, and that must not end the delay early. */
 static bool remove_key(struct plan *p, struct slot *s, const struct consul_kv_op *op)
 {
     (void)op;

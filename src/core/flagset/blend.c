@@ -178,8 +178,9 @@ bool flagset_change_only_switches_off(struct span before, struct span after, str
         return false;
     if (only_switches_off(before, after, arena))
         return true;
-    /* A switch-off may also remove duplicate JSON fields. It may not add any, because clients
-     * receive the text unchanged, and some JSON parsers use the first duplicate. */
+    /* A write still counts as a switch-off if it also removes duplicate JSON fields, but not if it
+     * adds any. Clients receive the text unchanged, and some JSON parsers use the first
+     * duplicate. */
     struct span plain = flagset_drop_repeated_fields(before, arena);
     return plain.len != before.len && only_switches_off(plain, after, arena);
 }
@@ -333,10 +334,10 @@ static void exclude_foreign_variants(struct side *s, const struct side *other, s
 /* During a rollout, a flag's old and new definitions are served as one merged flag, whose default
  * variant is `common`. This writes the targeting rule for `s`, one of the two definitions.
  *
- * If `s` has a different default variant, its rule is written as {"or": [rule, default]}. That form
- * is wrong if the flag has a variant named "false": the rule can select that variant with the
- * boolean false, which "or" would skip. For such a flag, the rule's result is compared with null
- * instead. */
+ * If the default variant of `s` is not `common`, its rule is written as {"or": [rule, default]}.
+ * That form is wrong if the flag has a variant named "false": the rule can select that variant with
+ * the boolean false, which "or" would skip. For such a flag, the rule's result is compared with
+ * null instead. */
 static void side_write(const struct side *s, struct span common, struct buf *out)
 {
     int rule_len = (int)s->rule.len, first_len = (int)s->first.len;

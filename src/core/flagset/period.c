@@ -17,10 +17,10 @@ static bool is_timestamp(const struct fval *v)
     return name && span_is(fval_span(name), "$flagd.timestamp");
 }
 
-/* Adds to `p` the times at which the targeting rule `v` may change its result. These are the
- * numbers that share an argument list with the current timestamp. Both that second and the next are
- * added, because ">=" and ">" change one second apart. During a rollout a flag's schedule is served
- * as a targeting rule, so it is covered too. */
+/* Adds to `p` the times at which the targeting rule `v` may change its result. Any number that is
+ * an argument of the same operator as the current timestamp is treated as such a time. The
+ * following second is added too, because ">" changes its result one second later than ">=". During
+ * a rollout a flag's schedule is served as a targeting rule, so this also covers the schedule. */
 static void add_rule_bounds(struct flagset_period *p, const struct fval *v, int64_t now_ms)
 {
     bool timed = false;

@@ -35,8 +35,8 @@ struct trie {
 };
 
 /* A trie node that consumes four address bits at once, and so has 16 child links. A leaf may depend
- * on only some of the four bits. Its link stores the number of unused bits, shifted left by
- * SPARE_SHIFT. */
+ * on only some of the four bits. The link to such a leaf stores the number of unused bits, shifted
+ * left by SPARE_SHIFT. */
 struct stride {
     uint32_t link[1 << STRIDE_BITS];
 };

@@ -87,10 +87,11 @@ struct keys_buffer {
     struct span key; /* points into `bytes` */
 };
 
-/* Sets `from` and `to` to the reserved key range that grants `permission` on [key, end), or on
- * `key` alone if `end` is empty. Permissions other than read and write, such as "put", are stored
- * as write permission on such a range, for example under "confman/put/". `permission` must be a row
- * of keys.def with KEYS_WHO_RIGHT. Returns false if the permission does not apply to these keys. */
+/* Permissions other than read and write, such as "put", are stored as write permission on a
+ * reserved key range, for example under "confman/put/". This function sets `from` and `to` to the
+ * reserved range that stands for `permission` on [key, end), or on `key` alone if `end` is empty.
+ * `permission` must be a row of keys.def with KEYS_WHO_RIGHT. Returns false if the permission does
+ * not apply to these keys. */
 bool keys_get_acl_range_for_permission(enum keys_prefix_id permission, struct span key,
                                        struct span end, unsigned cluster_version,
                                        struct keys_buffer *from, struct keys_buffer *to);

@@ -6,8 +6,8 @@
  * detectable, because the key's oldest version is then not the one that created it.
  *
  * Version numbers continue across deletions, so that a key never has the same number twice. When a
- * key's whole history is dropped, its last number is forgotten too. So the store-wide counter
- * `gone` is raised, and new keys start counting from there. */
+ * key's whole history is dropped, its last number is forgotten too. To keep that number from being
+ * reused, the store-wide counter `gone` is raised, and new keys start counting from there. */
 #include "core/kv/kv_int.h"
 
 enum { DAY_MS = 24 * 3600 * 1000 };
@@ -175,9 +175,9 @@ static int64_t newest_day(const struct kv *kv)
 
 /* Starts keeping key histories beyond compaction. Versions that were already compacted stay gone.
  *
- * A recreated key normally continues counting from the version number in its tombstone. This
- * function clears that number in tombstones at the compact revision. Some members may have freed
- * those tombstones already, and all members must assign the same numbers. */
+ * A recreated key normally continues counting from the version number in its tombstone. But some
+ * members may already have freed the tombstones at the compact revision, and all members must
+ * assign the same numbers. So this function clears the version number in those tombstones. */
 void kv_enable_history_retention(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;

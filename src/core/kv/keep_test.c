@@ -174,7 +174,8 @@ static bool same(const struct kv_version *v, const struct event *e)
            (e->tombstone || v->value[0] == e->value);
 }
 
-/* A live key reports its creator, unless that version was dropped before creators were recorded. */
+/* True if a live key reports the right creator. The creator may be unknown if the key's first
+ * version was dropped before the store began to record creators. */
 static bool birth_agrees(const struct model *w, const struct kv *kv, const struct kv_version *v,
                          const struct event *e)
 {
@@ -216,7 +217,7 @@ static const struct event *first(const struct model *w, int key)
 
 /* True if reading the key at a past revision agrees with the model. The read may fail with
  * ERR_COMPACTED only if the retention limits have dropped the version. A read before the key's
- * first version must find nothing, or may fail if that first version was dropped. */
+ * first version must find nothing. If that first version was dropped, such a read may also fail. */
 static bool past_agrees(struct model *w, const struct kv *kv, int key, int64_t revision)
 {
     const struct kv_version *v;

@@ -116,8 +116,9 @@ static void describe_event(struct machine *m, const struct request *r, struct jo
     out->more = r->tell.more;
 }
 
-/* Records the users that a region command has deleted. After a restart, these entries keep their
- * tokens invalid if the names are reused (node/identity/deleted_users.h). */
+/* Records the users that a region command has deleted. After a restart, these journal entries keep
+ * the deleted users' tokens invalid, even if new users have taken the same names
+ * (node/identity/deleted_users.h). */
 static void add_replicated_user_deletions(struct machine *m, struct journal_entry line)
 {
     size_t count;

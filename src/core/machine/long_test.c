@@ -268,7 +268,7 @@ static bool same_reply(const struct reply *a, const struct reply *b)
     return same && (a->err || a->type != REQUEST_DELETE || same_deleted(&a->del, &b->del));
 }
 
-/* True if the partial lists of changes (puts, own, runs) agree with the full list. */
+/* True if the separate lists of changes (`puts`, `own` and `runs`) agree with the full list. */
 static bool lists_agree(const struct machine_done *d)
 {
     size_t puts = 0, own = 0, runs = 0;

@@ -36,7 +36,8 @@ static void read_subsets(struct mesh_config_parser *r, const struct jdoc *v, str
     }
 }
 
-/* Looks each subset up once, because that reads every tag of every instance. */
+/* True if the route's target has a registered instance. The result for each subset is cached,
+ * because a lookup reads every tag of every instance. */
 static bool is_registered(struct mesh_config_parser *r, const struct mesh_weighted_target *s,
                           struct span tag)
 {

@@ -143,8 +143,8 @@ static bool is_in_the_way(const struct mount *m, const struct mount *r)
         return has_path && strcmp(m->path, r->path) != 0;
     if (has_path && overlaps(m->path, r->path))
         return true;
-    /* An active built-in mount, which has no stored record, conflicts with the new mount `r` if
-     * both have the same storage name. Storing `r` would hide the built-in mount. */
+    /* An active built-in mount has no stored record. It conflicts with the new mount `r` if both
+     * have the same storage name, because storing `r` would hide the built-in mount. */
     return (same_store && has_path && !m->recorded) ||
            mount_auth_methods_would_share_storage_keys(m, r->type, r->store);
 }

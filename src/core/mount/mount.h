@@ -18,7 +18,8 @@
 #define MOUNT_RECORDS "confman/mount/"
 /* The key MOUNT_STORES + NAME records that a mount has used NAME as its storage name. */
 #define MOUNT_STORES "confman/vault/store/"
-/* The key that serializes changes to the mount table. */
+/* Changes to the mount table compare and rewrite this key, so that two concurrent changes cannot
+ * both commit. */
 #define MOUNT_TABLE_VERSION "confman/vault/mounts"
 /* A mount that loses a conflict with another mount becomes inactive, and is listed with this prefix
  * in its name. */

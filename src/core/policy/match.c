@@ -15,8 +15,8 @@ bool policy_glob_matches(const char *pattern, const char *text)
     struct span rest = span_text(text);
     if (!pattern[n] || !span_starts(rest, span_of(pattern, n)))
         return span_is(rest, pattern);
-    /* Each part between two stars takes its first occurrence, and the last part must end the
-     * text. */
+    /* Match each literal piece between two stars at its first occurrence. The piece after the last
+     * star must match the end of the text. */
     for (;;) {
         rest = span_from(rest, n);
         pattern += n + 1;
@@ -113,9 +113,9 @@ enum expansion {
     EXPANSION_UNKNOWN,  /* a variable has no value, and was replaced by "*" */
 };
 
-/* Substitutes the {{name}} variables in a pattern. A rule that grants access is skipped if a value
- * is missing, or has a wildcard or a slash that would extend the rule to other paths. A deny rule
- * is never skipped. */
+/* Substitutes the {{name}} variables in a pattern. A rule that grants access is skipped if a
+ * variable has no value. It is also skipped if a value contains a wildcard or a slash, which would
+ * extend the rule to other paths. A deny rule is never skipped. */
 static enum expansion expand_template(struct policy_match *m, const char *text, bool denies,
                                       struct span *out)
 {

@@ -37,18 +37,19 @@ json_t *policy_parse_acl(struct span text, char *why);
 struct policy_match {
     struct arena *arena;
     struct span path;
-    /* Returns the value of the template variable {{name}}, or NULL if it has none. If a variable
-     * has no value, it matches any text in a deny rule, and other rules that use it are skipped. */
+    /* Returns the value of the template variable {{name}}, or NULL if it has none. In a deny rule,
+     * a variable without a value matches any text. Any other rule that uses such a variable is
+     * skipped. */
     const char *(*variable)(void *context, struct span name);
     void *context;
     /* If set, slashes and wildcards in a template variable's value are substituted as plain text. A
      * match made in this mode may be used only to restrict access, never to grant it. */
     bool literal;
-    /* Set if the path names something whose letter case does not matter. Together with `literal`,
-     * it makes patterns count as lower case. */
+    /* Set if the path is case-insensitive. If `literal` is set too, patterns are converted to lower
+     * case before they are matched. */
     bool ignores_case;
 
-    bool skipped;        /* some rule would match differently with `literal` */
+    bool skipped;        /* true if some rule would match differently if `literal` were set */
     struct span pattern; /* the most specific matching pattern so far */
     unsigned capabilities;
     struct policy_rule *rules; /* all rules with that pattern; NULL if none matches */

@@ -380,7 +380,8 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
         const struct region_retired_writer *e = &state_table(s)->ended[i];
         uint64_t wrote = version_vector_get(&p->groups[e->group].wrote, e->origin);
         /* Do not count records that were discarded because histories had diverged (e->rewinds).
-         * Their region has sent those writes again under a new id, so they are not lost. */
+         * Those writes are not lost, because their region has sent them again under a new writer
+         * id. */
         if (e->rewinds || wrote <= e->last)
             continue;
         out.counts_copies |= p->groups[e->group].copying_origin == e->origin;
@@ -428,10 +429,10 @@ static void lower_to(struct version_vector *v, struct alloc *alloc, const struct
     }
 }
 
-/* Updates g->counted, the version vector of a peer region that is used to decide which tombstones
- * can be dropped. The vector from the peer's heartbeat stays in g->waiting until this region has
- * applied every write in it too. Otherwise one of those writes could arrive after a tombstone was
- * dropped, and bring the deleted key back. */
+/* Updates g->counted, the peer region's version vector from which we decide which tombstones can be
+ * dropped. The vector in the peer's heartbeat is not used at once. It stays in g->waiting until
+ * this region has also applied every write that it covers. Otherwise one of those writes could
+ * arrive after a tombstone was dropped, and bring the deleted key back. */
 static void count_pending_heads(struct region_sync *y, struct peer_group *g, uint32_t group)
 {
     const struct region_state *s = *y->state;
@@ -469,10 +470,10 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
         all = all && g->counted_epoch == t->epoch;
         lower_to(v, y->alloc, &g->counted);
     }
-    /* After a forced move of the home, limit `v` to the revocations that the home region has
-     * enforced. That keeps the other revocation markers from being dropped; we would need them if
-     * we became the home. Skip the limit if all markers are enforced, because there may be no home
-     * region to raise it. */
+    /* After a forced move of the home, lower `v` to the revocations that the home region has
+     * enforced. That keeps the markers of the other revocations from being dropped, because we
+     * would need them if we became the home. If all markers are already enforced, do not lower `v`:
+     * there may be no home region whose progress would let it rise again. */
     if (group == AUTH_GROUP && !revocation_is_enforced_by_local_region(*y->state) &&
         regions_get_key_version_range_index((*y->state)->table, REGION_OWN_RULE) &&
         !version_vector_dominates(&(*y->state)->groups[group].stable, v) &&

@@ -45,7 +45,8 @@ void region_sync_allow_catch_up_from_lagging_peer(struct region_sync *sync, stru
 }
 
 /* True if we lack records of a retired writer id, such as a removed region's. `v` is NULL or a
- * peer's version vector. With `v`, a writer id counts only if the peer has all of its records. */
+ * peer's version vector. If `v` is given, only writer ids whose records that peer has in full are
+ * considered. */
 static bool lacks_final_records(const struct region_state *s, uint32_t group,
                                 const struct version_vector *v)
 {
@@ -65,8 +66,8 @@ static bool is_usable_source(const struct region_sync *y, const struct sync_peer
 }
 
 /* True if both `source` and this region were restored from backups, so that a third region has
- * newer data to copy. We detect this from recent heartbeats: `source` and we lack a record that all
- * regions once confirmed. */
+ * newer data to copy. Recent heartbeats reveal this: they show a record that all regions once
+ * confirmed, but that both `source` and this region lack. */
 static bool is_outdated_source(const struct region_sync *y, const struct peer_group *source,
                                uint32_t group)
 {
@@ -132,8 +133,8 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
 }
 
 /* Called when this region must catch up by anti-entropy, but no region is fit to copy from. If all
- * others are reachable and are catching up themselves, waiting will not help, so this copies from
- * one of them anyway. */
+ * other regions are reachable and are catching up themselves, waiting will not help. In that case
+ * this region copies from one of them anyway. */
 static void handle_no_source(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;

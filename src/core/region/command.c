@@ -86,9 +86,10 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
     return c->prefix.len && region_prefix_has_leases(s, c->prefix) ? ERR_REGION_LEASE : ERR_OK;
 }
 
-/* Makes the change `c` use another replication group (c->force) if it would add a region to a group
- * that a prefix is leaving. The regions of that group still serve reads of the prefix, and the
- * added region would lack its keys. */
+/* When a prefix moves to another replication group, the regions of its old group still serve reads
+ * of the prefix. A region that joined the old group during the move would lack the prefix's keys.
+ * So if the change `c` would add a region to such a group, sets c->force, which makes `c` use a
+ * different group. */
 static void protect_previous_groups(const struct region_state *s, struct region_change *c)
 {
     if (region_has_copy_recovery(s) &&
@@ -150,9 +151,9 @@ static enum err do_table(struct execution *x)
         region_reconfigure_replication_for_new_table(
             s, s->features.data_loss_recovery ? before : (struct state_before_table_change){ 0 });
     /* In a restored cluster, make sure that writes are paused with the reason "restored". Applying
-     * the new table may have set the reason to "forked", if the backup predates our current writer
-     * id or our last rejoin. That reason is wrong: a restored cluster has written nothing, so it
-     * cannot have forked. */
+     * the new table may have set the reason to "forked" instead. That happens if the backup
+     * predates our current writer id or our last rejoin. But a restored cluster has written
+     * nothing, so it cannot have forked. */
     if (s->table->restore_rules && (new_cluster || before.restored) &&
         s->table->renewing != REGION_END_RESTORED &&
         region_self_is_in_replication_group(s, AUTH_GROUP))

@@ -37,7 +37,7 @@ enum region_command_kind {
     /* Recovers from a wrong clock: writes that no other region has applied yet are replicated again
      * with corrected timestamps. */
     REGION_DO_RESTAMP,
-    /* The leader's replication loop (sync.h) proposes the kinds from here on. */
+    /* All the following kinds of command are proposed by the leader's replication loop (sync.h). */
     /* Records which replication records all regions of `group` have received. `bytes` is the
      * version vector of those records. `number` is the region table's change counter
      * (regions_get_gossip_sequence_number) at the time the vector was computed; the command is
@@ -67,7 +67,7 @@ enum region_command_kind {
      * against the region named in `bytes`. */
     REGION_DO_REPAIR,
     /* Reports that a peer region's replication records from the writer `origin` in `group` differ
-     * from ours. `number` is the sequence number of the last such record that the peer has. `flag`
+     * from ours. `number` is the sequence number of the peer's last record from that writer. `flag`
      * is true if the peer's chain hash of those records differs from ours. */
     REGION_DO_FORKED,
     /* Switches this region to a new writer id, for example after a restore.

@@ -74,8 +74,10 @@ static uint64_t key_hash(const struct region_sync *y, const struct region_entry 
 }
 
 /* Proposes an anti-entropy command. `replaced` is an entry for the key that the command replaces or
- * removes, or NULL. Nothing follows a refused command, which may have been meant to save the value
- * that the next one overwrites. */
+ * removes, or NULL.
+ *
+ * Once a command has been refused, no further ones are proposed. The refused command may have been
+ * meant to save a value that the next command would overwrite. */
 static void propose_for(struct region_sync *y, const struct region_entry *replaced, uint8_t kind,
                         uint64_t number, struct span bytes)
 {
@@ -186,8 +188,8 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
     c->theirs = h.applied;
     c->their_stable = h.stable;
     c->phase = BEGUN;
-    /* Do not repair from a source region that lacks records which all regions once confirmed. It
-     * could bring back a deleted key whose tombstone we have dropped. */
+    /* Do not repair from a source region that lacks records which all regions once confirmed. Such
+     * a source could bring back a deleted key whose tombstone we have dropped. */
     if (c->repair)
         return version_vector_dominates(&h.applied, &s->groups[c->group].stable) ? CONTINUING
                                                                                  : FAILED;
@@ -343,9 +345,10 @@ static bool needs_command(const struct region_state *s, const struct comparison 
                       : !entry_is_in_vector(e, &s->groups[c->group].applied);
 }
 
-/* If our entry for the key was discarded, proposes to restore the value that it overwrote, provided
- * that this value is newer than the source region's entry `theirs`. Call this before merging
- * `theirs`. The merge then stores `theirs` as a conflict, unless we had already seen it. */
+/* If our entry for the key was discarded, finds the value that the entry overwrote. Proposes to
+ * restore that value if it is newer than `theirs`, the source region's entry. Call this before
+ * merging `theirs`. The merge then stores `theirs` as a conflict, unless we had already seen
+ * `theirs`. */
 static void restore_hidden_winner(struct region_sync *y, const struct region_entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -401,9 +404,9 @@ static void keep_discarded_deletion(struct region_sync *y, const struct region_e
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
-/* True if the region that anti-entropy copies from has an outdated entry, `theirs`. The entry is
- * outdated if it is older than ours for the same key, even though that region has applied the
- * replication record that wrote ours. */
+/* True if `theirs`, an entry of the region that anti-entropy copies from, is outdated. That means
+ * that it is older than our entry for the same key, although that region has applied the
+ * replication record that wrote our entry. */
 static bool source_is_outdated(const struct region_state *s, const struct comparison *c,
                                const struct region_entry *theirs)
 {
@@ -468,9 +471,9 @@ static enum progress step_receive_lacks(struct region_sync *y, struct comparison
 }
 
 /* Returns what anti-entropy stores in place of `e`, an entry that we have and the other region
- * lacks. Normally the result is an empty entry, which removes the key. But if the replication
- * record of `e` was discarded, the key goes back to the value that `e` overwrote, unless the other
- * region has since deleted that value. */
+ * lacks. Normally the result is an empty entry, which removes the key. If the replication record of
+ * `e` was discarded, the result is instead the value that `e` overwrote. That value is not restored
+ * if the other region has since deleted it. */
 static struct region_entry replacement_entry(struct region_sync *y, const struct region_entry *e)
 {
     const struct comparison *c = y->comparison;
@@ -525,9 +528,9 @@ static bool visit_prune(void *context, const struct region_entry *e)
         region_entry_encode(&next, sync_get_scratch_buffer(y));
         c->entries++;
         /* The source region has neither our value nor a tombstone for it. If all regions had
-         * confirmed the value, the source may have deleted it and dropped the tombstone. Otherwise
-         * the source never had the value: the histories diverged unnoticed, so save the value as a
-         * conflict. */
+         * confirmed the value, the source may have deleted it and dropped the tombstone. If they
+         * had not, the source never had the value, which means that our histories diverged
+         * unnoticed. In that case, save the value as a conflict. */
         bool never_had = !e->fate && !entry_is_in_vector(e, &c->their_stable);
         propose_for(y, e, REGION_DO_ENTRY, never_had, buf_all(&y->bytes));
     }

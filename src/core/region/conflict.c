@@ -43,8 +43,8 @@ void region_store_conflict_entry(struct region_state *s, const struct region_ent
 }
 
 /* True if replacing the write `lost` with `won` loses no data, so that no conflict need be saved.
- * Either both delete the key, or they are the same write, replicated a second time after a region's
- * disk was rolled back. */
+ * That is the case if both delete the key. It is also the case if they are the same write, which
+ * was replicated a second time after a region's disk was rolled back. */
 static bool nothing_lost(const struct region_entry *lost, const struct region_entry *won)
 {
     if (lost->there != THERE_VALUE)
@@ -55,9 +55,10 @@ static bool nothing_lost(const struct region_entry *lost, const struct region_en
 }
 
 /* True if a key may reappear later because replication has discarded its deletion, `lost`. That can
- * happen in two ways. If this region has left the replication group, the other regions may still
- * have the key. Or anti-entropy may be copying from a region that lacks some of our transactions,
- * and one of those transactions may write the key again. */
+ * happen in two ways:
+ * - This region has left the replication group, and the other regions may still have the key.
+ * - Anti-entropy is copying from a region that lacks some of our transactions, and one of those
+ *   transactions may write the key again. */
 static bool deletion_may_be_undone(const struct region_state *s, uint32_t group,
                                    const struct region_entry *lost)
 {
@@ -76,10 +77,10 @@ static bool is_bookkeeping(const struct region_state *s, struct span key)
            (s->features.erases_destroyed_secrets && span_starts(key, keys_prefix(KEYS_RESOLVED)));
 }
 
-/* True if the write `lost` lost to the concurrent write `won`, but its change survives anyway, so
- * that no conflict record is needed. For example, both wrote the same value, or `lost` is a
- * revocation that is enforced separately (revocation.c). The result depends on the cluster version,
- * because older releases do store these conflicts and all members must agree. */
+/* True if the write `lost` needs no conflict record, because its change survives although it lost
+ * to the concurrent write `won`. For example, both wrote the same value, or `lost` is a revocation
+ * that is enforced separately (revocation.c). The result depends on the cluster version, because
+ * older releases do store these conflicts and all members must agree. */
 static bool takes_effect(const struct region_state *s, const struct region_entry *lost,
                          const struct region_entry *won, bool may_be_undone)
 {
@@ -233,9 +234,9 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
         (lost->space == REGION_PART &&
          !crdt_describe_lost_write_as_json_op(s, &write, won, may_exist)))
         return;
-    /* The losing value was a local key before its prefix was shared. Each region may have such a
-     * value, and each needs its own conflict id. So identify the write by our writer id and its
-     * wall clock time. */
+    /* Handle a losing value that was a local key before its prefix was shared. Each region may have
+     * such a value, and each value needs its own conflict id. So identify the write by our writer
+     * id and by the write's wall clock time. */
     if ((!why || !lost->hlc) && region_key_existed_before_prefix_was_shared(s, lost)) {
         why = "local";
         write.hlc = region_hlc(lost->time_ms);

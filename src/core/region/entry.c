@@ -155,8 +155,8 @@ int region_entry_compare_write_order(const struct region_state *s, const struct 
     const uint64_t y[] = { region_home_generation_when_entry_written(s, b), b->hlc, b->origin,
                            b->number };
     /* For revocation markers, skip element 0 (the count of home moves), so that the later timestamp
-     * wins. A removed region resends its markers when it is no longer the home, and they must not
-     * lose to older markers. */
+     * wins. A removed region resends its markers after it has stopped being the home. If home moves
+     * were compared first, the resent markers could lose to older ones. */
     for (size_t i = s->features.rejoin_after_failover && entry_is_marker(a) ? 1 : 0; i < 4; i++)
         if (x[i] != y[i])
             return x[i] < y[i] ? -1 : 1;

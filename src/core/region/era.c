@@ -92,7 +92,8 @@ static const struct region_prefix_rule *rule_with_eras(const struct regions *r, 
 /* Returns the key's era: the index of the range from which its home region takes version numbers
  * (era.h). The era is computed from three values:
  * - The number of home takeovers, so that a new home has a higher era than any write that it has
- *   received. A write arrives only after the takeovers and the region table that its writer knew.
+ *   received. This works because a write arrives only after the takeovers and the region table that
+ *   its writer knew of.
  * - The region table's version, so that the era still rises if an expelled region's takeovers are
  *   discarded.
  * - The home's position in the sorted region names, so that the two homes of a split brain get
@@ -141,11 +142,12 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
     return false;
 }
 
-/* If the prefix's home region may have lost writes, moves its key versions to an unused range
- * (era.h), so that the lost numbers are not reused.
+/* If the prefix's home region may have lost writes, moves the prefix's key versions to an unused
+ * range (era.h), so that the lost version numbers are not reused.
  *
- * It is enough to turn ranges on for the prefix. The range depends on the region table's version,
- * which already rose when the writer id that lost the writes was retired. */
+ * This only has to enable version ranges for the prefix. The range is derived from the region
+ * table's version, and that version already rose when the writer id that lost the writes was
+ * retired. */
 void key_version_range_advance_if_writes_may_be_lost(struct region_state *s,
                                                      const struct region_prefix_rule *rule,
                                                      struct span earlier_home, int64_t now_ms)
@@ -164,8 +166,8 @@ void key_version_range_advance_if_writes_may_be_lost(struct region_state *s,
  * history has diverged from theirs, for example by a disk rollback, so both histories may have used
  * the old number.
  *
- * The new number comes from a range that neither has used (era.h). The range is derived from the
- * region table's version, which rose when this region recovered. */
+ * The new number comes from a range that neither history has used (era.h). The range is new because
+ * it is derived from the region table's version, which rose when this region recovered. */
 void region_assign_unused_key_version_after_fork(struct region_state *s, struct region_entry *e,
                                                  int64_t now_ms)
 {
@@ -184,9 +186,11 @@ void region_assign_unused_key_version_after_fork(struct region_state *s, struct 
 }
 
 /* True if two regions may both have acted as the home region of e's key, and so both have written
- * it. There are two cases. The home was moved by force and not all regions have confirmed the move,
- * so the old home's writes can still arrive. Or this region holds writes that replication has
- * discarded (`voids`): it was expelled or rolled back, and may have kept acting as the home. */
+ * it. There are two cases:
+ * - The home was moved by force, and not all regions have confirmed the move. The old home's writes
+ *   can then still arrive.
+ * - This region holds writes that replication has discarded (`voids`). It was expelled or rolled
+ *   back, and may have kept acting as the home. */
 bool region_write_may_be_split_brain(const struct region_state *s, const struct region_entry *e)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
@@ -249,8 +253,8 @@ static bool note_version(void *context, struct span key, const struct kv_version
 /* Moves the prefix to a key version range above all its stored versions. Otherwise the two homes of
  * a split brain could increment the same version and get the same number.
  *
- * The range rises with the count of home moves (era.h), which is lost while a prefix has no home.
- * So this function records dummy moves until the range is high enough. */
+ * The range is derived from the count of home moves (era.h), and that count is lost while a prefix
+ * has no home. So this function records dummy moves until the range is high enough. */
 void key_version_range_advance_to_unused(struct region_state *s,
                                          const struct region_prefix_rule *rule, int64_t now_ms)
 {
@@ -292,8 +296,11 @@ void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, in
 }
 
 /* True if `rival` is the operator's latest forced move, and only an automatic tie-break has kept it
- * from winning. To break a tie between two homes, this region records a dummy move to itself. That
- * raises its count of moves, which can then equal the count of `rival`. */
+ * from winning.
+ *
+ * This can happen because a region breaks a tie between two homes by recording a dummy move to
+ * itself. The dummy move raises this region's count of moves, which can then equal the count of
+ * `rival`. */
 static bool has_overtaken_forced_move(const struct regions *r, struct home_generation rival)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
@@ -306,10 +313,10 @@ static bool has_overtaken_forced_move(const struct regions *r, struct home_gener
            earlier && earlier + 1 == h->turn;
 }
 
-/* Builds the operation that breaks a tie between two homes of a prefix: this region and `rival`. If
- * the operator chose the rival last, the operation hands the prefix over to it. Otherwise this
- * region takes the prefix over again. Either way the count of home moves rises, which ends the
- * tie. */
+/* Builds the operation that breaks a tie between this region and `rival`, which both became the
+ * home of a prefix with the same count of home moves. If the operator chose the rival last, the
+ * operation hands the prefix over to the rival. Otherwise this region takes the prefix over again.
+ * Either way the count rises, which ends the tie. */
 static struct region_op build_tie_break(struct region_state *s, struct home_generation rival)
 {
     const struct regions *r = s->table;
@@ -331,8 +338,8 @@ static struct region_op build_tie_break(struct region_state *s, struct home_gene
  * moves. It records one more move, so that new writes win over the other home's delayed writes, and
  * get version numbers from a higher range.
  *
- * During a tie, timestamps decide. A delayed write could then replace ours and lower the key's
- * version, and we would use a version number twice. */
+ * If the tie remained, timestamps would decide between the two homes' writes. A delayed write could
+ * then replace ours and lower the key's version, and we would use a version number twice. */
 void region_resolve_concurrent_home_takeovers(struct region_state *s, int64_t now_ms)
 {
     const struct regions *r = s->table;

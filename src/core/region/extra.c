@@ -10,8 +10,8 @@
 
 enum {
     COLLECT_MAX = 20000, /* the most tombstones that one command drops */
-    /* How long tombstones are kept in case a removed region returns. The remaining regions keep
-     * trying to reach the removed region for equally long. */
+    /* How long tombstones are kept in case a removed region returns. The remaining regions also
+     * keep trying to reach the removed region for this long. */
     HOLD_MS = 7 * 24 * 3600 * 1000,
     /* After a region is removed, tombstones are kept in case it returns. This is the maximum number
      * kept per replication group. Tombstones that record a revocation of access (revocation.c) are

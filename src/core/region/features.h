@@ -98,10 +98,10 @@ struct region_features {
      * that has not arrived yet. With this rule, the region therefore cancels the correction if
      * it cannot first catch up with the other regions. */
     bool cancels_clock_correction;
-    /* Enables a rule of cluster version 24. In a split brain, two regions may both act as the
-     * home region. With this rule, archived versions that are removed by deleting a transit key
-     * during a split brain are saved as conflicts (keyring.c), because the other region may have
-     * encrypted data with them. */
+    /* Enables a rule of cluster version 24 for a split brain, in which two regions both act as the
+     * home region. If a transit key is deleted during a split brain, its archived versions are
+     * saved as conflicts (keyring.c), because the other region may have encrypted data with
+     * them. */
     bool saves_deleted_transit_keys;
     /* Enables the rules of cluster version 25, for an old home region that returns after a forced
      * move.
@@ -124,14 +124,16 @@ struct region_features {
      * without being saved as a conflict. */
     bool skips_past_deletions;
     /* Makes a home region enforce pending revocations when its clock correction (restamp.c) is
-     * canceled. It cannot enforce them during the correction, because its writes are paused. After
-     * a completed correction, the anti-entropy run that follows enforces them. */
+     * canceled. The region cannot enforce them during the correction, because its writes are
+     * paused. A correction that completes needs no such step, because it is followed by an
+     * anti-entropy run, which enforces them. */
     bool revokes_after_cancel;
-    /* Enables backups of received entries that lose to an entry from an unfinished anti-entropy
-     * run. If the winner is later discarded, the loser is restored (hidden.c). */
+    /* Enables backups for anti-entropy. If a received entry loses to one that an unfinished
+     * anti-entropy run has copied, the loser is saved. It is restored if the winner is later
+     * discarded (hidden.c). */
     bool saves_anti_entropy_losers;
-    /* Enables the rule that, after a prefix's list of regions changes, a put of a CRDT key is
-     * refused until the anti-entropy run that copies the prefix has finished. */
+    /* Enables a rule for the time after a prefix's list of regions changes: a put of a CRDT key is
+     * refused until anti-entropy has finished copying the prefix. */
     bool crdt_puts_await_copy;
     /* Enables a rule for two competing moves of a prefix's home region. The losing move is
      * remembered until all regions have the winning one. If the replication record of the

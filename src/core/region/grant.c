@@ -27,15 +27,15 @@ struct grants {
     /* For a secret: the grant ids of its destroyed or deleted versions. Each version of a secret
      * counts as a grant, so that deleting it is replicated as a revocation. */
     VEC(uint64_t) destroyed;
-    uint64_t password_id;    /* 0 if the entry has no password */
-    struct span password;    /* the password's hash */
+    uint64_t password_id; /* 0 if the entry has no password */
+    struct span password; /* the password's hash */
 };
 
 struct walk {
     struct arena *arena;
     const struct map *revoked; /* the grants to remove; NULL when listing grants */
-    /* Collects the pieces of access that an entry grants, such as a user's roles. NULL if the walk
-     * removes revoked access instead. */
+    /* The output list when the walk collects an entry's grants, such as a user's roles. NULL when
+     * the walk removes revoked grants instead. */
     struct grants *found;
     struct buf out;
     bool changed, deletions;
@@ -492,8 +492,8 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
     if (!s || !winning_secret_was_removed(s, c, revision))
         return e.value;
     /* The secret has been removed, and restoring the conflict must not bring removed data back.
-     * - If the conflict is older than the removal, erase all its versions. The user could have seen
-     *   the conflict before removing the secret.
+     * - If the conflict was recorded before the removal, erase all versions in the conflict's
+     *   value. The user could have seen the conflict before removing the secret.
      * - Otherwise erase only the versions that the secret had when it was removed. */
     find_removal(s->kv, c->key, removal);
     if (c->recorded_ms && !region_conflict_is_for_deleted_secret(s, c, revision))

@@ -8,9 +8,10 @@
  * match, so the item is ignored and can be dropped at any later time.
  *
  * The entry to restore is the newest one that our version vector counts as applied, because no
- * replication record will deliver that entry again. A run advances the vector only if it finishes.
- * An item can therefore hold two entries: the one that the vector covers now, followed by a newer
- * one that the vector will cover after the run. */
+ * replication record will deliver that entry again. Which entry that is depends on whether the run
+ * finishes, because only a finished run advances the vector. An item can therefore hold two
+ * entries: the one that the vector covers now, followed by a newer one that the vector will cover
+ * after the run. */
 #include "core/region/state_int.h"
 
 static struct non_kv_item *find_item(const struct region_state *s, const struct region_entry *e)
@@ -18,8 +19,8 @@ static struct non_kv_item *find_item(const struct region_state *s, const struct 
     return non_kv_item_find(s, e->space | SPACE_HIDDEN, e->key);
 }
 
-/* `here` is a key's current entry in this region. Returns the encoded entry that it overwrote or
- * won against, if a copy was saved. Otherwise returns an empty span. */
+/* `here` is a key's current entry in this region. Returns the saved copy, in encoded form, of the
+ * entry that `here` overwrote or won against. Returns an empty span if no copy was saved. */
 static struct span hidden_by(const struct region_state *s, const struct region_entry *here)
 {
     const struct non_kv_item *x = find_item(s, here);

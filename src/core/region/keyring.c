@@ -44,9 +44,9 @@ static struct entry_list entries_below(struct region_state *s, struct span prefi
 /* True if a deletion marker lists any version of the transit key in `value`. Such a version is
  * unusable even if it is archived.
  *
- * If another region deletes and recreates the key, we always have the marker before the new key
- * arrives. Records arrive in write order, and anti-entropy copies in key order, where markers sort
- * first. */
+ * If another region deletes and recreates the key, the marker always arrives before the new key.
+ * That is because replication records arrive in write order, and anti-entropy copies in key order,
+ * in which markers sort first. */
 static bool has_deleted_version(struct region_state *s, struct span ring_key, struct span value)
 {
     struct secret_keys keys;
@@ -72,9 +72,9 @@ static void save_if_hidden(struct region_state *s, const struct region_entry *ar
 }
 
 /* Deleting a Vault transit key leaves a marker, which makes the archived copies of the key's
- * versions unusable. This function saves each copy that a marker makes unusable as a conflict
- * record. `key` is the store key of either an archived copy or a marker. A marker's store key
- * consists of KEYRING_DELETED, the transit key's name, two slashes and a hash. */
+ * versions unusable. This function saves each such copy as a conflict record. `key` is the store
+ * key of either an archived copy or a marker. A marker's store key consists of KEYRING_DELETED, the
+ * transit key's name, two slashes and a hash. */
 void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct span key)
 {
     enum { HASH_DIGITS = 16 };

@@ -207,9 +207,10 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
 /* Finds the value that `discarded_write` overwrote, so that it can be restored. Tries
  * anti-entropy's backups first (hidden.c), and then the key's MVCC history.
  *
- * The history is used only if its newest version has the time and author of `discarded_write`. The
- * write can be absent there, because deleting a deleted key stores no version. Earlier deletions in
- * the history count as valid, because it does not show whether their records were discarded. */
+ * The history is used only if its newest version has the time and author of `discarded_write`. This
+ * check is needed because the write may be missing from the history: deleting an already deleted
+ * key stores no version. Earlier deletions in the history are assumed to be valid, because the
+ * history does not show whether their records were discarded. */
 bool anti_entropy_find_value_before_discarded_write(const struct region_state *s,
                                                     const struct region_entry *discarded_write,
                                                     struct region_entry *overwritten_out)
@@ -246,9 +247,9 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
         keyring_back_up_keys_destroyed_in_split_brain(s, here, theirs);
 }
 
-/* True if we have deleted the key, and `theirs` is only an old deletion from the source region's
- * history of it. We must keep our own tombstone: the source sends a newer value next, and if that
- * value wins, our deletion must be saved as a conflict. */
+/* True if we have deleted the key, and `theirs` is only an earlier deletion from the key's history
+ * in the source region. Such a deletion must not replace our tombstone. The source sends a newer
+ * value next, and if that value wins, we need the tombstone to save our deletion as a conflict. */
 static bool is_redundant_past_deletion(const struct region_state *s,
                                        const struct region_entry *here,
                                        const struct region_entry *theirs)
@@ -279,9 +280,9 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
     } else if (!here.there) {
         /* We have neither a value nor a tombstone for the key. Store the source's write in two
          * cases:
-         * - We have never applied it.
-         * - We have applied it, so the key was deleted later, but that deletion may have been
-         *   discarded (`gave_up`). */
+         * - We have never applied that write.
+         * - We did apply it, so a later write must have deleted the key. But that deletion may have
+         *   been discarded (`gave_up`). */
         bool gave_up =
             g->voids && !theirs->past && version_vector_dominates(&g->theirs, &g->applied);
         if (!known_here || gave_up)
@@ -342,11 +343,12 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
 
 /* ---- repair ---- */
 
-/* True if a repair should replace our copy of a key with another region's copy, `remote`. We must
- * have applied the record that wrote `remote`. Our copy is then wrong in these cases:
+/* True if a repair should replace our copy of a key with another region's copy, `remote`. This
+ * requires that we have applied the record that wrote `remote`. Our copy is then wrong in these
+ * cases:
  * - It is older than `remote`.
- * - It is missing. A later deletion would have left a tombstone, because we have dropped none since
- *   the other region took its snapshot.
+ * - It is missing. A later deletion cannot explain that, because we would still have its tombstone:
+ *   we have dropped none since the other region took its snapshot.
  * - It has the same timestamp but a smaller value. The greater value wins in all regions, and the
  *   smaller one is saved as a conflict. */
 bool anti_entropy_entry_needs_repair(const struct region_state *s,

@@ -54,9 +54,10 @@ static bool wrote_unaware(const struct region_state *s, const struct region_reti
     return e->origin == before.origin && e->origin != s->table->origin && !before.restored;
 }
 
-/* Handles a rollback of our disk, which shows when other regions have more records of our former
- * writer id (e->origin) than we do. Discards our records that not all regions have confirmed,
- * because they may have reused sequence numbers. */
+/* Checks whether other regions have more records of our former writer id (e->origin) than we do,
+ * which means that our disk was rolled back. If so, discards our own records, except those that all
+ * regions have confirmed. Records written after the rollback may have reused the sequence numbers
+ * of the lost ones. */
 static void rewind_own_if_rolled_back(struct region_state *s, const struct region_retired_writer *e,
                                       uint64_t applied, struct state_before_table_change before)
 {
@@ -71,13 +72,13 @@ static void rewind_own_if_rolled_back(struct region_state *s, const struct regio
         rewind_to(s, e->group, e->origin, stable, FATE_REVIEW);
 }
 
-/* Discards the records that the retired writer `e` wrote after its history forked.
- *
- * If the id is ours and we have forgotten that it was retired, our disk was rolled back again,
- * possibly to before the fork. We then keep only the records that all regions have confirmed.
- *
- * If we were restored from a backup, the discarded writes are not saved as conflicts, because the
- * other regions already have them. */
+/* Discards the records that the retired writer `e` wrote after its history forked. There are two
+ * special cases:
+ * - The writer id is ours, but we have forgotten that it was retired. Our disk must have been
+ *   rolled back again, possibly to before the fork. So we keep only the records that all regions
+ *   have confirmed.
+ * - We were restored from a backup. The discarded writes are then not saved as conflicts, because
+ *   the other regions already have them. */
 static void rewind_to_fork(struct region_state *s, const struct region_retired_writer *e,
                            struct state_before_table_change before)
 {
@@ -171,14 +172,16 @@ void region_handle_diverged_replication_log(struct region_state *s, const struct
     if (c->origin == s->table->origin) {
         /* Another region has replication records that this region wrote, and our own copies either
          * differ (c->flag) or are missing. Our disk must have been rolled back, so stop writing.
-         * Check again that the records are missing, because our leader may simply not have applied
-         * them yet when it proposed this command. */
+         *
+         * If the records were reported as missing, check that they still are. Our leader may simply
+         * not have applied them yet when it proposed this command. */
         if (!s->table->renewing && (c->flag || c->number > applied))
             region_pause_writes_to_replicated_keys(s->table, REGION_END_FORKED, now_ms);
         return;
     }
-    /* Discard all our records of the retired writer id c->origin. They differ from the records that
-     * the regions agreed to keep, which went unnoticed when the id was retired. */
+    /* Discard all our records of the retired writer id c->origin, because they differ from the
+     * records that the regions agreed to keep. The difference went unnoticed when the id was
+     * retired. */
     if (region_find_retired_writer_id(state_table(s), c->group, c->origin) &&
         c->chain == region_get_chain_hash_of_applied_records(s, c->group, c->origin) &&
         s->rows.n < ROWS_MAX / 2)
@@ -219,10 +222,10 @@ static bool endings_read(struct span bytes, struct writer_final_position *ending
     return decoder_consumed_all_input(&in);
 }
 
-/* After a disk rollback, this region normally replicates again those of its writes that other
- * regions lack. For some writes it cannot tell whether the other regions already have them. This
- * function marks such writes to be stored as conflicts instead. Resending one could bring back a
- * deleted key, because other regions may have applied the write, deleted the key, and dropped the
+/* After a disk rollback, this region normally resends those of its writes that other regions lack.
+ * For some writes it cannot tell whether the other regions already have them. This function marks
+ * such writes to be stored as conflicts instead of being resent. Resending one could bring back a
+ * deleted key: the other regions may have applied the write, deleted the key, and dropped the
  * tombstone. */
 static void review_uncertain_records(struct region_state *s, uint64_t origin,
                                      const struct writer_final_position *endings)

@@ -325,8 +325,8 @@ bool region_global_quorum_request_skipped_catch_up(const struct global_quorum_st
 
 /* For a GLOBAL_QUORUM read of a single key, appends to `heads` the position of the replication
  * record that last wrote the key. The read can be answered once a majority of regions has that
- * record. Returns false for any other request, if the record was discarded, or if the chain hash up
- * to it is unknown.
+ * record. Returns false for any other kind of request. Also returns false if the record was
+ * discarded, or if the chain hash up to it is unknown.
  *
  * Nothing is appended for a key with neither a value nor a tombstone: either it was never written,
  * or all regions already have its deletion. */
@@ -362,9 +362,10 @@ static void begin_confirm_round(struct global_quorum_state *q, int64_t now_ms)
 /* Call once a GLOBAL_QUORUM request has run locally. The request then waits until a majority of
  * regions confirm that they have the records that it depends on.
  *
- * A request that skipped the catch-up round (q->early) runs that round first. A replicated write
- * need not, because its confirmations give the same guarantee: a member that confirms the write has
- * applied everything that its own region committed earlier. */
+ * If the request skipped the catch-up round (q->early), it runs that round before the confirmation
+ * round. The exception is a request that made a replicated write, whose confirmations give the same
+ * guarantee: a member that confirms the write has applied everything that its own region committed
+ * earlier. */
 void region_global_quorum_on_request_executed(struct global_quorum_state *q, bool whole,
                                               int64_t now_ms)
 {

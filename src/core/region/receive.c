@@ -79,9 +79,9 @@ region_decide_admission_of_remote_record(const struct region_state *s,
         return REGION_WAIT;
     if (region_clock_skew_wait_ms(s, received->record->hlc, received->wall_ms))
         return REGION_WAIT_CLOCK;
-    /* Some earlier records are in the Raft log but not applied yet. A gap or hash mismatch against
-     * the applied state is then expected, so check only that this record's dependencies have been
-     * proposed. */
+    /* If earlier records are in the Raft log but not applied yet, a gap or hash mismatch against
+     * the applied state is expected. In that case, check only that this record's dependencies have
+     * been proposed. */
     if (received->proposed)
         return deps_proposed(s, received) ? REGION_PROPOSE : REGION_WAIT;
     if (outcome == REGION_DEPS)
@@ -92,8 +92,9 @@ region_decide_admission_of_remote_record(const struct region_state *s,
 /* True if the writer of `op` had already applied `here`, our entry for the key, so that the two
  * writes are not concurrent. The writer's version vector normally shows this.
  *
- * Returns false if the vector is ambiguous. A disk rollback may have given two records the sequence
- * number of `here`, and a vector from before the recovery could refer to either. */
+ * Returns false if the vector is ambiguous. After a disk rollback, two different records may have
+ * had the sequence number of `here`, and a vector from before the recovery could refer to
+ * either. */
 static bool had_seen(const struct region_state *s, uint32_t group, const struct region_entry *op,
                      const struct region_record *r, const struct region_entry *here)
 {

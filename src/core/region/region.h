@@ -117,7 +117,7 @@ struct region_op {
     union {
         struct {
             struct span key;
-            uint8_t type;    /* the value's type (enum kv_type) */
+            uint8_t type; /* the value's type (enum kv_type) */
             int64_t
                 number; /* the key's version in the REST API (kv_version_counted_across_deletes) */
             int64_t version; /* the key's version in the etcd API */
@@ -256,9 +256,9 @@ enum region_outcome region_predict_outcome_of_applying_record(const struct regio
 uint64_t region_get_sequence_number_of_causal_dependency(const struct region_state *s,
                                                          uint32_t group,
                                                          struct region_record_id dep);
-/* Returns how many of the transactions that the version vector `v` covers are lost for good. When a
- * region is removed or restored, the region table records its last accepted transaction. Any that
- * it had written after that one will never be applied. */
+/* Returns how many transactions in the version vector `v` are lost for good. When a region is
+ * removed or restored, the region table records the last transaction accepted from it. The region's
+ * later transactions will never be applied. */
 uint64_t region_count_permanently_lost_log_records(const struct region_state *s, uint32_t group,
                                                    const struct version_vector *v);
 
@@ -365,8 +365,8 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
                                              struct arena *arena);
 
 /* True if another region had already removed the secret when the conflict `c` was recorded here,
- * although the removal had not arrived yet. The caller should save the result in c->after_removal,
- * because it depends on a tombstone that compaction drops. */
+ * although the removal had not arrived yet. The result is computed from a tombstone that compaction
+ * drops later, so the caller should save it in c->after_removal. */
 bool region_conflict_is_for_deleted_secret(const struct region_state *s,
                                            const struct region_conflict *c, int64_t revision);
 
@@ -380,7 +380,8 @@ int64_t region_parse_transit_key_min_version(struct span value, struct arena *ar
 bool region_is_denylist_key(struct span key);
 /* True if `losing_value`, a revocation of a token or certificate that lost a conflict, is stricter
  * than the key's `current` value (denylist.c). Any revocation is stricter than an empty value, and
- * an immediate one is stricter than a scheduled one. False if `losing_value` has expired. */
+ * an immediate one is stricter than a scheduled one. An expired `losing_value` is never
+ * stricter. */
 bool denylist_value_revokes_more_than_current(struct span losing_value, struct span current,
                                               int64_t now_ms);
 

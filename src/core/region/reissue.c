@@ -25,10 +25,10 @@ static void reissue(struct region_sync *y, const struct region_entry *e)
                                                                      .bytes = e->key });
 }
 
-/* True if `e`, written after a disk rollback, could undo a revocation. It is then stored as a
- * conflict instead of being resent.
+/* True if resending `e`, which was written after a disk rollback, could undo a revocation. In that
+ * case `e` is stored as a conflict instead.
  *
- * For example, the rollback gives a user a revoked role back, and the user is then edited.
+ * For example, the disk rollback gives a revoked role back to a user, and the user is then edited.
  * Resending the user could restore the role everywhere, because the revocation marker may be gone.
  * Revocations that the edit itself made are not lost, because they are replicated separately. */
 static bool may_undo_revocation(const struct regions *t, const struct region_entry *e)

@@ -72,9 +72,10 @@ static bool end_is_verified(const struct region_sync *y, const struct region_ret
     if (e->last <=
         version_vector_get(region_get_fully_replicated_positions(s, e->group), e->origin))
         return true;
-    /* We lack the final records of the retired writer id e->origin. Another region's records will
-     * simply arrive later. But if the id is ours, our history could still diverge: until we adopt
-     * the new region table, we may write new records under the missing sequence numbers. */
+    /* We lack the final records of the retired writer id e->origin. If the id belongs to another
+     * region, that is harmless, because the records will arrive later. If the id is ours, our
+     * history could still diverge: until we adopt the new region table, we may write new records
+     * that reuse the missing sequence numbers. */
     if (e->last > version_vector_get(region_applied_version_vector(s, e->group), e->origin))
         return e->origin != s->table->origin;
     return sync_lookup_chain_hash(y, e->group, e->origin, e->last, &chain) && chain == e->chain;
@@ -184,10 +185,10 @@ static const struct report *furthest_report(const struct region_sync *y, uint32_
     return best;
 }
 
-/* Picks the next region to query in the search for the point where our history forked. A region
- * qualifies if it has the branch of our history that will be kept, judging by the last record that
- * it reported. The search starts at index `from` of regions.reports. Returns false if no region is
- * left. */
+/* Picks the next region to query in the search for the point where our history forked. Only a
+ * region that has the surviving branch of our history qualifies, which is recognized by the last
+ * record that the region reported. Regions are tried from index `from` of regions.reports on.
+ * Returns false if no region is left. */
 static bool query_next_region(struct region_sync *y, struct bisection *b, size_t from)
 {
     const struct regions *t = (*y->state)->table;
@@ -235,9 +236,10 @@ static void end_group(struct region_sync *y, struct bisection *b)
     struct writer_final_position *e = &b->endings[b->group];
     e->common = (struct history_position){ b->common, e->last.chain };
     e->uncertain = b->high > b->common ? b->high : 0;
-    /* Keep the group of users and roles marked as holding discarded writes, because those writes
-     * are not resent after a fork (reissue.c). Any nonzero e->uncertain keeps the mark. Use the
-     * smallest, because all discarded records up to number e->uncertain become conflicts. */
+    /* Discarded writes of users and roles are not resent after a fork (reissue.c), so their group
+     * must stay marked as holding discarded writes. Any nonzero e->uncertain keeps that mark. Use
+     * 1, the smallest such value, because all discarded records up to number e->uncertain become
+     * conflicts. */
     if (!e->uncertain && b->group == AUTH_GROUP && t->renewing == REGION_END_FORKED &&
         regions_all_confirmed_min_cluster_version(t))
         e->uncertain = 1;

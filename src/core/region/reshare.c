@@ -39,10 +39,10 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
     if (!s->features.failover || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
         e->there != THERE_VALUE || keys_is_reserved(e->key))
         return false;
-    /* A key without a replication timestamp is local. A key with a timestamp may also be local, if
-     * its prefix was shared, then unshared, and is now shared again. Such a leftover key normally
-     * counts as local in every region except rule->founder, which shared the prefix again and
-     * replicates its own copy. */
+    /* A key without a replication timestamp is local. A key with a timestamp can be local too: it
+     * may be left over from an earlier period in which its prefix was shared. When the prefix is
+     * shared again, such a key normally counts as local. The exception is in rule->founder, the
+     * region that shared the prefix again, which replicates its own copy. */
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     return rule &&
            (!e->hlc || rule->type ||
@@ -216,14 +216,13 @@ bool region_sync_encode_restored_backup_id(struct region_sync *sync, struct buf 
     return true;
 }
 
-/* True if the only failure since `backup` was taken is this region's restore from it.
+/* True if the only failure since `backup` was taken is this region's restore from it. Failures of
+ * other regions are ignored unless the prefix rule has changed. After such a change, the failed
+ * region may have had the only copy of the keys.
  *
- * In that case, restored local keys below a prefix that is now shared can be replaced without a
- * conflict. They are outdated, because this region had to delete or replicate them before the
- * sharing began.
- *
- * Another region's failure counts only if the prefix rule has changed, because that region may then
- * have had the only copy of the keys. */
+ * If the result is true, restored local keys below a prefix that is now shared can be replaced
+ * without a conflict. They are outdated, because this region had to delete or replicate them before
+ * the sharing began. */
 static bool restore_is_only_failure(const struct region_state *s, struct backup_note backup,
                                     const struct region_prefix_rule *rule)
 {
@@ -242,9 +241,10 @@ static bool restore_is_only_failure(const struct region_state *s, struct backup_
 }
 
 /* True if the write `e` was discarded, but its value survives in another replication group. This
- * happens as follows. A region writes `e` in a group that has no other region. The prefix moves to
- * a new group, and the region resends its keys there. The region is then removed, which discards
- * its writes in the old group. */
+ * happens as follows:
+ * 1. A region writes `e` in a group that has no other region.
+ * 2. The prefix moves to a new group, and the region resends its keys there.
+ * 3. The region is removed, which discards its writes in the old group. */
 bool region_entry_was_resent_after_sharing_change(const struct region_state *s,
                                                   const struct region_entry *e)
 {
@@ -412,8 +412,8 @@ static bool visit_leftover(void *context, const struct region_entry *e)
 }
 
 /* Returns the replication groups in which entries left over from old prefix rules can now be
- * deleted. These are the groups that have had rule changes, all of which this region has completed.
- * Bit (id - 1) of the result stands for a group. */
+ * deleted. A group qualifies if its prefix rules have changed, and this region has completed all
+ * those changes. Bit (id - 1) of the result stands for a group. */
 static uint32_t settled_groups(const struct region_state *s)
 {
     const struct region_table *t = state_table(s);

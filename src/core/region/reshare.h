@@ -40,8 +40,8 @@ bool region_resent_entry_is_older_than_local(const struct region_state *s,
 /* True if the keys that are resent after a change of the prefix rule may be outdated. Both of these
  * must hold:
  * - The original sender failed, and the fallback region took over.
- * - The fallback region has ever been restored, rolled back or removed. The region table does not
- *   say whether that was before or after the rule change. */
+ * - The fallback region was restored, rolled back or removed at some time. Any time counts, because
+ *   the region table does not say whether that was before or after the rule change. */
 bool region_prefix_data_may_be_from_backup(const struct region_state *s,
                                            const struct region_prefix_rule *rule);
 /* Every region must acknowledge a change to a prefix rule. Returns the timestamp of the last such

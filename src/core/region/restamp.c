@@ -42,9 +42,11 @@ uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync)
 }
 
 /* True if this region has applied all replication records that the peer region `p` had at
- * `since_ms`. The peer itself may still be catching up. Waiting for it to finish could deadlock: it
- * may need to copy data from this region, and refuses to do so while this region's timestamps are
- * in the future. */
+ * `since_ms`.
+ *
+ * We do not require that the peer has finished catching up itself, because waiting for that could
+ * deadlock. The peer may need to copy data from this region, and refuses to do so while this
+ * region's timestamps are in the future. */
 static bool has_records_of(const struct region_sync *y, const struct sync_peer *p, uint32_t group,
                            int64_t since_ms)
 {
@@ -90,9 +92,9 @@ static bool is_intact_writer(const struct region_sync *y, uint32_t group, uint64
     return p && !p->groups[group].comparing;
 }
 
-/* True if the highest timestamp in the peers' heartbeats is an upper bound for all valid
- * timestamps, as a clock correction requires. That holds if, for every record that we keep, some
- * heartbeat reports it as applied.
+/* A clock correction needs an upper bound for all valid timestamps. Returns true if the highest
+ * timestamp in the peers' heartbeats is such a bound. It is one if every record that we keep is
+ * reported as applied by some heartbeat.
  * - `endings` has the last of our own records that we keep in each replication group.
  * - `fresh` means that every peer has sent a heartbeat since we stopped writing. The peers' own
  *   records then need no check.
@@ -202,9 +204,9 @@ bool clock_correction_propose_corrected_timestamps(struct region_sync *sync)
     bool any = r->queue.root != NULL;
     while (r->queue.root && sync->pending < REGION_SYNC_WINDOW / 2) {
         struct queued_write *w = (void *)tree_remove(&r->queue, tree_first(&r->queue));
-        /* Start r->hlc, the leader's counter for corrected timestamps, at the current time if it is
-         * unset. If the replicated state has its own counter, the state machine uses that one
-         * instead. */
+        /* r->hlc is the leader's counter for corrected timestamps. If it is unset, start it at the
+         * current time. If the replicated state has its own counter, the state machine uses that
+         * one instead. */
         if (!r->hlc)
             r->hlc = region_next_hlc(*sync->state);
         r->hlc += w->hlc != r->replaced_hlc;

@@ -16,8 +16,8 @@
 #include "wire/json/json.h"
 
 #define NO_ADDRESS "0.0.0.0/32"
-/* The name of the JSON field in a revocation marker that lists the policies which a write added to
- * token_policies and which contain a "deny" rule. */
+/* The name of a JSON field in a revocation marker. The field lists the policies with a "deny" rule
+ * that a write added to token_policies. */
 #define DENYING "denying_policies"
 
 enum record_kind { LOGIN, MOUNT, TRANSIT, POLICY, OTHER };
@@ -324,8 +324,8 @@ static const struct field fields[] = {
     { "token_max_ttl", repeat_limit, .zero = INT64_MAX },
     { "token_explicit_max_ttl", repeat_limit, .zero = INT64_MAX },
     { "token_num_uses", repeat_limit, .zero = INT64_MAX },
-    /* For token_period, 0 is the strictest value instead of "unlimited": it means that tokens are
-     * not periodic, and only periodic tokens can be renewed forever. */
+    /* For token_period, 0 does not mean "unlimited" but is the strictest value. It means that
+     * tokens are not periodic, and only periodic tokens can be renewed forever. */
     { "token_period", repeat_limit, .zero = 0 },
     { "token_no_default_policy", repeat_choice, .strict = "true", .unset = "false" },
     { "alias_metadata", .repeat = repeat_members },
@@ -533,12 +533,12 @@ static void find_denying_policies(const struct region_state *s, json_t *was, jso
     json_decref(old);
 }
 
-/* Blocks all logins of a Vault role or user (`record`) if it lacks a policy in `names`. A
- * concurrent write added those policies, and they contain deny rules. To block logins,
+/* Blocks all logins of a Vault role or user (`record`) if it lacks a policy in `names`. Those are
+ * policies with deny rules that a concurrent write added to the role or user. To block logins,
  * token_bound_cidrs is set to match no address. Returns true if the record changed.
  *
- * Simply adding the policy would be unsafe. It may also grant access, and the write that created it
- * may have been discarded. */
+ * Simply adding the missing policy would be unsafe. The policy may also grant access, and the write
+ * that created it may have been discarded. */
 static bool require_policies(json_t *record, json_t *names)
 {
     json_t *listed = set_of(json_object_get(record, "token_policies"));

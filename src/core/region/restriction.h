@@ -39,9 +39,11 @@ bool acl_apply_tightened_vault_settings_to_entry(const struct region_state *s,
                                                  struct arena *arena);
 
 /* Caches the parsed Vault policy of `entry` while it is checked against many restrictions. A
- * restriction is the access-reducing part of an edit, and they accumulate while a region is
- * unreachable. Set `entry` first. Call acl_restriction_checker_clear_cache whenever the entry
- * changes, and when done. */
+ * restriction is the access-reducing part of an edit. Many of them can accumulate while a region is
+ * unreachable.
+ *
+ * Set `entry` first. Call acl_restriction_checker_clear_cache whenever the entry changes, and when
+ * done. */
 struct acl_restriction_checker {
     const struct region_entry *entry;
     struct json_t *policy;

@@ -22,8 +22,8 @@
 /* Size limit for the revocation markers in one record. The first marker is always included. */
 enum { MARKER_BYTES_MAX = 256 << 10 };
 
-/* A flag in the field `space` of a revocation marker (struct marker). It reverses the marker's
- * meaning: access that had been revoked was deliberately granted again. */
+/* A flag in the field `space` of a revocation marker (struct marker). With this flag, the marker
+ * has the opposite meaning: it records that revoked access was deliberately granted again. */
 enum { REGRANTED = 0x80 };
 
 /* A decoded revocation marker: a replicated tombstone whose name records that one piece of access
@@ -176,8 +176,9 @@ struct change {
 };
 
 /* Call when a write gives the entry `e` the grant `id`, such as a role for a user. If the grant was
- * revoked earlier, this replaces its revocation markers with a REGRANTED marker. Otherwise, if this
- * region were expelled, the old markers would be resent and would revoke the new grant.
+ * revoked earlier, this replaces its revocation markers with a REGRANTED marker. The old markers
+ * must go because they would be resent if this region were expelled, and would then revoke the new
+ * grant.
  *
  * Two kinds of marker are kept:
  * - A deleted role's marker, because it still applies to other users.
@@ -244,8 +245,9 @@ static void note_restrictions(struct region_state *s, const struct region_entry 
 }
 
 /* Queues the marker that tells other regions that a Vault mount or AppRole was deleted (parent.h).
- * Markers that do not fit in one replication record spill into later ones. This one goes first, so
- * that it travels with the deletions of the mount's or AppRole's keys. */
+ * The marker is put at the front of the queue, because markers that do not fit in one replication
+ * record spill into later ones. It must be in the same record as the deletions of the mount's or
+ * AppRole's keys. */
 static void add_parent_marker(struct region_state *s, struct revocation_parent p)
 {
     add_marker(s, &(struct marker){ REGION_KEY, p.key, p.grant, SPAN_NONE });
@@ -349,12 +351,13 @@ static bool was_unseen(const struct region_state *s, const struct region_entry *
 }
 
 /* True if the revocation `marker` must be enforced on `e`. There are two cases:
- * - The writer of `e` certainly had not seen the revocation.
- * - Another region than the revoker wrote `e`, and sent no REGRANTED marker to show that it
- *   restored the access on purpose. Its version vector cannot show that, because the vector may be
- *   newer than `e`, or cover writes that were still being copied.
+ * 1. The writer of `e` certainly had not seen the revocation.
+ * 2. `e` was written by a region other than the revoker, and that region sent no REGRANTED marker
+ * to show that it restored the access on purpose. The writer's version vector cannot prove that it
+ * knew of the revocation: the vector may be newer than `e`, or cover writes that were still being
+ * copied.
  *
- * The second case ends once all regions have the revocation. The writer may then have dropped
+ * Case 2 applies only until all regions have the revocation. After that the writer may have dropped
  * `marker`, and would not know that a REGRANTED marker is needed. */
 static bool applies(const struct region_state *s, const struct region_entry *e,
                     const struct region_entry *marker, uint64_t grant,
@@ -379,12 +382,14 @@ static void find_parent_markers(const struct region_state *s, const struct regio
     arena_close(&arena);
 }
 
-/* True if the key `e` belongs to a deleted Vault mount or AppRole, and its writer did not know of
- * the deletion. Sets *cause to the deletion's revocation marker.
+/* True if the key `e` belongs to a deleted Vault mount or AppRole, and the region that wrote `e`
+ * did not know of the deletion. Sets *cause to the deletion's revocation marker.
  *
  * Returns false when in doubt, because a wrong guess would delete new secrets: an older release may
- * have recreated the mount without leaving a marker. Also returns false until the record that wrote
- * `e` is applied, because a copy from anti-entropy does not show what the writer knew. */
+ * have recreated the mount without leaving a marker.
+ *
+ * Anti-entropy may copy `e` before the replication record that wrote it is applied here. The result
+ * is false until then, because the copy alone does not show what the writer knew. */
 static bool is_orphan(const struct region_state *s, const struct region_entry *e,
                       const struct version_vector *before, struct region_entry *cause)
 {
@@ -421,8 +426,8 @@ bool revocation_parent_delete_overrides_write(const struct region_state *s,
  * would get the permissions of a role of the same name. The placeholder holds `last_text`, the
  * policy's final rules, which keep restricting those tokens (node/vault/policy.c).
  *
- * The region that deleted the policy wrote a placeholder too. But that one may hold older rules, or
- * may have been discarded when that region was expelled. */
+ * The region that deleted the policy also wrote a placeholder, but we cannot rely on that one. It
+ * may hold older rules, or may have been discarded when that region was expelled. */
 static void reserve_policy_name(struct region_state *s, const struct region_entry *deletion,
                                 struct span last_text)
 {
@@ -830,11 +835,12 @@ void revocation_remove_revoked_grants_after_write(struct region_state *s, uint64
         enforce_new_markers(s, writer_id, r);
 }
 
-/* True if the revocation `marker` will be resent because its record was discarded.
+/* True if the revocation `marker` will be resent because its replication record was discarded.
  *
- * A marker that disables a Vault mount or tightens a Vault setting is not resent if the other
- * regions already have it, as they may after our disk rollback. They may have reversed the change
- * since. Resending it would delete the mount's new data, or tighten the setting again. */
+ * There is an exception for a marker that disables a Vault mount or tightens a Vault setting. It is
+ * not resent if the other regions already have it, which is possible after our disk was rolled
+ * back. Those regions may have undone the change since. Resending the marker would then delete the
+ * mount's new data, or tighten the setting again. */
 bool revocation_is_waiting_to_be_replicated_again(const struct region_state *s, struct span marker)
 {
     struct region_entry e = region_find_replicated_entry_by_key(s, REGION_KEY, marker);

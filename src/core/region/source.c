@@ -314,7 +314,8 @@ static bool peer_lacks_entry(struct anti_entropy_server *x, const struct region_
 /* Sends a substitute for the discarded entry `e`:
  * - Normally, the key without a value. The peer then keeps its own entry.
  * - If `e` came from an unfinished anti-entropy run, our backup of the entry that `e` overwrote
- *   (hidden.c). The peer adopts our version vector, so it will never receive that entry's record.
+ *   (hidden.c). The peer needs the backup because it adopts our version vector, and so will never
+ *   receive the record that wrote the old entry.
  *
  * Backups are not part of the snapshot. If `e` has been replaced since the snapshot, its backup may
  * be gone, and the peer must start over. */

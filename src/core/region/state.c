@@ -103,8 +103,8 @@ uint32_t region_find_or_add_writer_replication_state(struct region_state *s, uin
     const struct writer_state *row = region_find_writer_replication_state(s, group, writer_id);
     if (row)
         return (uint32_t)(row - s->rows.items);
-    /* The array cannot be full. It gains a row for each id under which a region writes, and each
-     * time that diverged records are discarded. The region table limits the number of ids, and
+    /* The array cannot be full. It gains a row for each writer id, and another whenever diverged
+     * records are discarded. The region table limits the number of ids, and
      * region_handle_diverged_replication_log limits the discards. */
     CHECK(s->rows.n < ROWS_MAX);
     VEC_PUSH(&s->groups[group].rows, s->alloc, (uint32_t)s->rows.n);
@@ -284,9 +284,9 @@ int64_t region_find_revision_by_request_id(const struct region_state *s, const u
 }
 
 /* True if the losing write in the conflict record `stored` may have come from the client request
- * `m`. Conflict records have no request id, so this compares the times of the writes. To tell
- * requests in the same millisecond apart, it also checks that the key was written at the request's
- * revision, unless that revision was compacted. */
+ * `m`. Conflict records have no request id, so this compares the times of the writes. Several
+ * requests can share a millisecond, so it also checks that the key was written at the request's
+ * revision. That second check is skipped if the revision was compacted. */
 static bool may_be_conflict_of(const struct region_state *s, const struct request_memo *m,
                                const struct kv_version *stored, struct arena *arena)
 {

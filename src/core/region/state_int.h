@@ -63,11 +63,11 @@ struct writer_state {
      * could bring back a deleted key. */
     struct version_vector seen;
     struct history_position
-        ahead;    /* anti-entropy has copied data up to this record, which may not be applied yet */
+        ahead; /* anti-entropy has copied data up to this record, which may not be applied yet */
     /* If records were discarded (`fate` is not 0): the number of the last kept record. */
     uint64_t cut;
-    /* The sequence number up to which we have dropped the tombstones that this writer's replication
-     * records created. Valid only if `fate` is 0, which means that none of these records were
+    /* We have dropped the tombstones that this writer's replication records created, up to this
+     * sequence number. Valid only if `fate` is 0, which means that none of these records were
      * discarded. */
     uint64_t forgotten;
     /* Chain hashes of this region's own records that some region has not confirmed yet. Comparing
@@ -407,7 +407,8 @@ void region_store_write_conflict(struct region_state *s, uint32_t group,
                                  const struct region_entry *winner, const char *why);
 /* Encodes the conflict between `loser` and `winner` into `out`, as the payload of a REGION_DO_ENTRY
  * command. Returns false if no data is lost, if `loser` is a CRDT part, or if the conflict is too
- * large. A discarded deletion gets a conflict even if `winner` has no value either. */
+ * large. If `loser` is a deletion whose record was discarded, it counts as lost even if `winner`
+ * has no value either. */
 bool conflict_encode_command_to_store_loser(const struct region_state *s, uint32_t group,
                                             const struct region_entry *loser,
                                             const struct region_entry *winner, struct buf *out);
@@ -438,8 +439,8 @@ bool keyring_archive_keys_of_conflict_loser(struct region_state *s,
  * versions in the same transaction, and must leave no conflict. */
 void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct span key);
 /* Anti-entropy may copy archived versions of a Vault transit key that another region has deleted.
- * The deletion makes them unusable, so this saves them as conflicts. Call it when the anti-entropy
- * run ends, before the version vector advances. */
+ * The deletion makes those versions unusable, so this function saves them as conflicts. Call it
+ * when the anti-entropy run ends, before the version vector advances. */
 void keyring_save_deleted_keys_after_anti_entropy(struct region_state *s);
 /* True if `e` holds archived versions of a transit key, which must be saved in a conflict if a
  * concurrent deletion removes them. */
@@ -481,8 +482,8 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
 /* ---- restamp.c ---- */
 
 /* Corrects the timestamp of the write `e`, which was made while the clock was wrong, before the
- * write is replicated again. Returns false if `e` now loses to another region's write, because it
- * may have won only through the wrong clock. That write has then replaced `e`. */
+ * write is replicated again. `e` may have won against another region's write only because of the
+ * wrong clock. In that case the other write replaces `e`, and this function returns false. */
 bool clock_correction_retimestamp_write(struct region_state *s, uint32_t group,
                                         struct region_entry *e, uint64_t hlc, int64_t now_ms);
 
@@ -529,8 +530,9 @@ void key_version_range_advance_to_unused(struct region_state *s,
  * start replicating as the home region. New writes then get higher version numbers than the
  * prefix's existing keys. */
 void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, int64_t now_ms);
-/* Breaks the tie if this region and another one became a prefix's home concurrently. It records one
- * more move of the home, so that the remaining home's new writes win. */
+/* Breaks the tie if this region and another one became a prefix's home concurrently. If this region
+ * has remained the home, it records one more takeover, so that its new writes win against those of
+ * the other region. */
 void region_resolve_concurrent_home_takeovers(struct region_state *s, int64_t now_ms);
 
 /* ---- revocation.c ---- */
@@ -584,9 +586,9 @@ bool region_deletion_overrides_concurrent_writes(const struct region_state *s,
  * replication record that carried it was discarded, but revocation_enforce_all_and_resend_discarded
  * will send it again. */
 bool revocation_is_waiting_to_be_replicated_again(const struct region_state *s, struct span marker);
-/* Call this after applying another region's replication record `r`. If one region revoked access,
- * such as a user's role, a concurrent write may have preserved it. In the home region, this removes
- * such access from the entries that `r` affects. */
+/* Call this after applying another region's replication record `r`. One region may have revoked
+ * access, such as a user's role, while a concurrent write kept that access. If this region is the
+ * home, this function removes the revoked access from the entries that `r` affects. */
 void revocation_remove_revoked_grants_after_write(struct region_state *s, uint64_t writer_id,
                                                   const struct region_record *r);
 /* Enforces revocations that conflicted with concurrent writes. In the home region, it removes all

@@ -38,14 +38,14 @@ enum {
 };
 
 struct region_settings {
-    uint64_t seed;          /* a random number */
+    uint64_t seed; /* a random number */
     /* Once there are this many tombstones, unresponsive regions are expelled; 0 for never. */
     size_t tombstones_max;
     /* A region must be unresponsive for this long before it is expelled because of
      * tombstones_max. */
     int64_t expel_after_ms;
-    int64_t repair_ms;      /* interval between anti-entropy repairs; 0 for on demand only */
-    size_t answer_bytes;    /* size limit of a reply; 0 means REGION_ANSWER_BYTES */
+    int64_t repair_ms;   /* interval between anti-entropy repairs; 0 for on demand only */
+    size_t answer_bytes; /* size limit of a reply; 0 means REGION_ANSWER_BYTES */
 };
 
 /* One member's state for coordinating with other regions.
@@ -126,19 +126,19 @@ void region_sync_mark_peer_log_unavailable(struct region_sync *sync, struct span
 uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *sync,
                                                    struct span gossip);
 /* True if adopting the region table in `gossip` would bring back deleted data or revoked access,
- * with no way to report it.
+ * and this could not be reported.
  *
  * After a split brain, adopting the other side's table undoes our side's writes since the split,
- * including deletions and revocations. Reporting those needs their tombstones, which we may have
- * dropped. */
+ * including deletions and revocations. We can report an undone deletion or revocation only while we
+ * have its tombstone, and we may have dropped that already. */
 bool region_new_table_would_resurrect_deleted_data(const struct region_sync *sync,
                                                    struct span gossip);
 
 /* ---- operator requests ---- */
 
 /* Returns the highest hybrid logical clock timestamp that another region has applied. New writes
- * must get higher timestamps, even if this one came from a clock that was ahead. A timestamp cannot
- * be corrected once it has been replicated. */
+ * must get higher timestamps than that, even if it came from a clock that was ahead, because a
+ * timestamp cannot be corrected once it has been replicated. */
 uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync);
 /* Schedules an anti-entropy repair against the named region, or against every region if the name is
  * empty. */
@@ -155,8 +155,9 @@ struct region_sync_status {
      * which indicates a disk rollback. */
     uint64_t rollbacks;
     uint64_t unverified; /* anti-entropy runs that could not rule out diverged histories */
-    /* The region table's version when this region last had to replicate keys that may come from an
-     * outdated backup. The node raises a data loss alarm whenever this value increases. */
+    /* The version of the region table at the last time that this region had to replicate doubtful
+     * keys, which may come from an outdated backup. The node raises a data loss alarm whenever this
+     * value increases. */
     uint64_t doubtful_copy_epoch;
     uint64_t entries; /* entries received by anti-entropy comparisons and repairs */
 };
@@ -173,8 +174,8 @@ struct region_peer_status {
     /* Number of records that the peer region wrote but had not replicated when it was removed. They
      * are counted separately from `lost`, because the peer may rejoin and keep them as conflicts.
      *
-     * A rejoin does not reset the count: the peer may have been restored from a backup without
-     * them. */
+     * The count is not reset when the peer rejoins, because the peer may have been restored from a
+     * backup that lacks these records. */
     uint64_t left_behind;
     /* True if the record counts `lost` and `left_behind` may overstate the data loss. The peer was
      * resending existing keys, so some of the missing records may hold no new client writes. */

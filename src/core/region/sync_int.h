@@ -54,9 +54,11 @@ struct peer_group {
      * scheduled another comparison with it. At most SYNC_RECHECKS. */
     int rechecks;
     int64_t recheck_ms;
-    /* `counted` lists the records that both the peer and this region have applied. It decides which
-     * tombstones can be dropped. `waiting` is an encoded version vector from a later heartbeat of
-     * the peer. It becomes `counted` once this region has applied its records too. */
+    /* `counted` is a version vector of the records that both the peer and this region have applied.
+     * It decides which tombstones can be dropped.
+     *
+     * `waiting` is the next value for `counted`, in encoded form, from a later heartbeat of the
+     * peer. It replaces `counted` once this region has applied all records that it lists. */
     struct buf waiting;
     struct version_vector counted;
     uint64_t counted_epoch;
@@ -67,8 +69,9 @@ struct peer_group {
     /* For each of the peer region's writer ids, the last record number that it reports having
      * written. */
     struct version_vector wrote;
-    /* The peer's writer id if it was resending existing keys when it last reported a write, and
-     * otherwise 0. Losing such records does not necessarily lose any client writes. */
+    /* The peer's writer id, if the peer was resending existing keys when it last reported a write;
+     * otherwise 0. Records that resend keys may hold no new client writes, so losing them does not
+     * necessarily lose data. */
     uint64_t copying_origin;
     /* The time up to which we have caught up with the peer region: we have applied every write that
      * the peer had by then. 0 if unknown. */
@@ -94,16 +97,14 @@ struct exchange {
     uint64_t id, serial;
     bool waits;
     uint8_t request_kind; /* enum message_kind of the request */
-    uint8_t answered; /* enum message_kind of the reply; 0 if there is no reply yet */
+    uint8_t answered;     /* enum message_kind of the reply; 0 if there is no reply yet */
     int64_t requested_ms;
     struct buf question, answer;
     struct decoder in; /* the unread rest of the reply */
 };
 
-/*
- * A binary search for the last record that two diverged histories of this region's writes have in
- * common.
- */
+/* The state of a binary search for the point at which this region's history forked. It finds the
+ * last of our own records that another region has with the same contents. */
 struct bisection {
     /* Our gossip sequence number when the search began; 0 if no search is running. */
     uint64_t version;
@@ -118,7 +119,7 @@ struct bisection {
     /* Our replication records up to this number are known to equal the other region's copies of
      * them. */
     uint64_t common;
-    size_t report;      /* the region being queried, as an index into regions.reports */
+    size_t report; /* the region being queried, as an index into regions.reports */
     struct writer_final_position endings[REGION_GROUPS_MAX + 1];
 };
 
@@ -129,7 +130,7 @@ struct sweep {
     uint64_t version; /* our gossip sequence number when the scan began */
     /* The replication groups in which the scan has nothing left to delete. Bit 0 is group 1. */
     uint32_t done;
-    bool found;       /* the current pass has found an entry to delete */
+    bool found; /* the current pass has found an entry to delete */
 };
 
 struct restamp {
@@ -148,11 +149,12 @@ struct region_sync {
     struct region_state *const *state;
     struct region_io io;
     struct region_settings set;
-    /* The revocations of access up to this version vector (of AUTH_GROUP) are enforced: a home
-     * region has removed the revoked grants, and we have applied the removal.
+    /* A version vector of AUTH_GROUP that covers the revocations of access which are known to be
+     * enforced. A revocation is enforced once a home region has removed the revoked grants, and we
+     * have applied that removal.
      *
-     * The vector advances with the peers' heartbeats. We first apply and verify all records that a
-     * heartbeat lists. Then we raise this vector to the heartbeat's stable vector. */
+     * The vector advances with the peers' heartbeats. Once we have applied and verified all records
+     * that a heartbeat lists, we raise this vector to the stable vector in that heartbeat. */
     struct version_vector enforced;
     /* Identifies the backup that this region was restored from. It is zero if there was no restore,
      * or once it has been stored in REGION_BACKUP_KEY. */
@@ -211,9 +213,9 @@ bool sync_replication_group_has_no_prefixes(const struct region_table *t, uint32
  * region table. */
 bool sync_peer_has_same_region_table(const struct region_sync *sync, const struct sync_peer *p,
                                      uint32_t group);
-/* True if we have applied every write that the region `p` had at the time `since_ms`. Returns false
- * if that region has a different region table, has a write history that diverges from ours, or is
- * itself catching up by anti-entropy. */
+/* True if we have applied every write that the region `p` had at the time `since_ms`. The result is
+ * always false while that region has a different region table, has a write history that diverges
+ * from ours, or is itself catching up by anti-entropy. */
 bool sync_is_caught_up_with_peer(const struct region_sync *sync, const struct sync_peer *p,
                                  uint32_t group, int64_t since_ms);
 /* Looks up the cumulative hash of a writer's records up to `record_number`. Returns false if
@@ -274,8 +276,8 @@ struct fork_check {
     struct sync_peer *source;
     uint32_t group;
     struct replication_positions theirs;
-    int64_t deadline_ms;    /* deadline for reaching the region that wrote the records */
-    size_t next;            /* the index in theirs.items of the stream that is being verified */
+    int64_t deadline_ms; /* deadline for reaching the region that wrote the records */
+    size_t next;         /* the index in theirs.items of the stream that is being verified */
     /* Number of requests sent so far for the cumulative hash of the writer being verified. */
     int attempts;
     uint64_t source_serial; /* serial number of the last request to the source region */
@@ -316,15 +318,17 @@ static inline size_t comparison_bucket_index(uint64_t hash, unsigned bits)
     return bits ? (size_t)(hash >> (64 - bits)) : 0;
 }
 
-/* True if anti-entropy compares hashes to decide whether to send the entry. It does not for:
+/* True if anti-entropy compares hashes to decide whether to send the entry. False for two kinds of
+ * entry:
  * - a tombstone, which is always sent;
- * - a value that awaits being dropped or resent (e->fate is set), which counts as absent. */
+ * - a value that is waiting to be dropped or resent (e->fate is set), which is treated as
+ *   absent. */
 static inline bool comparison_uses_hash_for(const struct region_entry *e)
 {
     return e->there == THERE_VALUE && !e->fate;
 }
 
-/* True if the version vector `v` is known to cover all writes from before the current region table.
- * These are the writes that the group's other regions had applied when the table took effect. */
+/* True if the version vector `v` is known to cover every write that the group's other regions had
+ * applied when the current region table took effect. */
 bool sync_vector_covers_writes_before_table_change(const struct region_sync *sync, uint32_t group,
                                                    const struct version_vector *v);

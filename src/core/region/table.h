@@ -127,9 +127,9 @@ struct region_retired_writer {
     struct span name; /* name of the region that used this writer id */
     uint8_t why;      /* why the writer id was retired (enum writer_retirement_reason) */
     uint64_t epoch;   /* the version of the region table that retired the writer id */
-    /* The regions that received the losing branch when this writer's history forked. They must
-     * discard the writer's records after number `common`. Bit i is region i of the table version
-     * that retired the writer id. */
+    /* A bit mask of the regions that received the discarded branch when this writer's history
+     * forked. They must discard the writer's records after number `common`. Bit i stands for region
+     * i in the table version that retired the writer id. */
     uint32_t rewinds;
     uint64_t common, common_chain;
 };
@@ -180,8 +180,8 @@ region_find_retired_writer_id(const struct region_table *t, uint32_t group, uint
 /* Returns the name of the region that has or had the writer id `writer_id`. */
 struct span region_name_for_writer_id(const struct region_table *t, uint64_t writer_id);
 bool region_name_is_valid(struct span name);
-/* Returns a shared prefix that would lose its last copy if the regions in the mask `leaving_mask`
- * were removed, or NULL. Copies in the regions of the mask `unready_mask` do not count. */
+/* Returns a shared prefix that would lose its last copy if the regions in `leaving_mask` were
+ * removed, or NULL. The regions in `unready_mask` are treated as having no copy. */
 const struct region_prefix_rule *
 region_find_prefix_losing_last_replica(const struct region_table *t, uint32_t leaving_mask,
                                        uint32_t unready_mask);
@@ -210,11 +210,12 @@ bool regions_self_is_replication_group_coordinator(const struct regions *r, uint
 /* True if a region was removed without its consent, and is not back. */
 bool region_table_has_expelled_region(const struct region_table *t);
 bool regions_local_region_is_drained(const struct regions *r);
-/* Drain modes, which say which writes to shared keys an operator has stopped in this region.
- * REGION_DRAIN_ALL stops all of them; a region can leave the federation only in that mode.
- * REGION_DRAIN_EXCEPT_CATALOG still allows the region to write its service catalog and its mesh CA
- * record. REGION_DRAIN_EXCEPT_STATUS allows those two and its rollout reports. These values are
- * stored in checkpoints. */
+/* Drain modes. Each says which of this region's writes to shared keys an operator has stopped:
+ * - REGION_DRAIN_ALL stops all of them. A region can leave the federation only in this mode.
+ * - REGION_DRAIN_EXCEPT_CATALOG still allows writes of its service catalog and its mesh CA record.
+ * - REGION_DRAIN_EXCEPT_STATUS allows those two, and also its rollout reports.
+ *
+ * These values are stored in checkpoints. */
 enum region_drain {
     REGION_DRAIN_NONE,
     REGION_DRAIN_ALL,
@@ -226,9 +227,9 @@ enum region_drain regions_local_drain_mode(const struct regions *r);
  * may a region write something that an older release would misread. The upgrade is permanent:
  * regions with an older release are refused from then on. False if there is no region table.
  *
- * A region learns of the upgrade before it applies any later record. Each record carries its
- * writer's region table version, and the receiver applies the record only once it has that
- * version. */
+ * A region always learns of the upgrade before it applies a record that was written after the
+ * upgrade. This is because each record carries its writer's region table version, and the receiver
+ * applies the record only once it has that version. */
 bool regions_all_confirmed_min_cluster_version(const struct regions *r);
 /* Returns the other regions that have yet to confirm our proposed change to the region table. Bit i
  * stands for region i of the proposed table. Returns 0 if we have no proposal pending. */
@@ -377,8 +378,8 @@ enum region_change_kind {
     /* Automatic removal of unresponsive regions, which later rejoin by themselves. */
     REGION_CHANGE_EXPEL,
     REGION_CHANGE_RENEW, /* gives this region a new writer id; proposed automatically */
-    /* Makes the regions agree again on the last valid record of a retired writer id. The server
-     * proposes this if no remaining region has the record that they agreed on before. */
+    /* Makes the regions choose a new last valid record for a retired writer id. The server proposes
+     * this if none of the remaining regions has the record that was chosen before. */
     REGION_CHANGE_RECOUNT,
     /* Records that all regions support cluster version 12. The server proposes this change
      * automatically. */

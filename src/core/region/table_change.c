@@ -211,8 +211,9 @@ static uint64_t last_failure(const struct region_table *t, struct span name)
  * known.
  *
  * The table does not store the version that introduced a rule, but it does store the version of
- * each region failure. If rule->founder equals rule->heir, a region has failed while resending keys
- * for this rule. The rule was in force by then, so that failure's version is returned. */
+ * each region failure. If rule->founder equals rule->heir, the region that was resending the keys
+ * for this rule has failed. That failure came after the rule took effect, so its version is
+ * returned. */
 static uint64_t epoch_after_change(const struct region_table *t,
                                    const struct region_prefix_rule *rule)
 {
@@ -280,9 +281,10 @@ static enum err remove_region(const struct regions *r, const struct region_chang
             (span_equal(home.region, name) || span_equal(home.handed, name)))
             return ERR_REGION_HOME;
     }
-    /* Refuse to remove a region that has the last copy of some prefix. Until all regions are
-     * upgraded, only the leader checks this. Checking it here would make the members disagree,
-     * because older releases apply the command without the check. */
+    /* Refuse to remove a region that has the last copy of some prefix. This check runs here only
+     * once all regions are upgraded; until then, only the leader makes it. Members of an older
+     * release apply the command without the check, so the members would otherwise disagree about
+     * the result. */
     if (t->upgraded && !c->force && region_find_prefix_losing_last_replica(t, UINT32_C(1) << at, 0))
         return ERR_REGION_LAST_COPY;
     replace_founder(r, d, name);
@@ -306,8 +308,9 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
 {
     const struct region_table *was = &r->now.table;
     struct span returning = region_get_name_of_region_asking_to_rejoin(r);
-    /* Cancel a removed region's pending attempt to rejoin, by retiring the writer id that it
-     * proposed. The rejoining region may have gone down again. If it is alive, it will retry. */
+    /* If a removed region has a pending attempt to rejoin, cancel the attempt by retiring the
+     * writer id that it proposed. That region may have gone down again. If it is still alive, it
+     * will try again. */
     if (returning.len && was->n_ended < REGION_ENDED_MAX) {
         d->ended[d->table.n_ended++] = (struct region_retired_writer){ .origin = r->proposer,
                                                                        .group = 1,
@@ -329,7 +332,7 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
 
 /* If this region is still resending a prefix's keys after a rule change, passes that job to a
  * fallback region. This is needed after a restore or a disk rollback, because our copy of the keys
- * may be outdated. A prefix without a fallback region stays with us. */
+ * may be outdated. If the prefix has no fallback region, this region keeps the job. */
 static void hand_over_copies(const struct regions *r, struct draft *d)
 {
     for (struct region_prefix_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++) {
@@ -358,9 +361,9 @@ static enum err renew(const struct regions *r, const struct region_change *c, st
     return err;
 }
 
-/* Makes the regions agree again on the last valid record of a retired writer. This is needed when
- * the only region that had the writer's last records has lost them or left. It applies to each
- * retired writer whose agreed last record is missing in this region. */
+/* Makes the regions choose a new last valid record for each retired writer whose agreed last record
+ * is missing in this region. This is needed when the only region that had a writer's last records
+ * has lost them or left. */
 static enum err reopen_ended_origins(const struct regions *r, struct draft *d,
                                      const struct regions_callbacks *around)
 {

@@ -219,8 +219,8 @@ static bool sender_has_priority(const struct regions *r, const struct gossip *w)
     size_t theirs = w->next.n_regions < now ? w->next.n_regions : now;
     size_t ours = r->next.table.n_regions < now ? r->next.table.n_regions : now;
     bool first = theirs != ours ? theirs < ours : w->origin < r->origin;
-    /* The sender's proposal also wins if the sender is a removed region that asks to rejoin. It
-     * cannot confirm our proposal instead, because our region table does not list it. */
+    /* The sender's proposal also wins if the sender is a removed region that asks to rejoin. Such a
+     * sender could not confirm our proposal, because our region table does not list it. */
     return first || (ours == now && region_find_index_by_name(&r->now.table, w->from) < 0 &&
                      !regions_local_region_removal_reason(r));
 }
@@ -334,9 +334,9 @@ static void drop_next(struct regions *r)
         r->self.len = 0;
 }
 
-/* Stores in r->lasts the last record of each writer that is retired in the proposed region table.
- * If the regions have yet to agree on a writer's last record, stores the last one that this region
- * has applied. */
+/* Fills r->lasts with the last record of each retired writer in the proposed region table. If the
+ * regions have not agreed on a writer's last record yet, it uses the last record that this region
+ * has applied from that writer. */
 static void record_last_positions(struct regions *r, const struct regions_callbacks *around)
 {
     r->lasts.n = r->reports.n = 0;

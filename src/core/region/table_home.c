@@ -15,7 +15,8 @@
 #include "base/check.h"
 #include "core/keys/keys.h"
 
-/* Rules are never nested, so only the last rule that sorts at or before the key can match. */
+/* Returns the rule whose prefix matches the key, or NULL. Prefixes are never nested, so only the
+ * last rule that sorts at or before the key can match. */
 static const struct region_prefix_rule *rule_in(const struct region_table *t, struct span key)
 {
     size_t low = 0, high = t ? t->n_rules : 0;

@@ -203,8 +203,8 @@ TEST(region_table_withdrawn)
     EXPECT(teardown());
 }
 
-/* When a region is expelled, the last of its replication records that counts is the highest one
- * that any remaining region has. Later records from it are rejected. */
+/* When a region is expelled, its last valid replication record is the highest one that any
+ * remaining region has. Later records from the expelled region are rejected. */
 TEST(region_table_expels)
 {
     setup();

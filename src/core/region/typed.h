@@ -21,9 +21,9 @@ enum crdt_tag {
     TAG_TRANSFER = 'g',
     TAG_MEMBER = 'm', /* an element of a set, held in `text` */
     TAG_TOTAL = 'n',  /* a counter's total: `amount` sums one writer's additions */
-    /* A counter reset. A counter is the sum of one running total per writer. This part holds a copy
-     * of writer `id`'s total (`amount` and `serial`) at the reset, which is subtracted from the
-     * sum. */
+    /* A reset of a counter. A counter is the sum of one running total per writer. This part records
+     * the total (`amount` and `serial`) that the writer `id` had at the reset. That amount is
+     * subtracted from the sum. */
     TAG_RESET = 'r',
     TAG_VALUE = 'v', /* one writer's value for the key, kept until a later write replaces it */
 };

@@ -18,8 +18,9 @@ bool crdt_parse_integer(struct span text, int64_t *out)
 
 /* ---- counters ---- */
 
-/* Sums a counter's per-writer totals. A reset subtracts each writer's total as of that reset. If
- * several regions reset the same total, it is subtracted only once. */
+/* Sums a counter's per-writer totals. A reset of the counter records each writer's total at that
+ * moment, and the recorded amount is subtracted here. If several regions have reset the same
+ * writer's total, only the latest of the recorded amounts is subtracted. */
 static bool sum_counter(const struct crdt *t, int64_t *out)
 {
     uint64_t sum = 0;
@@ -232,9 +233,9 @@ static bool was_replaced(struct region_state *s, struct span key, const struct c
     return false;
 }
 
-/* True if `lost` was produced by adding to `won`, so that their difference is exactly the amount
- * that a counter lost. Both are versions of one writer's running total: a conflict discarded `lost`
- * and kept `won`. */
+/* `lost` and `won` are two versions of one writer's running total in a counter. A conflict
+ * discarded `lost` and kept `won`. Returns true if `lost` was produced by adding to `won`. Their
+ * difference is then exactly the amount that the counter lost. */
 static bool continues_winner(const struct region_state *s, const struct region_entry *lost,
                              const struct region_entry *won)
 {

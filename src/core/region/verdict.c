@@ -1,7 +1,8 @@
 /* Checks whether this region may execute a write. All shared keys in the write must be writable
- * here, and must belong to one replication group. The write may also include region-local keys.
- * Such a write cannot be forwarded to the home region, because it would change that region's local
- * keys instead of ours. */
+ * here, and must belong to one replication group.
+ *
+ * A write may mix shared and region-local keys. A mixed write cannot be forwarded to the home
+ * region, because it would change that region's local keys instead of ours. */
 #include "core/region/typed.h"
 
 struct check {

@@ -2,9 +2,10 @@
  * source must have the same records that we have applied. Equal record numbers do not prove that,
  * because a region reuses numbers after a disk rollback.
  *
- * So for each writer, we compare the chain hash at the last record that we have applied. We ask the
- * source for its hash first, and then the writer's own region. The check must come before the copy,
- * because anti-entropy overwrites our hash, which is the last evidence of a fork. */
+ * So for each writer, we compare the chain hash at the last record that we have applied. We first
+ * ask the source for that hash. If the source cannot supply it, we ask the writer's own region. The
+ * check must come before the copy, because anti-entropy overwrites our hash, which is the last
+ * evidence of a fork. */
 #include "core/region/sync_int.h"
 
 /* The most requests for one writer's chain hash during a check for forks. The first goes to the

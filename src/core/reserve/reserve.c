@@ -14,7 +14,8 @@ enum { FIELD_BYTES = 32 };
 /* Size limit for a wrapped Vault response that may use the log space reserved for logins. It is
  * enough for a login response; larger responses would quickly use up that space. */
 enum { WRAPPED_BYTES_MAX = 8 << 10 };
-/* Size limit for a stored maintenance state, with its reason, that is exempt from prefix quotas. */
+/* A put of a maintenance state is exempt from prefix quotas only up to this size, which includes
+ * the text of its reason. */
 enum { EXEMPT_MAINTENANCE_BYTES_MAX = 4096 };
 
 /* One put of the transaction that is being classified. */
@@ -55,9 +56,9 @@ static bool deletes_any_key(const struct kv *kv, const struct kv_delete *d, stru
     return kv_range(kv, &range, arena, &found) == ERR_OK && found.count;
 }
 
-/* True if the write disables a built-in Vault auth method. If the method was disabled before, the
- * write must also delete at least one key. This keeps a client from using up the space reserve by
- * repeating the request. */
+/* True if the write disables a built-in Vault auth method. If the method has been disabled before,
+ * the result is true only if the write also deletes at least one key. Otherwise a client could use
+ * up the space reserve by repeating the request. */
 static bool disables_mount(const struct write *w)
 {
     if (!revokes_mount_tokens(w))
@@ -77,11 +78,11 @@ static bool uses_secret_id(const struct write *w)
 }
 
 /* True if the transaction stores only a Vault wrapping token and a small wrapped response from an
- * auth method. Other uses of response wrapping are excluded, because they could exhaust the space
- * reserve:
- * - Wrapping arbitrary data: the default policy allows it for every token.
- * - Rewrapping: a client can repeat it forever. It also deletes the old token, and token deletions
- *   get the highest priority on a full disk. */
+ * auth method. Two other uses of response wrapping are excluded, because they could exhaust the
+ * space reserve:
+ * - Wrapping arbitrary data, because the default policy allows every token to do that.
+ * - Rewrapping, because a client can repeat it forever. Rewrapping also deletes the old token, so
+ *   it would get the highest priority on a full disk, as all token deletions do. */
 static bool wraps_response(const struct write *w)
 {
     const struct kv_op *first = &w->txn->success[0];
@@ -95,9 +96,9 @@ static bool wraps_response(const struct write *w)
 
 /* True if the put changes an existing user, role or configuration of a Vault auth method.
  *
- * This key prefix also matches the marker that a secret import writes (SECRETS_IMPORT_MARK). That
- * is harmless: the import also puts the secret, and every put of a transaction must qualify for the
- * space reserve. */
+ * The key prefix checked here also matches the marker that a secret import writes
+ * (SECRETS_IMPORT_MARK). That does not let an import use the space reserve. The import's
+ * transaction also puts the secret, and a transaction qualifies only if all its puts do. */
 static bool edits_auth_method(const struct write *w)
 {
     return w->old && span_starts(w->put->key, SPAN("confman/vault/data/"));
@@ -193,8 +194,8 @@ static const struct kv_version *current_flag(const struct write *w)
 }
 
 /* True if the write switches a flag off and changes nothing else. If the environment only inherited
- * the flag, the write stores a new copy of it. That growth is limited to one copy per
- * environment. */
+ * the flag, the write stores a new copy of the flag. The store then grows, but by at most one copy
+ * per environment. */
 static bool only_switches_off(const struct write *w)
 {
     const struct kv_version *current = current_flag(w);
@@ -221,10 +222,10 @@ static bool is_being_rolled_out(const struct kv *kv, struct span key, struct are
     return false;
 }
 
-/* True if the put is redundant, because it switches off a flag that is already off. The put is not
- * redundant if:
+/* True if the put is redundant, because it switches off a flag that is already off. Such a put
+ * still has an effect, so the result is false, if:
  * - it ends a rollout of the flag, or
- * - it sets one more of the several fields that can switch a flag off. */
+ * - it switches the flag off through a further field (several fields can switch a flag off). */
 static bool was_off(const struct write *w)
 {
     if (!w->old || !flagset_is_flag_switched_off(kv_value(w->old), w->arena))
@@ -355,9 +356,9 @@ static const struct rule {
     { KEYS_MESH_REVOKED, always, RESERVE_EMERGENCY, true },
     { KEYS_CLUSTER_CA, overwrites, RESERVE_EMERGENCY, true },
     { KEYS_SERVICE, deregisters, RESERVE_EMERGENCY, true },
-    /* Maintenance mode gets a lower priority for reserved space than emergency writes. Any service
-     * can toggle it indefinitely, which could otherwise use up the space that kill switches
-     * need. */
+    /* Maintenance mode gets a lower priority for reserved space than emergency writes, because any
+     * service can toggle it indefinitely. At emergency priority, that could use up the space that
+     * kill switches need. */
     { KEYS_MAINTENANCE, has_short_reason, RESERVE_UPKEEP, true },
     { KEYS_MAINTENANCE, always, RESERVE_UPKEEP, false },
     { KEYS_SERVICE, adds_host_for_maintenance, RESERVE_UPKEEP, false },
@@ -453,9 +454,11 @@ static bool only_reads(const struct kv_op *ops, size_t count)
     return true;
 }
 
-/* Decides whether a write may use the space that is reserved for when the store is full, and with
- * which priority (class). A transaction qualifies only if all its puts do, and gets the lowest
- * priority among them. Switching off flags that are already off does not count as an emergency,
+/* Decides whether a write may use the space reserve of a full store, and with which priority
+ * (class). A transaction qualifies only if all its puts do, and gets the lowest priority among
+ * them.
+ *
+ * A write that only switches off flags that are already off does not get the emergency priority,
  * because a client could repeat it until the reserve is used up. */
 struct request_reserve space_reserve_compute_write_priority(const struct machine *m,
                                                             const struct request *r,
@@ -524,13 +527,15 @@ static enum log_priority priority_of_delete(const struct kv *kv, const struct kv
     }
 }
 
-/* Returns the priority of the most urgent operation that would run now. */
+/* Returns the priority of the most urgent operation in the branch that the transaction would take
+ * now. */
 static enum log_priority priority_of_txn(const struct kv *kv, const struct kv_txn *t,
                                          enum log_priority of_puts, struct arena *arena)
 {
     /* For a write that may use the space reserve, take the priority from the success branch, even
-     * if a compare would fail now. The failure branch has a lower priority, so a full disk would
-     * refuse the write. It should instead enter the log, fail its compare there, and be retried. */
+     * if a compare would fail now. With the failure branch's lower priority, a full disk would
+     * refuse the write. The write should instead enter the log and fail its compare there, so that
+     * it is retried. */
     bool succeeds = of_puts != LOG_PRIORITY_OTHER || kv_compares_hold(kv, t);
     enum log_priority best = LOG_PRIORITY_OTHER;
     for (size_t i = 0; i < (succeeds ? t->n_success : t->n_failure); i++) {
@@ -548,8 +553,9 @@ static enum log_priority priority_of_txn(const struct kv *kv, const struct kv_tx
     return best;
 }
 
-/* Records from other regions get emergency priority. They are already filtered: a region that is
- * out of space proposes them only while an urgent record is waiting. */
+/* Returns the log priority of a replication command. Applying another region's record gets
+ * emergency priority. That is safe, because a region that is out of space proposes such records
+ * only while an urgent one is waiting. */
 static enum log_priority priority_of_region_command(const struct region_command *c)
 {
     if (c->kind == REGION_DO_RECORD)
@@ -563,8 +569,9 @@ static bool may_reduce_access(const struct auth_goal *g)
 }
 
 /* True if the state machine would deny the request for lack of permission. Such a request would
- * waste log space, because it is denied only when it is applied. The extra checks for raw writes
- * (r.plain) are skipped, because the receiving member has already made them. */
+ * waste log space, because it is written to the log first and denied only when it is applied. The
+ * extra checks for raw writes (r.plain) are skipped, because the receiving member has already made
+ * them. */
 static bool is_denied(const struct machine *m, struct request r)
 {
     r.plain = false;
@@ -609,8 +616,8 @@ enum log_priority request_priority_for_log_space_on_full_disk(const struct machi
     if (r->type == REQUEST_AUTHENTICATE &&
         auth_admin(m->auth, r->auth.user, auth_revision(m->auth)) == ERR_OK)
         return LOG_PRIORITY_RECOVERY;
-    /* Give priority to clearing a lease's stored remaining TTL, because the lease cannot be renewed
-     * otherwise. Storing a new remaining TTL is optional, and gets no priority. */
+    /* A lease cannot be renewed until its stored remaining TTL is cleared, so give priority to the
+     * command that clears it. Storing a new remaining TTL is optional, and gets no priority. */
     if (r->type == REQUEST_LEASE_NOTE && r->notes.n == 1 && !r->notes.items[0].remaining_ms)
         return LOG_PRIORITY_UPKEEP;
     if (by_type[r->type])
@@ -651,8 +658,9 @@ enum reserve_class space_reserve_class_of_replicated_put(const struct kv *kv, st
 {
     if (might_be_emergency_write(kv, key, value, arena))
         return RESERVE_EMERGENCY;
-    /* Edits of Vault's objects may revoke access, but a client can repeat them indefinitely.
-     * Secret IDs are left out, because they are written often and are revoked by deletion. */
+    /* Edits of Vault's objects may revoke access, so they get reserved space. They get only the
+     * lowest class, because a client can repeat them indefinitely. Puts of secret IDs get none:
+     * they are frequent, and a secret ID is revoked by deletion instead. */
     int keys = keys_find_reserved_prefix(key);
     if (keys == KEYS_APPROLE || keys == KEYS_POLICY || keys == KEYS_TRANSIT ||
         (keys == KEYS_VAULT && !span_starts(key, SPAN(KEYS_SECRET_IDS))))

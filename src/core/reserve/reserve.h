@@ -42,10 +42,14 @@ enum log_priority request_priority_for_log_space_on_full_disk(const struct machi
                                                               enum reserve_class class,
                                                               struct arena *arena);
 
-/* Classifies a put from another region. Returns RESERVE_EMERGENCY if it might switch a flag off,
- * end a rollout, delete a secret's version or revoke access, RESERVE_LOGIN for a repeatable Vault
- * edit that might revoke access, and otherwise RESERVE_NONE. This is only an estimate. Earlier
- * writes of the key may still be queued, so the value that the put will replace is unknown. */
+/* Classifies a put from another region. Returns:
+ * - RESERVE_EMERGENCY if it might switch a flag off, end a rollout, delete a secret's version or
+ *   revoke access;
+ * - RESERVE_LOGIN for a repeatable Vault edit that might revoke access;
+ * - RESERVE_NONE otherwise.
+ *
+ * This is only an estimate. Earlier writes of the key may still be queued, so the value that the
+ * put will replace is unknown. */
 enum reserve_class space_reserve_class_of_replicated_put(const struct kv *kv, struct span key,
                                                          struct span value, struct arena *arena);
 bool deleting_key_might_revoke_access(struct span key);

@@ -108,8 +108,8 @@ static bool is_superseded(const struct rollout_client *a, const struct rollout_c
            !(b->flags & (ROLLOUT_IS_GONE | ROLLOUT_POLLS));
 }
 
-/* Drops redundant records of the same process. Several members report a client that has reconnected
- * elsewhere or that polls through a load balancer. */
+/* Drops redundant records of the same process. A process can be reported by several members if it
+ * has reconnected to another member, or polls through a load balancer. */
 static void drop_superseded(struct rollout_census *c)
 {
     size_t n = 0;
@@ -222,9 +222,9 @@ static void count_left_units(const struct rollout_state *s, const struct rollout
     }
 }
 
-/* Counts the client groups that have disconnected. The count is exact if all processes are tracked
- * (s->roster). Otherwise it is estimated from how far the number of groups has dropped, which
- * undercounts if new groups have connected. */
+/* Counts the client groups that have disconnected. The count is exact if s->roster tracks every
+ * process. Otherwise it is estimated from the drop in the number of connected groups. That estimate
+ * is too low if new groups have connected meanwhile. */
 static void count_away(const struct rollout_state *s, const struct rollout_census *c,
                        struct rollout_counts *k)
 {

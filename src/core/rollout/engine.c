@@ -286,9 +286,9 @@ static bool reselect_wave(const struct step_context *x, struct rollout_state *gr
            rollout_count_client_groups_by_status(grown, x->f->census).in > x->k->in;
 }
 
-/* Keeps too many clients from restarting at once when they replace clients that left the current
- * wave. `grown` is the rollout's state with all replacements added. Returns its selection of
- * clients, minus the replacements that must wait.
+/* Limits how many replacement clients restart at once. Replacements are added to the current wave
+ * when its clients have left. `grown` is the rollout's state with all replacements added. Returns
+ * the client selection of `grown`, minus the replacements that must wait.
  *
  * A wave normally paces restarts by raising its hash threshold slowly. That does not slow down
  * replacements whose hashes are already below the threshold. */
@@ -351,11 +351,11 @@ static bool is_blocked_besides_silence(const struct step_context *x)
     return false;
 }
 
-/* Keeps a wave from waiting for polling clients that have exited. They cannot announce their
- * shutdown, so they stay in the census.
+/* Keeps a wave from waiting for polling clients that have exited. Polling clients cannot announce
+ * their shutdown, so they stay in the census after they exit.
  *
- * If the wave has only polling clients and none has read the new values, this adds clients that
- * send acknowledgements. Returns true if it added any. */
+ * If the wave has only polling clients and none has read the new values, this function adds clients
+ * that send acknowledgements. Returns true if it added any. */
 static bool replace_departed_pollers(struct step_context *x)
 {
     if (!x->k->wave_untried || is_blocked_besides_silence(x))

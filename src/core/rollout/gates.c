@@ -206,8 +206,9 @@ bool rollout_promql_uses_host_list_variables(struct span query)
     return query.len > 0;
 }
 
-/* Host names come from clients and are untrusted. The regex contains no quote or backslash, so it
- * cannot escape any kind of PromQL string. Unusual characters become the wildcard ".". */
+/* Appends a regex that matches the host name, for use inside a PromQL string. Host names come from
+ * clients and are untrusted, so unusual characters become the wildcard ".". The regex then has no
+ * quote or backslash, and cannot break out of any kind of PromQL string. */
 static void host_pattern(struct span host, struct buf *out)
 {
     for (size_t i = 0; i < host.len; i++) {

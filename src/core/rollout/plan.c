@@ -405,8 +405,8 @@ bool rollout_wave_targets_all_clients(const struct rollout_wave *w)
     return !w->where && !w->count && !w->share && !w->each.len;
 }
 
-/* The users of a feature flag cannot be counted, so a wave whose size is a count is treated as
- * 1%. */
+/* Returns the share of a flag's users that the wave covers. The users of a feature flag cannot be
+ * counted, so a wave whose size is a count is treated as 1%. */
 int64_t rollout_wave_target_fraction_of_users(const struct rollout_wave *w)
 {
     return w->count ? ROLLOUT_SHARE_SCALE / 100 : w->share ? w->share : ROLLOUT_SHARE_SCALE;

@@ -198,8 +198,8 @@ rollout_evaluate_gates_across_regions(const struct rollout *r, const struct roll
             &all,
             rollout_make_gate_result(ROLLOUT_BREAKS, "%lld units of all regions report errors",
                                      (long long)local_failures));
-    /* This region stopped the rollout because a gate failed, before it became the home region. That
-     * failure still counts. */
+    /* If this region stopped the rollout for a failed gate before it became the home region, keep
+     * treating that gate as failed. */
     if (r->stopped)
         rollout_keep_worse_gate_result(
             &all, rollout_make_gate_result(ROLLOUT_BREAKS, "this region has stopped it"));

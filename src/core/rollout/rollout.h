@@ -262,9 +262,9 @@ struct rollout_state {
     size_t n_waves; /* waves started so far */
     int64_t bounds[ROLLOUT_ALL_WAVES_MAX];
     struct rollout_selection selection;
-    /* The hash bound that the current wave should reach. Clients whose hash is below a wave's bound
-     * get the new values. If clients restart to apply them, the bound is raised to this goal in
-     * small steps. */
+    /* The hash threshold that the current wave should reach. A client gets the new values once its
+     * hash is below the wave's threshold in `bounds`. If clients restart to apply new values, that
+     * threshold is raised to this goal in small steps. */
     int64_t goal;
     /* The current wave's final hash threshold if the wave runs in two stages, and otherwise 0. The
      * first stage stops at the threshold `goal` for one observation period. This lets an
@@ -415,8 +415,8 @@ struct rollout_version_info {
     /* The version number shown to the client. It is the key's version before the rollout, or 1 if
      * the rollout creates the key. */
     int64_t number;
-    bool staged;     /* true if the new value was served */
-    bool local;      /* true if the flag was served as off because of a region-local override */
+    bool staged; /* true if the new value was served */
+    bool local;  /* true if the flag was served as off because of a region-local override */
 };
 struct rollout_version_info rollout_get_served_version_info(const struct rollout_view *v,
                                                             const struct kv_version *served);
@@ -531,7 +531,7 @@ struct rollout_client {
     int64_t critical_ms; /* how long the client's health check has been critical */
     /* identifies the client's process: a hash of its user, name, instance and boot_id label */
     uint32_t process;
-    int64_t gone_ms;     /* how long ago the client's connection ended */
+    int64_t gone_ms; /* how long ago the client's connection ended */
     /* A hash of the name of the environment that the client reads. It is 0 if and only if the
      * client lacks the flag ROLLOUT_HAS_ENVIRONMENT. */
     uint32_t environment;
@@ -610,8 +610,8 @@ void rollout_count_client_groups_per_wave(
 size_t rollout_count_client_groups_per_zone(const struct rollout_state *s,
                                             const struct rollout_census *c,
                                             struct rollout_client_group_counts *out, size_t max);
-/* True if the first wave is a plain count that selects more client groups than 50% would, in any
- * guarded environment. */
+/* True if the first wave is too large in some guarded environment: its size is a count, without a
+ * label filter, that selects more client groups than a 50% wave would. */
 bool rollout_first_wave_count_exceeds_half(const struct rollout_plan *p,
                                            const struct rollout_census *c);
 struct rollout_regions {
@@ -660,11 +660,11 @@ struct rollout_gate_result rollout_gate_parse_response(const struct rollout_gate
 enum { ROLLOUT_BUILTIN_GATES = 2 };
 
 /* The leader's in-memory state for a rollout, initially zero. Times are positive values of the
- * leader's monotonic clock, so a new leader restarts the bake time (the observation period after
- * each wave). */
+ * leader's monotonic clock. A new leader does not inherit them, so it restarts the bake time (the
+ * observation period after each wave). */
 struct rollout_leader_state {
     size_t n_waves; /* number of started waves when the timers below were last reset */
-    int64_t bound;  /* at the last timer reset, the wave covered clients with a hash below this */
+    int64_t bound;  /* the current wave's hash threshold when the timers were last reset */
     int64_t seen_ms, unsettled_ms, baking_ms, pending_ms, away_ms, losing_ms;
     int64_t census_ms, empty_ms, unregistered_ms;
     /* The number of client restarts in all regions, as of the leader's last evaluation. Restarts in
@@ -720,7 +720,7 @@ const char *rollout_apply_command(const struct rollout *r, enum rollout_verb ver
 /* The latest report of a region. */
 struct rollout_region_report {
     struct rollout_client_group_counts tally; /* tally.name is the region */
-    int64_t revision;           /* revision of the report; 0 if there is none */
+    int64_t revision;                         /* revision of the report; 0 if there is none */
     /* The rollout's progress when the report was made: the number of started waves, and the hash
      * value below which the current wave's clients get the new values. */
     int64_t wave, bound;
@@ -741,7 +741,7 @@ struct rollout_region_report {
     enum rollout_verdict verdict;
     struct span why;
     struct rollout_tracked_processes roster;
-    bool silent; /* the region is not responding; set by the node */
+    bool silent;         /* the region is not responding; set by the node */
     bool survives_drain; /* the region keeps reporting after `confman region drain` */
     const char *blocked; /* why the region cannot update this report, or NULL; set by the node */
 };

@@ -47,7 +47,8 @@ bool rollout_client_takes_part_in_waves(const struct rollout_client *c);
 bool rollout_next_client_group(const struct rollout_state *s, const struct rollout_census *c,
                                size_t *cursor, struct rollout_client_group *out);
 
-/* Stores in s the numbers of subscribing client groups with and without the new values. */
+/* Stores in s how many client groups have the new values and how many do not. Groups that only poll
+ * are not counted. */
 void rollout_state_set_client_group_counts(struct rollout_state *s,
                                            const struct rollout_counts *counts);
 

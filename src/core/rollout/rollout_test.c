@@ -266,7 +266,7 @@ TEST(rollout_a_query_breaks_when_it_is_outside_twice_in_a_row)
                report_gate_result(ROLLOUT_GOOD) == ROLLOUT_GOING);
     EXPECT(r.state.n_log == ROLLOUT_LOG_MAX && span_is(r.state.log[0].what, "wave"));
     step(300000);
-    EXPECT(r.state.n_waves == 1); /* the passing result predates the end of the bake time */
+    EXPECT(r.state.n_waves == 1); /* no new wave: the gate last passed before the bake time ended */
     EXPECT(report_gate_result(ROLLOUT_BREAKS) == ROLLOUT_HELD &&
            report_gate_result(ROLLOUT_BREAKS) == ROLLOUT_UNDONE);
 }
@@ -323,9 +323,9 @@ static struct span variant_of(struct span definition, int user)
     return result.reason == FLAG_FAILED ? SPAN("failed") : result.variant;
 }
 
-/* Builds a mixed flag from each pair of flag definitions, with one as the old definition and the
- * other as the new. The mixed flag must evaluate like the new definition for users in the rollout,
- * and like the old one for all others. */
+/* A mixed flag combines an old and a new flag definition. This test builds one from each pair of
+ * definitions. It must evaluate like the new definition for users in the rollout, and like the old
+ * one for all others. */
 TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
 {
 #define ON_OFF "\"variants\":{\"on\":true,\"off\":false}"

@@ -407,8 +407,8 @@ static void count_unit_once(int64_t *count, const struct rollout_process **last,
 }
 
 /* True if a client process was once a healthy service instance, but is now missing from the service
- * registry. False if the process has neither restarted nor acknowledged the new values. Such a
- * process counts as still starting, and a separate timeout covers it. */
+ * registry. The exception is a process that has neither restarted nor acknowledged the new values.
+ * Such a process is treated as still starting, and a separate timeout covers it. */
 static bool lacks_registration(const struct rollout_process *p, const struct rollout_client *c)
 {
     return p->flags & ROLLOUT_WAS_HEALTHY &&

@@ -175,7 +175,8 @@ static bool lacks_approval(const struct rollout *r)
 }
 
 /* Adds the approval of user `by` to the rollout's state. Returns why it is refused, or NULL.
- * Without authentication `by` is empty, so self-approvals and repeated approvals count too. */
+ * Without authentication `by` is empty, so self-approvals and repeated approvals cannot be detected
+ * and are accepted. */
 static const char *approve(const struct rollout *r, struct span by, struct rollout_state *s)
 {
     if (!lacks_approval(r))

@@ -45,8 +45,9 @@ struct kv_range_result rollout_list_state_records(const struct kv *kv, int64_t r
     return kv_range(kv, &all, arena, &found) == ERR_OK ? found : (struct kv_range_result){ 0 };
 }
 
-/* True if the key still has the value that the plan was made for. A key that did not exist counts
- * as changed if it was created and deleted after the rollout started. */
+/* True if the key still has the value that the plan was made for. For a key that did not exist when
+ * the plan was made, the result is false if the key was created and deleted again after the rollout
+ * started. */
 static bool is_unchanged(const struct kv *kv, const struct rollout_change *c, int64_t started,
                          int64_t revision)
 {

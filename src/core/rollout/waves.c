@@ -182,8 +182,8 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
     if (!c->limits || w->flags || rollout_wave_targets_all_clients(w) || (!w->count && !w->share) ||
         !count_matching_units(c, s->n_waves))
         return lowest_bound(p, s, c);
-    /* Clients with a hash below s->bounds already have this wave's new values. Start the wave's
-     * hash limit there, so that none of them loses the values again. */
+    /* Clients with a hash below this wave's entry in s->bounds already have the new values. Start
+     * the wave's hash limit at that entry, so that none of them goes back to the old values. */
     if (!(x->limited >> s->n_waves & 1))
         x->limits[s->n_waves] = s->bounds[s->n_waves];
     size_t n_picks = x->n_picks;
@@ -258,8 +258,9 @@ int64_t rollout_client_hash_at_which_wave_pauses(const struct rollout_plan *p,
 
 struct application {
     int64_t units, down;
-    /* The hash bucket plus 1 of the last client group added to `units` and to `down`, respectively.
-     * This avoids counting a group once for each of its clients. */
+    /* `last` identifies the client group that was last counted in `units`, and `last_down` the one
+     * last counted in `down`. Each holds the group's hash bucket plus 1. They ensure that a group
+     * with several clients is counted only once. */
     int64_t last, last_down;
 };
 
@@ -268,7 +269,8 @@ static struct application *application_of(struct map *all, const struct rollout_
 {
     if (!rollout_client_takes_part_in_waves(x) || !(x->flags & ROLLOUT_RESTARTS))
         return NULL;
-    /* A silent polling client may have exited. It would count as restarting until it expires. */
+    /* Skip a polling client that sends no acknowledgements, because it may have exited. It would
+     * otherwise count as restarting until its census entry expires. */
     if (x->flags & ROLLOUT_POLLS && x->flags & ROLLOUT_IS_SILENT)
         return NULL;
     uint64_t hash = hash_bytes(x->client, 0);
@@ -513,9 +515,9 @@ static void replace_first_wave(struct wave_builder *x, int64_t next_share)
         add_wave(x, (struct rollout_wave){ .share = share });
 }
 
-/* Adds the waves that roll out flags to end users. In a rollout of both configs and flags, a
- * "where" or "each" filter selects client applications instead of end users. Waves with such a
- * filter are then not used for the flags. */
+/* Adds the waves that roll out flags to end users. If the rollout also changes configs, waves with
+ * a "where" or "each" filter are skipped, because the filter then selects client applications and
+ * not end users. */
 static const char *add_for_flags(struct wave_builder *x)
 {
     static const int64_t percents[] = { 1, 10, 50 };

@@ -11,9 +11,11 @@
 enum {
     SINK_STATUS_BYTES_MAX = 4096,
     /* Soft limits on the size of a page of changes. A page may exceed them to finish its current
-     * revision. A revision is split across pages only at a hard limit:
+     * revision. A revision is split across pages only when the page reaches one of these hard
+     * limits:
      * - FEED_CHANGES_MAX changes;
-     * - SINK_SPLIT times SINK_PAGE_BYTES or SINK_PAGE_WRITES. */
+     * - SINK_SPLIT * SINK_PAGE_BYTES bytes;
+     * - SINK_SPLIT * SINK_PAGE_WRITES scanned writes. */
     SINK_PAGE_CHANGES = 3840,
     SINK_PAGE_BYTES = 1 << 20,
     SINK_PAGE_WRITES = 20000, /* writes scanned, including those out of scope */

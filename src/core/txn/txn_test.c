@@ -42,7 +42,7 @@ TEST(txn_writes_only_on_what_was_read)
     txn_put(&first, SPAN("a"), &one);
     late = first;
     EXPECT(writes(&m, &first, 1));
-    EXPECT(!writes(&m, &late, 2)); /* it requires that the key does not exist */
+    EXPECT(!writes(&m, &late, 2)); /* `late` fails, because it requires that "a" does not exist */
 
     txn_require_unchanged(&again, m.kv, SPAN("a"));
     txn_require_unchanged(&again, m.kv, SPAN("b"));

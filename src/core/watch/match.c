@@ -37,8 +37,9 @@ struct watch_matcher {
     const struct kv_change *changes;
     size_t n_changes;
     size_t at;      /* index of the change being matched */
-    size_t matches; /* counts what lookups in the index have found */
-    /* When reading history, a version joins `past` and `changes` once it matches a watcher. */
+    size_t matches; /* index matches found since the last match_next_run */
+    /* When reading history: the versions that have matched a watcher so far, converted to changes.
+     * They are also accessed through `changes`. */
     struct kv_change *past;
     size_t cap_past;
     const struct kv *kv;
@@ -97,7 +98,8 @@ static void on_group_matched(struct group *g, void *context)
     add_hit(m, g, m->at, 1);
 }
 
-/* Each range and filter gets its own list, because encoders identify a batch by its address. */
+/* Builds the list of t's changes that pass the watcher's filters. Each combination of key range and
+ * filters needs its own list, because encoders identify a batch by its address. */
 static void list_changes(struct watch_matcher *m, struct touched *t, const struct watcher *w,
                          size_t filter)
 {
@@ -254,8 +256,9 @@ static void match_group_in_runs(struct group *g, void *context)
     }
 }
 
-/* Matches the ascending keys from m->at on by binary search, if there are enough of them. This is
- * faster than a lookup for each key if many ranges overlap. */
+/* Finds the run of changes with ascending keys that starts at m->at. If the run is long enough,
+ * matches each watched key or range against it by binary search. When many watched ranges overlap,
+ * this is faster than an index lookup for each changed key. */
 static void match_next_run(struct watch_matcher *m)
 {
     size_t end = m->at + 1;

@@ -84,8 +84,8 @@ void dial_send(struct dial *d, struct span bytes)
 
 /* ---- receiving ---- */
 
-/* The callback may free the connection, so each function here calls it at most once, as its last
- * action. */
+/* The callback may free the connection. So each function in this section calls the callback at most
+ * once, and only as its last action. */
 
 static void notify(struct dial *d, enum dial_state state, struct span in, const char *why)
 {

@@ -14,8 +14,9 @@ struct walk {
     geoip_visit *visit;
     void *context;
     uint8_t address[16];
-    uint32_t ipv4;  /* root node of the IPv4 subtree, which several IPv6 networks refer to */
-    /* Number of nodes that may still be visited, because a corrupt tree may have cycles. */
+    uint32_t ipv4; /* root node of the IPv4 subtree, which several IPv6 networks refer to */
+    /* Number of nodes that may still be visited. The walk needs this limit, because a corrupt tree
+     * may have cycles. */
     uint64_t steps;
 };
 

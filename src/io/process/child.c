@@ -28,8 +28,8 @@ enum err process_spawn_self(const char *const argv[], int *id, int *talk, int *o
                 fcntl(out[0], F_SETFL, O_NONBLOCK) == 0 &&
                 setsockopt(pair[1], SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof(timeout)) == 0;
     const int theirs[3] = { pair[1], out[1], out[1] };
-    /* Start the child with the signals that control the server blocked. Tools such as pkill and
-     * systemd may send a signal that is meant for the server to its children too. */
+    /* In the child, block the signals that control the server. Tools such as pkill and systemd may
+     * send such a signal to the server's children as well as to the server. */
     sigset_t held;
     process_get_blocked_sigset(&held);
     int error =

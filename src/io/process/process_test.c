@@ -46,7 +46,7 @@ pid_t waitpid(pid_t id, int *how, int options)
 static int sleep_until_stopped(void *context)
 {
     (void)context;
-    return (int)sleep(30); /* This ends the test if the signal is lost. */
+    return (int)sleep(30); /* If the signal is lost, this timeout ends the test. */
 }
 
 static int wait_with_early_signal(void *context)

@@ -97,7 +97,7 @@ bool kafka_commit_transaction(struct kafka *k);
 /* Returns the first and end offsets of the data topic, each summed over its partitions. */
 bool kafka_get_offset_range(struct kafka *k, int64_t *first, int64_t *end);
 /* kafka_read_topic visits committed records in order, up to the end of each partition. It starts
- * `tail` offsets before the end, or at the beginning if tail is 0. */
+ * `offsets_before_end` offsets before the end, or at the beginning if that is 0. */
 struct kafka_record {
     struct span key, value;
     int32_t partition;

@@ -68,8 +68,8 @@ enum region_fault {
     REGION_FAULT_OVERLOADED,
     REGION_FAULT_NO_SPACE,
     REGION_FAULT_WRONG_CLOCK,
-    /* The sender is a home region, but a majority of regions has not granted it the lease that a
-     * home region needs. */
+    /* The sender is a home region, but lacks the home lease that a majority of regions must grant
+     * it. */
     REGION_FAULT_FENCED,
     REGION_FAULT_CORRUPT, /* the CORRUPT alarm is raised, so the sender refuses all writes */
     REGION_FAULTS,
@@ -78,9 +78,9 @@ enum region_fault {
     REGION_FAULT_STANDBY = 128,
     /* the sender knows that another cluster is running as the same region */
     REGION_FAULT_DUPLICATE,
-    /* Not a real fault: the sender is drained, but can write and still publishes its service
-     * catalog. This is sent as a fault so that the state can remain REGION_REPORTED_DRAINED, which
-     * older releases understand. */
+    /* Not a real fault: the sender is drained, but has no fault that blocks writes, and still
+     * publishes its service catalog. This is sent as a fault so that the state can remain
+     * REGION_REPORTED_DRAINED, which older releases understand. */
     REGION_FAULT_ONLY_DRAINED,
 };
 

@@ -73,8 +73,8 @@ void sink_encode_change_as_json(const struct feed_change *c, struct buf *out)
  * or the message's length if it is missing.
  *
  * The search runs backwards, because the config's value comes earlier in the message and may have a
- * field of the same name. Only strings follow the numeric fields. They cannot match, because quotes
- * inside them are escaped. */
+ * field of the same name. Only string fields follow the numeric ones. Text inside a string cannot
+ * match the quoted name, because its quotes are escaped. */
 static size_t last_field(struct span text, struct span name)
 {
     for (size_t at = text.len; at-- > 0;)

@@ -16,14 +16,17 @@ enum { INITIAL_STATE_PERCENT = 100, FULL_STATE_PERCENT = 150, CHANGES_PERCENT = 
 /* While memory is short, a client must empty its send queue within this time or its stream is
  * aborted, even if the client is still reading. */
 enum { STREAM_DRAIN_S = 60 };
-/* The bytes of changes that one event loop iteration may queue. Sending a large change to hundreds
- * of streams at once would otherwise block the core thread long enough to cause an election.
- * Subscriptions get more, because a revision costs each of them only one copy. */
+/* Limits on the bytes of changes that one event loop iteration may queue. Sending a large change to
+ * hundreds of streams at once would otherwise block the core thread long enough to cause an
+ * election. Subscriptions have the higher limit because they are cheaper: a revision is copied only
+ * once for each of them. */
 enum { WATCH_ITERATION_BYTES = 16 << 20, SUBSCRIPTION_ITERATION_BYTES = 128 << 20 };
 
-/* True if the send queues use at most `percent` of --queue-bytes-max. Other network memory
- * (non_queue_bytes) does not count, because it could keep the streams paused forever. It is
- * measured only once per tick, so any growth in between is attributed to the queues. */
+/* True if the send queues use at most `percent` of --queue-bytes-max.
+ *
+ * Other network memory (non_queue_bytes) is left out of the total, because it could keep the
+ * streams paused forever. That memory is measured only once per tick, so if it grows between ticks,
+ * the growth counts as queue memory. */
 static bool queues_are_below(const struct serve *s, size_t percent)
 {
     return net_memory_used_bytes(s->net) <= s->non_queue_bytes + s->queue_bytes_max * percent / 100;

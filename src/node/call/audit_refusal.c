@@ -11,7 +11,8 @@ static bool is_rest_write(const struct call *call)
            !rest->dry_run && !rest->push && !span_is(call->http.path, "/v1/login");
 }
 
-/* Guesses from its method whether a call that was refused before decoding is a write. */
+/* True if a call that was refused before decoding is probably a write, judging by its HTTP or gRPC
+ * method. */
 static bool has_write_method(const struct call *call)
 {
     const struct grpc_method *m = call->method;
@@ -30,7 +31,8 @@ void call_save_forwarded_error_for_audit(struct call *call, enum err e)
         call->conn->relay->refusal = e;
 }
 
-/* Includes the running request's keys, if it has any. */
+/* Writes the audit record of a refused write. The record includes the running request's keys, if it
+ * has any. */
 static void log_refused_write(struct call *call, enum err e)
 {
     const struct call_request *r = call_get_running_request(call);

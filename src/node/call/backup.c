@@ -185,8 +185,9 @@ static void backups_tick(struct node *n)
     b->found_s = b->newest_s;
     b->interval_s = n->params.backup_interval_s;
     b->wanted_bytes = member_bytes + (scans ? size : 0);
-    /* If the clock may be wrong, so may the new backup's timestamp. During the CORRUPT alarm, so
-     * may its data. Write it anyway, but do not delete older ones to enforce --backup-keep. */
+    /* Do not delete older backups to enforce --backup-keep if the new backup cannot be trusted. Its
+     * timestamp may be wrong while the clock is in doubt, and its data may be wrong during the
+     * CORRUPT alarm. The new backup is still written. */
     bool prunes = replica_clock_is_trusted(n) && !alarm_any(&n->machine.alarms, ALARM_CORRUPT);
     b->folder.keep = prunes ? (size_t)n->params.backup_keep : SIZE_MAX;
     submit(b, scans ? scan_run : trim_run, scans ? scan_done : trim_done);

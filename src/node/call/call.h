@@ -91,9 +91,9 @@ struct call {
     struct http_request http;
     struct buf body; /* the REST request body, or buffered gRPC messages */
     struct watch_stream *watch;
-    bool begun;          /* the response headers have been sent */
-    bool ended;          /* the response is complete */
-    bool pushes;         /* the call is a push stream; admit_stream.c limits its send queue */
+    bool begun;  /* the response headers have been sent */
+    bool ended;  /* the response is complete */
+    bool pushes; /* the call is a push stream; admit_stream.c limits its send queue */
     /* Seconds that this push stream has had unsent data while the member was short of memory. Reset
      * when its send queue is empty. */
     uint8_t undrained_s;
@@ -122,9 +122,10 @@ struct call {
     /* The keys that the call writes, as JSON fields; may be NULL. If the write is refused, for
      * example by another region, the audit record falls back on these keys. */
     const char *audit_keys;
-    bool audited;  /* True once the outcome of the current attempt is in the audit log. */
-    /* True if the call keeps the service registry up to date. A rate limit that refuses it reserves
-     * a token for its retry, so that an application's traffic cannot hide its failed checks. */
+    bool audited; /* True once the outcome of the current attempt is in the audit log. */
+    /* True if the call keeps the service registry up to date. If a rate limit refuses such a call,
+     * it reserves capacity for the call's retry. Otherwise an application's other traffic could use
+     * up the limit and block the reports of its failed health checks. */
     bool maintains_registry;
     bool admitted; /* True once the call has been counted against the rate limits. */
     /* True if this member has applied every write that was committed before the call arrived. */
@@ -133,8 +134,8 @@ struct call {
     unsigned abandoned_reads;
     bool head_only;      /* the HTTP method is HEAD */
     bool answer_refused; /* already counted in the metric answers_refused */
-    /* True if already counted in the metric requests_refused. Health checks set it too, because
-     * their status is a result and not a refusal. */
+    /* True if the call is already counted in the metric requests_refused. Health checks set it to
+     * stay out of that metric, because their error status is a result and not a refusal. */
     bool refusal_counted;
     /* True if the response is served from this member's local state and reports how stale that
      * state is. */
@@ -276,9 +277,9 @@ bool call_try_finish_large_gateway_response(struct call *call);
 struct arena *call_get_arena_for_deferred_encoding(struct call *call);
 /* Sends a deferred message, which must be allocated from call_get_arena_for_deferred_encoding. */
 void call_send_grpc_with_deferred_encoding(struct call *call, const struct deferred *message);
-/* Sends one part of a streamed response. It never ends the call, because the caller may be
- * iterating over streams. It fails only in confman's gRPC API, if the text does not match the
- * method's message. */
+/* Sends one part of a streamed response. This function never ends the call, because its caller may
+ * be iterating over streams. It can fail only in confman's gRPC API, if the text does not match the
+ * method's response message type. */
 enum err call_send_text(struct call *call, struct span text);
 /* Like call_send_text, for an event that many streams get. Its gRPC message is stored in `arena`,
  * and in `cache` under the address of the text, so that it is encoded only once. */

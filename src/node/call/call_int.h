@@ -53,7 +53,8 @@ struct share {
 
 enum { GATEWAY_CACHE_ITEMS = 4 };
 
-/* The latest messages that streams of etcd's JSON API have sent in this loop iteration. */
+/* A cache of the latest messages that streams of etcd's JSON API have sent in this loop iteration,
+ * each with its JSON form. */
 struct gateway_cache {
     size_t added;
     struct gateway_conversion {
@@ -88,7 +89,7 @@ struct serve {
     VEC(struct export_stream *) exports;
     size_t export_at; /* round-robin position in `exports` */
     VEC(struct range_stream *) range_streams;
-    size_t range_stream_at;      /* round-robin position in `range_streams` */
+    size_t range_stream_at; /* round-robin position in `range_streams` */
     /* Compact calls with etcd's `physical` flag, which wait until the compacted memory is freed. */
     VEC(struct call *) physical;
     /* Long-lived calls, such as lease keep-alives and health watches. They are ended at
@@ -111,13 +112,14 @@ struct serve {
     size_t body_bytes_max; /* request body limit, except for imports */
     char body_limit[200];  /* error text that states the body size limit */
     struct ws_limits ws_limits, gate_ws_limits;
-    /* The changes that this loop iteration has queued for watches and for subscriptions. */
+    /* The bytes of changes that this loop iteration has queued for watches and for
+     * subscriptions. */
     size_t watch_change_bytes, subscription_change_bytes;
     struct gateway_access access;
     struct gateway_cache gateway_cache;
-    /* `answering` is the call whose REST response is being encoded. `secret_withheld` is set if the
-     * response needs a secret, which may be read only after a read index. The call then waits for a
-     * read index and reads again. */
+    /* `answering` is the call whose REST response is being encoded. `secret_withheld` is set if
+     * that response needs a secret, but the call has not yet waited for the read index that reading
+     * a secret requires. The call then waits for a read index and repeats its read. */
     struct call *answering;
     bool secret_withheld;
     bool told_ready;
@@ -306,7 +308,7 @@ void call_filter_list_by_permission(struct call *call, const struct request *r, 
 
 /* True if this member can handle an unseal request. Unsealing needs no permission, so it does not
  * wait for the users and roles to catch up after a crash. Waiting could deadlock: catching up needs
- * a leader, which a sealed member with an expired certificate cannot reach. */
+ * a leader, but a member with an expired certificate cannot reach the leader while it is sealed. */
 bool member_can_handle_unseal_request(const struct node *n);
 /* Retries a write whose compare failed. By now this member has applied the conflicting write, so
  * the retry is planned from newer state. The first retry usually succeeds, so it runs at once.
@@ -326,7 +328,8 @@ void call_submit_read_barrier_request(struct call *call, struct call_request *re
 void call_reauthorize_suspended_requests(struct node *n);
 /* Called when a call is answered with an error. Writes an audit record if the call is a write. */
 void call_audit_refusal(struct call *call, enum err e);
-/* If another region has forwarded the call, keeps its first error for that region's audit log. */
+/* If the call was forwarded by another region, saves the call's first error, so that the forwarding
+ * region can write it to its audit log. */
 void call_save_forwarded_error_for_audit(struct call *call, enum err e);
 /* Called when a call loses its connection before it is answered. If the call is a write, records
  * the cancellation in the audit log. A write that was already proposed is skipped, because the
@@ -426,8 +429,9 @@ size_t call_build_consistency_headers(struct call *call, struct http_header *out
 /* Saves the store's current revision and the consistency headers in call->read_point, for a
  * response that is sent later. */
 void call_save_revision_and_consistency_headers(struct call *call);
-/* If this cluster is a region, the ID of a server-sent event starts with the region's name. Sends
- * that prefix and returns the rest of the event. */
+/* If this cluster is a region, the ID of a server-sent event must start with the region's name.
+ * This function then sends "id: REGION:" and returns the part of `event` after its "id: ".
+ * Otherwise it returns `event` unchanged. */
 struct span call_send_region_name_as_sse_id_prefix(struct call *call, struct span event);
 /* Reads the consistency level and the cross-region session token from a gRPC call's metadata. */
 enum err call_parse_consistency(struct call *call, const struct http_request *head) MUST_CHECK;

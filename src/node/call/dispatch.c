@@ -72,12 +72,13 @@ static void run_held_messages(struct call_request *request)
 
 /* True if the gRPC call must wait for a read index before it starts.
  *
- * A watch, snapshot or flagd stream waits if its consistency level requires it, or if this member
- * exceeds its staleness limit. In the second case, a watch or snapshot is refused instead if there
- * is no leader.
+ * A watch, snapshot or flagd stream waits if its consistency level requires it. It also waits if
+ * this member's state is older than the call's staleness limit. But if the state is too old and
+ * there is no leader, a watch or snapshot is refused instead of waiting.
  *
- * etcd's Status waits only at the consistency level "linearizable". The level "home" is not enough,
- * because clients may send it with every call just to have their writes forwarded. */
+ * etcd's Status waits only at the consistency level "linearizable". It does not wait at the level
+ * "home", because clients may send that level with every call just to have their writes
+ * forwarded. */
 static bool method_needs_barrier(struct call *call)
 {
     enum grpc_kind kind = call->method->kind;
@@ -110,8 +111,9 @@ bool call_buffer_message_until_read_index(struct call *call, struct span message
 /* Waits for a read index, and then retries a gRPC message that was denied. The wait lets this
  * member apply a newly granted permission. A second denial is final.
  *
- * Then handles the lease keep-alives that arrived on the stream during the wait. The read index may
- * be too old for them, so a denied keep-alive waits for a new one and is retried. */
+ * It then handles the lease keep-alives that arrived on the stream during the wait. The read index
+ * was requested before they arrived, so it may be too old for them. If one of them is denied, it
+ * therefore waits for a new read index and is retried. */
 static void run_denied_messages(struct call_request *request)
 {
     struct call *call = request->call;
@@ -356,9 +358,10 @@ void call_on_leader_lease_ttl(struct call *call, enum err e, int64_t ttl_ms)
         return;
     }
     call->looked_ms = e == ERR_OK ? ttl_ms : -1;
-    /* "Not found" does not prove that the lease has expired: a leader with a slow disk can apply a
-     * lease grant later than its followers. So wait for another read index. If the lease then still
-     * exists here, it is new and has its full TTL. */
+    /* The leader's "not found" does not prove that the lease has expired, because a leader with a
+     * slow disk can apply a lease grant later than its followers. So wait for another read index.
+     * If this member still has the lease after that, the lease was only just granted and has its
+     * full TTL. */
     if (e == ERR_LEASE_NOT_FOUND) {
         forward_await_read_index(call->node, &call->waiter, 0);
         return;

@@ -14,8 +14,9 @@ struct evaluation;
 enum {
     /* A request for up to this many flags is evaluated at once instead of in steps. */
     EVALUATING_FLAGS = 200,
-    EVALUATING_STEP = 64,         /* flags evaluated between two clock checks */
-    EVALUATING_RULE_STEPS = 2000, /* the clock is also checked after this many steps of rules */
+    EVALUATING_STEP = 64, /* flags evaluated between two clock checks */
+    /* The clock is also checked after this many rule evaluation steps. */
+    EVALUATING_RULE_STEPS = 2000,
     EVALUATING_TRIES = 3,
     EVALUATING_US = 2000,     /* time budget per loop iteration for all evaluations */
     EVALUATING_AGE_MS = 1000, /* new callers do not share a result older than this */

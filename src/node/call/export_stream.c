@@ -120,8 +120,8 @@ bool export_stream_try_begin(struct call *call, const struct reply *reply)
 }
 
 /* Ends an export with an error response, or aborts the stream if the response has already started.
- * Data that cannot be exported is detected before the response starts, so it always gets an error
- * response. */
+ * If some data cannot be exported, that is detected before the response starts, so the client
+ * always gets an error response in that case. */
 static void fail_export(struct export_stream *x, enum err e)
 {
     struct call *call = x->call;

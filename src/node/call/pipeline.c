@@ -496,8 +496,8 @@ static void on_reply(struct call *call, const struct reply *reply)
 
 /* ---- audit ---- */
 
-/* Writes an audit record only if the write has not been proposed. A proposed write already has one
- * from audit_begin_write_record. */
+/* Refuses the request. A refused write gets an audit record here, unless it was already proposed. A
+ * proposed write already has a record from audit_begin_write_record. */
 void call_refuse(struct call_request *request, enum err e)
 {
     struct call *call = request->call;
@@ -574,17 +574,17 @@ void call_yield(struct call_request *request)
 
 void call_resume(struct call_request *request)
 {
-    /* A suspended request is normally woken by a commit, and then stays linearizable without a new
-     * read index. If there is no leader, no commit can have woken it, so require a new read
-     * index. */
+    /* A suspended request is normally woken by a commit. In that case it is still linearizable
+     * without a new read index. If there is no leader, the wakeup cannot have come from a commit,
+     * so require a new read index. */
     if (request->stage == CALL_WAITING && !replica_leader_id(request->call->node))
         expire_read_index(request);
     if (request->stage == CALL_RUNNING || request->stage == CALL_WAITING)
         advance(request);
 }
 
-/* Iterates backwards, because a refused request is replaced in the list by the last one, which has
- * already been checked. */
+/* The list is traversed backwards, because refusing a request removes it and moves the list's last
+ * request into its place. Going backwards, that last request has already been checked. */
 void call_reauthorize_suspended_requests(struct node *n)
 {
     struct serve *s = n->state.serve;
@@ -713,7 +713,7 @@ void call_await_read_index(struct call *call, enum call_consistency consistency,
                                         .n_resources = 1,
                                         .consistency = consistency,
                                         .unmetered = true };
-    c->request.runs_if_corrupt = true; /* This only waits; the actual request follows. */
+    c->request.runs_if_corrupt = true; /* Safe, because this request only waits. */
     call_submit(call, &c->request);
 }
 
@@ -724,8 +724,9 @@ void call_submit_read_barrier_request(struct call *call, struct call_request *re
     *request = (struct call_request){
         .ops = ops, .consistency = CALL_STRICT, .unmetered = true, .runs_if_corrupt = true
     };
-    /* Require a valid credential after the wait only if the caller has one now. This catches a
-     * revocation during the wait, and still lets callers without a credential use public routes. */
+    /* If the caller has a valid credential now, require that it is still valid after the wait. This
+     * catches a revocation during the wait. If the caller has none, do not require one, so that
+     * public routes keep working. */
     request->credential_optional = login_set_request_author(call, &who) != ERR_OK;
     call_submit(call, request);
 }

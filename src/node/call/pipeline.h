@@ -84,8 +84,8 @@ enum call_consistency {
     CALL_LOCAL,
 };
 
-/* The kind of access that a request needs. CALL_ANYONE and CALL_USER need no permission on the key,
- * which only selects the rate limits. */
+/* The kind of access that a request needs. CALL_ANYONE and CALL_USER need no permission on the
+ * resource's key. For these two, the key only selects the rate limits that apply. */
 enum call_verb {
     CALL_ANYONE, /* Allowed for every caller, even an anonymous one. */
     CALL_USER,   /* Allowed for any authenticated user. */
@@ -167,7 +167,7 @@ struct call_request {
     bool auth_enabled; /* If false, authentication is off and every access is allowed. */
     /* The authentication error that was ignored because credential_optional is set. */
     enum err credential_error;
-    bool timed_out;       /* The time limit of the last call_suspend has passed. */
+    bool timed_out; /* The time limit of the last call_suspend has passed. */
     /* The time at which a request with CALL_AVAILABLE consistency stops waiting for a read index,
      * at the latest. */
     int64_t barrier_limit_ms;

@@ -20,7 +20,9 @@ struct postponed {
     struct call *call;
     void (*resume)(struct call *call, enum err e);
     enum err e;
-    struct share_queue *queue; /* the connection waits there while this is its first call */
+    /* The queue in which the connection waits for its turn, while this call is the connection's
+     * first postponed one. */
+    struct share_queue *queue;
 };
 
 void call_reset_loop_iteration_time_budget(struct node *n)
@@ -46,8 +48,9 @@ bool call_event_loop_budget_is_spent(struct node *n)
     return s->spent;
 }
 
-/* Only every 32nd etcd request reads the clock, and the others reuse the last result. These
- * requests are the hot path, and large etcd reads already run in short steps (long_range.c). */
+/* Only every 32nd etcd request reads the clock to check the time budget, and the others reuse the
+ * last result. This saves time on the hot path. It is safe because large etcd reads already run in
+ * short steps (long_range.c). */
 inline bool call_must_yield_to_event_loop(struct call *call)
 {
     struct node *n = call->node;

@@ -36,8 +36,9 @@ struct work_ops {
     /* HTTP handlers only: encodes an error in the API's own format. If NULL, http_build_error is
      * used. */
     void (*problem)(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
-    /* Protocol handlers with `decode`: allows resources below "confman/". The protocol must then
-     * build these keys and validate their values itself. */
+    /* Only for protocol handlers that have `decode`. If true, requests may access the reserved keys
+     * below "confman/". The protocol must then build these keys and validate their values
+     * itself. */
     bool uses_reserved_keys;
     bool delegated; /* the work proposes a write that another region has planned */
     bool endless;   /* the work ends only when the client disconnects */

@@ -258,9 +258,9 @@ static bool propose_step(struct node *n, struct running *r, struct flight *f)
         if (r->flying)
             return false;
         bool from_begin = !r->from.len;
-        /* There is no stored step after r->from. An earlier step may still be stored because its
-         * proposal failed, so scan again from the start. If a scan from the start finds no step,
-         * all steps have been written. */
+        /* There is no stored step after r->from. A step's key is deleted when the step is written,
+         * so an earlier step whose proposal failed may still be stored. Scan again from the start.
+         * If a scan from the start finds no step, all steps have been written. */
         buf_reset(&r->from);
         return !from_begin || verify_and_end(n, r, &b);
     }

@@ -5,7 +5,8 @@
  * short, and rare enough that most requests never wait. */
 #include "node/config/config_int.h"
 
-/* How long other clients count as active after one of them has sent a request. */
+/* After another client's request, bulk writes assume for this long that other clients are
+ * active. */
 enum { BUSY_MS = 250 };
 
 /* True if a bulk write, such as an import, should pause between its steps to leave time for other

@@ -169,9 +169,9 @@ static void respond_with_large_list(struct call_request *request)
 }
 
 /* Starts to answer a query whose large response will be encoded on the worker thread. If that
- * thread is busy, the query is suspended and later resumed through its `run` callback. This
- * function replaces that callback with one that only responds. The original one could make a
- * blocking query wait for yet another catalog change. */
+ * thread is busy, the query is suspended and later resumed through its `run` callback. The normal
+ * callback could make a blocking query wait for yet another catalog change, so it is replaced here
+ * with one that only responds. */
 static void begin_large_list(struct consul_query *q, uint64_t index)
 {
     static const struct call_ops ops = { .run = respond_with_large_list };

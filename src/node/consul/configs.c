@@ -164,8 +164,8 @@ static void respond_with_entries(const struct config_query *c, const struct conf
 /* Responds to a blocking query if the configs have changed or the wait has expired.
  *
  * X-Consul-Index is the revision of the last write that may have changed the result, or the
- * client's ?index if that is higher. An ?index that still exceeds the store's revision after a read
- * barrier is ignored, because it means that the cluster was restored from a backup. */
+ * client's ?index if that is higher. If ?index exceeds the store's revision even after a read
+ * barrier, the cluster must have been restored from a backup, and ?index is ignored. */
 static bool respond(struct config_poll *p, const struct config_poll_result *r)
 {
     struct config_query *c = (struct config_query *)p;
@@ -184,8 +184,8 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
             known = ahead ? 0 : (int64_t)request->index;
     /* Report the configs as changed if a restore may have reverted them. A restore with
      * --bump-revision brings back old values without recording a change, so the client would keep a
-     * value that no longer exists. This is possible if the client's index (`known`) lies between
-     * the configs' last change and the revision of the loaded checkpoint. */
+     * value that no longer exists. The client may have such a value if its index (`known`) is newer
+     * than the configs' last change but older than the loaded checkpoint. */
     int64_t loaded = call->node->state.consul->waits.loaded;
     if (!c->has_waited && index < known && known < loaded)
         index = loaded;

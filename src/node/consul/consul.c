@@ -252,8 +252,10 @@ static void wait_for_change(struct consul_query *q, int64_t wait_ms)
                                   wait_ms);
 }
 
-/* The members' nodes may have changed just before this member started, and another member may be
- * about to raise X-Consul-Index for that. So the first such write must wake blocking queries. */
+/* Records that a client has read the catalog. The first read also makes the next rise of
+ * X-Consul-Index wake the blocking queries. This is needed because the catalog node of a cluster
+ * member may have changed just before this member started, and another member may be about to raise
+ * the index for that change. */
 static void record_catalog_read(struct node *n)
 {
     if (!n->state.consul->catalog_was_read)
@@ -675,8 +677,8 @@ static bool passes_origin_check(const struct call *call)
 
 static void on_remote_response(struct call *call, enum err e, const struct http_answer *a)
 {
-    /* Audit a failed write here, because the HTTP responses below do not carry the error code
-     * `e`. */
+    /* Audit a failed write here, while the error code `e` is still known. The HTTP responses built
+     * below do not carry it. */
     if (!a && call->writes)
         audit_log_rejected_write(call, NULL, 0, e);
     if (a)
@@ -922,7 +924,7 @@ static void raise_index_after_member_change(struct node *n)
         !replica_leader_id(n))
         return;
     catalog_add_blocking_index_bump_to_txn(SPAN(CATALOG_NS), &t);
-    (void)!replica_propose_txn(n, &t); /* The next tick tries again. */
+    (void)!replica_propose_txn(n, &t); /* If this fails, the next tick tries again. */
 }
 
 static void wake_queries_if_index_was_raised(struct node *n)
@@ -954,9 +956,9 @@ static void installed(struct node *n)
 
 /* Wakes the blocking queries that a catalog change affects.
  *
- * A change to the catalog node of a cluster member needs more. It raises X-Consul-Index only later,
- * and only with a quorum, so neither the response cache nor blocking queries would notice it now.
- * In that case, this clears the cache and answers all blocking catalog queries. */
+ * If the catalog node of a cluster member has changed, this also clears the response cache and
+ * answers all blocking catalog queries. Neither would notice that change by itself, because it
+ * raises X-Consul-Index only later, and only with a quorum. */
 static void on_catalog_changed(struct node *n, const struct catalog *c)
 {
     uint64_t changes = catalog_member_list_change_count(registry_mutable_catalog(n));

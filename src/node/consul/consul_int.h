@@ -50,8 +50,10 @@ struct consul_query {
     int64_t deadline_ms; /* when the blocking query times out; 0 before its first wait */
     /* This member's state was older than ?max_stale allows, so the read needs a read index. */
     bool too_stale;
-    bool confirming; /* True while waiting for a read index because ?max_stale was exceeded. */
-    bool zips;           /* the client accepts gzip */
+    /* True while waiting for a read index, because this member's state is older than ?max_stale
+     * allows. */
+    bool confirming;
+    bool zips; /* the client accepts gzip */
     /* Hashes of the caller's permissions (auth_permissions_stamp), taken when the query began to
      * wait and when it was last checked. They reveal a change of permissions. */
     uint64_t first_permissions, last_permissions;
@@ -153,20 +155,20 @@ void consul_wake_affected_queries(struct node *n, const struct catalog *c);
 /* Returns the X-Consul-Index for a read of catalog `c`. For the local catalog that is `index`. For
  * a copy of another region's catalog, `index` is clamped so that blocking queries miss no change:
  * - The upper limit is the index for the store's current revision. The copy's own revision rises
- *   with every loaded key and can run ahead. Another member could later use such a high index for
- *   different data.
- * - For the list of services, the lower limit is the index at which the copy was loaded. A service
- *   may have been deleted at any time before the load. */
+ *   with every loaded key and can run ahead of the store's. Another member could later return the
+ *   same high index for different data, and the client would not notice the change.
+ * - For the list of services, the lower limit is the index at which the copy was loaded, because a
+ *   service may have been deleted at any time before the load. */
 uint64_t consul_clamp_index_for_remote_region_read(const struct consul_query *q,
                                                    const struct catalog *c, uint64_t index);
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
 const struct catalog *consul_get_catalog_for_query(const struct consul_query *q);
 /* Returns `wait_ms`, capped at the time since this member last installed a checkpoint. The cap is
- * at least 1 s, and roughly doubles with each wait.
+ * at least 1 s. Because it is the elapsed time, it roughly doubles from one wait to the next.
  *
- * A checkpoint can change a client's permissions, and thus its result, without changing
- * X-Consul-Index. Installing it ends all blocking queries, and the clients retry. Without the cap,
- * a retry would block for its full wait time before it returned the new result. */
+ * A checkpoint can change a client's permissions, and thus its query's result, without changing
+ * X-Consul-Index. Installing a checkpoint ends all blocking queries, and the clients retry. Without
+ * the cap, a retry would block for its full wait time before it returned the new result. */
 int64_t consul_cap_blocking_wait_after_checkpoint_load(struct node *n, int64_t wait_ms);
 /* Wakes the blocking queries of users whose permissions have changed. Results are filtered by
  * permission, so they may differ now even though the data has not changed. */
@@ -202,8 +204,12 @@ void consul_add_readable_instances_header(struct consul_query *q, struct http_an
 bool consul_refuse_if_datacenter_was_removed(struct consul_query *q) MUST_CHECK;
 struct consul_sessions {
     VEC(struct span) released; /* keys whose lock or metadata the leader has yet to clean up */
-    uint64_t swept_term;       /* the Raft term of the last sweep; 0 requests another */
-    struct span sweep_from;    /* the next key of a running sweep, allocated; otherwise empty */
+    /* The Raft term in which the leader last scanned for Consul keys that need cleanup. Set it to 0
+     * to request another scan. */
+    uint64_t swept_term;
+    /* The key at which the running scan continues, in allocated memory; empty if no scan is
+     * running. */
+    struct span sweep_from;
 };
 
 /* The index from a health check to the sessions that end when it fails. */
@@ -234,8 +240,9 @@ struct consul_api {
     /* The catalog's count of changes to the member list, as last seen. A different count means that
      * the catalog node of a cluster member has changed. */
     uint64_t member_changes;
-    /* The store's revision when the members' nodes last changed, or at this member's first catalog
-     * query if that came later. It is 0 once X-Consul-Index has risen above it. */
+    /* Blocking queries are woken when X-Consul-Index rises above this revision, which is then reset
+     * to 0. It is the store's revision at the last change to the catalog node of a cluster member,
+     * or at this member's first catalog query if that came later. */
     int64_t member_change_revision;
     bool catalog_was_read; /* a client has sent this member a catalog or health query */
     /* True if this member must propose a write that raises X-Consul-Index, because the catalog node
@@ -245,8 +252,8 @@ struct consul_api {
     struct consul_session_checks session_checks;
 };
 
-/* If this member's state is older than ?max_stale allows, the read needs a read index. Returns
- * false if the read now waits for one, or has been refused. */
+/* Enforces ?max_stale: if this member's state is older than that, the read needs a read index.
+ * Returns false if the read now waits for the read index, or has been refused. */
 bool consul_enforce_max_stale(struct consul_query *q, struct call_request *request) MUST_CHECK;
 /* Returns a view of the catalog that is filtered by the caller's permissions. The view's list of
  * cluster members is left unset. */
@@ -281,8 +288,9 @@ bool consul_kv_request_has_write(const struct consul_call *c);
 /* Sets the resources and consistency in q->request. */
 void consul_kv_set_resources_to_authorize(struct consul_query *q);
 void consul_handle_kv_session_or_event_request(struct consul_query *q);
-/* At most `limit` keys may exist below `prefix`. Returns true if the caller has used up its fair
- * share of them, which means that it has written at least as many keys as can still be created. */
+/* Returns true if the caller has used up its fair share of the keys below `prefix`, of which at
+ * most `limit` may exist. The share is used up once the caller has written at least as many keys as
+ * can still be created. With a limit of 100, a sole user thus gets 50. */
 bool consul_caller_reached_key_quota(const struct consul_query *q, struct span prefix,
                                      size_t limit);
 bool consul_query_keys_may_have_changed(const struct consul_query *q);

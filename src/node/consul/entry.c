@@ -11,7 +11,7 @@ enum stage { NODE, SERVICE, CHECKS, FOLLOWERS, DONE };
 /* Progress of one catalog registration. Allocated in the call's arena. */
 struct consul_registration {
     enum stage stage;
-    size_t next;       /* index of the next check to write */
+    size_t next; /* index of the next check to write */
     /* Index at which to resume the search for instances that inherit their node's address and still
      * have the old one. */
     uint32_t follower;
@@ -284,9 +284,9 @@ static bool put_check(struct call *call)
 /* True if this request may update instance `i` to `address`, the new address of its Consul node.
  * The caller needs write permission on the instance.
  *
- * If `address` was set by another user's concurrent request, that user needs the permission as
- * well. The other request may not have checked it, because the instance may not have existed
- * yet. */
+ * If another user's concurrent request has set `address`, that user needs write permission on the
+ * instance too. That request may not have checked the permission, because the instance may not have
+ * existed yet. */
 static bool may_follow(struct call *call, const struct catalog_instance *i, struct span address)
 {
     const struct consul_query *q = consul_of(call);
@@ -380,9 +380,9 @@ static void next_stage(struct call *call, enum err e)
 static void on_removed(struct call *call, enum err e)
 {
     bool none = e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND;
-    /* Deregistering something that does not exist normally succeeds. But every node counts as
-     * having the check "serfHealth", even if it is not stored, so deregistering that check always
-     * needs write permission on the node. */
+    /* Deregistering something that does not exist normally succeeds. The check "serfHealth" is an
+     * exception, because every node is treated as having it, even if it is not stored.
+     * Deregistering it therefore always needs write permission on the node. */
     if (none && span_is(consul_of(call)->call.entry->check_id, CONSUL_HOST_CHECK) &&
         !may_write_node(call))
         finish(call, ERR_PERMISSION_DENIED);
@@ -390,7 +390,9 @@ static void on_removed(struct call *call, enum err e)
         finish(call, none ? ERR_OK : e);
 }
 
-/* Maintenance is listed as a check but not stored as one, so ending it takes another write. */
+/* Called after an attempt to deregister a check. Maintenance mode is listed as a check but not
+ * stored as one. So if the check was not found and its ID stands for maintenance mode, this starts
+ * another write to end that mode. */
 static void on_check_removed(struct call *call, enum err e)
 {
     struct catalog_write end = make_write(call, CATALOG_MAINTAIN, SPAN_NONE);
@@ -542,8 +544,9 @@ static bool may_put_instances(struct call *call)
 /* Authorizes a registration and starts its writes.
  *
  * The permission on the Consul node must be checked last, to keep the node's address and metadata
- * secret. That check passes for anyone who sends the stored values. If a later check could return a
- * different error, a caller could use it to confirm a guess. */
+ * secret. A request that repeats the node's stored values needs no permission on the node. If
+ * another check came afterwards and failed with a different error, that error would tell the caller
+ * that it had guessed the values correctly. */
 static void register_if_allowed(struct call *call)
 {
     struct http_answer a;

@@ -70,9 +70,9 @@ static struct span parent_folder_of(const struct consul_query *q)
 }
 
 /* True if any Consul key has changed since the client's index. In Consul, a blocking query on a
- * prefix without keys returns after a write to any key, and confman does the same. Clients that
- * poll several prefixes in turn, such as Spring Cloud Consul, rely on this to move on to the next
- * prefix. */
+ * prefix that contains no keys returns after a write to any key, and confman does the same. Clients
+ * that poll several prefixes in turn, such as Spring Cloud Consul, rely on this to move on to the
+ * next prefix. */
 static bool any_key_is_newer(const struct consul_query *q)
 {
     return q->call.index < (uint64_t)consul_last_kv_change_revision(q->owner->node);
@@ -264,8 +264,8 @@ static void respond_to_read(struct consul_query *q)
     consul_respond(q->owner, &a);
 }
 
-/* True if the queried key does not exist, and some Consul key has changed since the client's index.
- * Such a query is answered at once instead of blocking. */
+/* True if the query reads a single key that does not exist, and any Consul key has changed since
+ * the client's index. Such a query is answered at once instead of blocking. */
 static bool is_stale_miss(const struct consul_query *q)
 {
     return !is_session_query(q) && !is_tree(q) && any_key_is_newer(q) &&
@@ -319,7 +319,8 @@ static struct encoded encode_txn(const struct encoder *e, size_t budget, struct 
     return (struct encoded){ .body = a.body };
 }
 
-/* Planning has reserved result_bytes of memory, so the encoder cannot be refused after a write. */
+/* Sends the large response of a transaction. Its memory (result_bytes) was reserved during
+ * planning, so a write that has committed cannot fail here for lack of response memory. */
 static void respond_with_large_txn(struct consul_query *q, int64_t revision)
 {
     struct call *call = q->owner;
@@ -329,7 +330,9 @@ static void respond_with_large_txn(struct consul_query *q, int64_t revision)
                                .plan = &q->plan,
                                .revision = revision };
     if (q->plan.n_ops)
-        call->audited = true; /* A client that disconnects now does not cancel the write. */
+        /* The write has already committed. If the client disconnects now, the audit log must not
+         * record the write as canceled. */
+        call->audited = true;
     else
         consul_kv_copy_results(&q->plan, &call->arena);
     consul_build_json_response(SPAN_NONE, &x->head);
@@ -483,7 +486,8 @@ static enum check_state_kind check_state(struct consul_query *q, struct span id)
         return CHECK_MISSING;
     if (catalog_get_check_status(i, at) == CATALOG_CRITICAL)
         return CHECK_CRITICAL;
-    /* The leader may not know the check's provisional state, and would end the session at once. */
+    /* A session must not depend on a check whose state is only provisional. The leader may not know
+     * that state yet, and would then end the session at once. */
     return kv_version_is_outside_store(i->record) || kv_version_is_outside_store(i->health)
                ? CHECK_PROVISIONAL
                : CHECK_GOOD;
@@ -682,7 +686,8 @@ static void describe_ops(struct consul_query *q)
 {
     struct arena *arena = &q->owner->arena;
     struct call_resource *all = ARENA_ARRAY(arena, struct call_resource, q->call.n_ops + 1);
-    /* Releasing locks is exempt from rate limits, because a refusal would block other clients. */
+    /* A request that only releases locks is exempt from rate limits. Refusing it would block the
+     * other clients that wait for those locks. */
     q->request.unmetered = q->call.n_ops > 0;
     for (size_t i = 0; i < q->call.n_ops; i++) {
         const struct consul_kv_op *op = &q->call.ops[i];

@@ -5,9 +5,9 @@
 
 void consul_prepared_query_set_required_permissions(struct consul_query *q)
 {
-    /* Require no specific permission here, only an authenticated user for writes. The key to
-     * authorize depends on the prepared query, so each handler checks it after looking the query
-     * up. */
+    /* Require no specific permission here, only an authenticated user for writes. The key on which
+     * the caller needs permission depends on the prepared query, so each handler checks the
+     * permission after it has looked up the query. */
     q->request.writes = !span_is(q->owner->http.method, "GET");
     q->resource =
         call_acl_resource_for_key(q->request.writes ? CALL_USER : CALL_ANYONE, SPAN(PREPARED_KEYS));

@@ -21,9 +21,10 @@ static void free_key(struct node *n, struct span key)
     mem_free(&n->alloc, (void *)(uintptr_t)key.data, key.len);
 }
 
-/* True if deleting the store key `deleted` leaves a Consul key that needs cleanup, and sets *key to
- * that Consul key. There are two cases: `deleted` recorded a session's lock on the Consul key, or
- * `deleted` was the Consul key itself and its metadata is still stored. */
+/* True if the deletion of the store key `deleted` means that a Consul key needs cleanup. Sets *key
+ * to that Consul key. There are two cases:
+ * - `deleted` recorded a session's lock on the Consul key.
+ * - `deleted` was the Consul key itself, and its metadata is still stored. */
 static bool needs_cleanup(struct node *n, struct span deleted, struct span *key)
 {
     struct span session, keys = SPAN(COORDINATE_KEYS);

@@ -310,8 +310,8 @@ void consul_wake_queries_on_remote_catalog_reload(struct node *n)
     consul_recheck_all_queries(n);
 }
 
-/* Wakes a blocking query once its user's permissions have changed and then stayed the same for two
- * consecutive calls.
+/* Wakes a blocking query if its user's permissions have changed. It does so only once two
+ * consecutive calls of this function have seen the same new permissions.
  *
  * The delay avoids waking the query in the middle of a role update, when it could wrongly return an
  * empty list. Below cluster version MACHINE_LEVEL_AUTH_UPDATE, such an update first revokes the old

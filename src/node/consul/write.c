@@ -83,8 +83,8 @@ static void on_written(struct call *call, enum err e)
     } else if (e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND ||
                (e == ERR_PERMISSION_DENIED && id.len && c->op != CONSUL_SERVICE_REGISTER &&
                 !may_read_target(consul_of(call), id))) {
-        /* Answer "unknown ID". A denied caller who cannot read the instance gets this answer too,
-         * so that it cannot tell whether the instance exists. */
+        /* Answer "unknown ID". A caller who may neither write nor read the instance gets the same
+         * answer, so that it cannot tell whether the instance exists. */
         consul_build_formatted_text_response(&call->arena, rows[row].unknown, &a, "%s%.*s%s",
                                              rows[row].before, (int)id.len, (const char *)id.data,
                                              rows[row].behind);

@@ -194,8 +194,8 @@ static void ignore_file(void *context, const char *name)
 
 /* Replaces the data files in `dir` with those in its RESTORE_REPLACEMENT subdirectory. It moves the
  * old files aside, adds ".ready" to the subdirectory's name, and then moves the new files into
- * `dir`. After a crash, the suffix shows whether the files in `dir` are new (with it) or old
- * (without it). */
+ * `dir`. After a crash, the files in `dir` are new if the subdirectory has that suffix, and old if
+ * it does not. */
 enum err restore_dir_install_replacement(const char *dir, int64_t now_ms, char *kept, char *why)
 {
     char next[PATH_BYTES], path[PATH_BYTES];

@@ -123,7 +123,9 @@ static void on_datagrams(void *context, int fd, int events)
             break;
     }
     bool paused = b->answered < b->n;
-    if (paused != resumed) /* The socket is writable, so this calls back in the next iteration. */
+    /* While paused, also poll for writability. The socket is writable, so the loop calls this
+     * function again in its next iteration. */
+    if (paused != resumed)
         loop_change(d->node->loop, fd, paused ? LOOP_READ | LOOP_WRITE : LOOP_READ);
     if (!paused)
         d->node->metrics.dns_unsent += udp_send_responses(d->udp[i]);

@@ -434,7 +434,8 @@ static void refused(struct call_request *request, enum err e)
     call_end(request->call, e);
 }
 
-/* Rate limits do not apply, because an operator needs this most during an overload. */
+/* Handles GET /v1/doctor. Rate limits do not apply, because an operator needs the doctor most
+ * during an overload. */
 void doctor_handle_rest(struct call *call)
 {
     static const struct call_ops ops = { .run = run, .refused = refused, .gone = end_survey };

@@ -366,8 +366,9 @@ static const char *advise_on_certificate(struct doctor_report *r, const struct d
 }
 
 /* True if member `m` is expected to renew its certificate automatically before it expires at
- * `end_s`. A close expiry then needs no warning, since `m` may just use a shorter --managed-tls-ttl
- * than this member. If renewal were failing, `m` would have reported it. */
+ * `end_s`. The doctor then gives no warning even if the expiry is near, because `m` may simply have
+ * a shorter --managed-tls-ttl than this member. If renewal were failing, `m` would have reported
+ * it. */
 static bool will_renew(const struct doctor_cluster *c, const struct doctor_member *m, int64_t end_s)
 {
     return m != c->self && end_s == m->managed_end_s && end_s < m->facts.peer_ca_end_s &&

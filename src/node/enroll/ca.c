@@ -289,8 +289,9 @@ static char *list_known_hosts(struct node *n, struct arena *arena)
     struct enroll_pending_join a;
     struct buf b;
     buf_open(&b, arena->alloc);
-    /* Put localhost first. If the CA cannot issue a certificate for any host, the error message
-     * then names localhost, and does not suggest a problem with one member's address. */
+    /* Put localhost first. If the CA can issue certificates for none of the hosts, the error
+     * message then names localhost. Naming a member's address would wrongly suggest that this
+     * address is the problem. */
     buf_format(&b, "localhost,%s", enroll_list_hosts_required_in_own_cert(n, arena));
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
         enroll_append_hosts_from_addresses(m->info.peer_url, arena, &b);

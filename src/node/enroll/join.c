@@ -399,7 +399,9 @@ const char *enroll_admit_member(struct node *n, struct span peer_url)
     if (!s->change && (leads || !removes)) {
         snprintf(s->change_peer, sizeof(s->change_peer), "%.*s", SPAN_ARG(peer_url));
         s->change = reconfigure_start_member_change(n, &r, on_membership_changed, n);
-        reconfigure_add_precondition(s->change, stored); /* The join can still be revoked. */
+        /* Make the change depend on the stored join record, because the join can still be
+         * revoked. */
+        reconfigure_add_precondition(s->change, stored);
         node_request_loop_iteration(n);
     }
     return leads ? "the cluster is adding this member; it starts in a moment" : refer_to_leader(n);

@@ -71,9 +71,9 @@ const char *enroll_list_hosts_required_in_own_cert(struct node *n, struct arena 
  * A certificate that already lasts as long as the CA is never due, since renewing could not extend
  * it.
  *
- * Renewal pauses if our clock has jumped and there is no other voter to compare with. It continues
- * if the members merely disagree about the time, because an expired certificate would lock this
- * member out. */
+ * Returns false if our clock has jumped and there is no other voter to compare it with. A mere
+ * disagreement between the members' clocks does not stop renewal, because an expired certificate
+ * would lock this member out. */
 static bool expires_soon(struct renewal *r, const struct x509_cert_info *certificate)
 {
     struct x509_cert_info ca;
@@ -84,8 +84,9 @@ static bool expires_soon(struct renewal *r, const struct x509_cert_info *certifi
 }
 
 /* True if the certificate expires so late that it must have been issued while the clock was ahead.
- * Another voter must confirm the current time first. Otherwise a member whose clock is behind would
- * replace a good certificate with an expired one. */
+ * Returns false until another voter has confirmed the current time. Without that confirmation, a
+ * member whose own clock is behind would replace a good certificate with one that has already
+ * expired. */
 static bool lasts_too_long(struct node *n, const struct x509_cert_info *certificate)
 {
     size_t other_voters = 0;
@@ -167,8 +168,8 @@ static bool report(struct renewal *r, int64_t until_s)
 }
 
 /* Empties the store key that records this member's certificate, so that a CA rotation cannot finish
- * until the certificate is recorded again. Deleting the key would be wrong: a region with no
- * certificate keys at all is treated as not having joined yet. */
+ * until the certificate is recorded again. The key is not deleted, because a region without any
+ * certificate keys is assumed not to have joined yet. */
 static void withdraw_report(struct node *n)
 {
     struct txn t = { .arena = &n->turn };

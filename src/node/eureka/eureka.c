@@ -119,9 +119,9 @@ static uint64_t list_revision(struct node *n, const struct catalog *c)
     return (uint64_t)d->revision;
 }
 
-/* Called after a large list of all services was encoded, which began at `began_us`. Sets how long
- * the cached list is served even if the catalog changes. The longer the encoding took, the longer
- * the list is reused. */
+/* Called after a large list of all services has been encoded; the encoding began at `began_us`.
+ * Sets how long the cached list is served even if the catalog changes. The longer the encoding
+ * took, the longer the list is reused. */
 static void freeze_list_revision(struct node *n, int64_t began_us)
 {
     struct eureka_api *d = n->state.eureka;
@@ -266,9 +266,10 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
                                          : (int64_t)list_revision(n, c)),
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
-    /* Make provisional writes invalidate the cached response, although they create no revision.
-     * With revision 0, the blocking index below depends only on provisional writes. Dropping those
-     * writes does not lower it again until the namespace's revision advances. */
+    /* Provisional writes create no revision, but must still invalidate the cached response. So mix
+     * a blocking index into the cache's `state`. Computed for revision 0, that index depends only
+     * on provisional writes. If those writes are dropped, it does not go down again until the
+     * namespace's revision advances. */
     state[1] ^= catalog_blocking_query_index(c, SPAN(CATALOG_NS), SPAN_NONE, 0) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);

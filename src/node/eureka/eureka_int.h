@@ -56,10 +56,10 @@ struct eureka_query {
     struct call_resource resource;
     /* The caller's host, under which the instances that it registers are stored. */
     struct span agent;
-    bool zips;         /* the client accepts gzip */
-    enum err refused;  /* set if the response exceeded the memory budget */
-    bool waits;        /* true if the list is large, and must wait for the worker thread */
-    /* Used by writes. */
+    bool zips;        /* the client accepts gzip */
+    enum err refused; /* set if the response exceeded the memory budget */
+    bool waits;       /* true if the list is large, and must wait for the worker thread */
+    /* The instance's record, for requests that write. */
     struct catalog_record record;
     struct span id; /* the instance's ID in the catalog */
     /* The hosts on which this request still has to update the instance. An instance that is
@@ -76,7 +76,8 @@ struct eureka_query {
      * another. `changing_copies` is true while its loop runs, and `next_copy_due` requests another
      * iteration. */
     bool changing_copies, next_copy_due;
-    /* The previously unused VIP addresses that this registration claims, separated by commas. */
+    /* The VIP addresses in this registration that its service did not use before, separated by
+     * commas. */
     struct span claimed;
     bool stays_down; /* the status UP was requested, but a check or node maintenance prevents it */
     const char *why; /* why the record is refused, or NULL */

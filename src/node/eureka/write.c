@@ -24,8 +24,8 @@ static void find_copies(struct eureka_query *q, struct span id, struct span host
     const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
     struct catalog_record r;
     q->n_copies = 0;
-    /* Skip the search if the request names one host, by using an ID of the form HOST:ID. That form
-     * is recognized by being longer than the stored `id`. */
+    /* Skip the search if the request names one host, by using an ID of the form HOST:ID. The
+     * request's ID has that form if it is longer than the stored `id`. */
     if (!s || q->call.id.len > id.len)
         return;
     struct catalog_list all = catalog_service_instances_with_id(s, id, SPAN_NONE);
@@ -49,12 +49,13 @@ static struct catalog_write make_write(struct eureka_query *q, const struct cata
 
 static void change_copies(struct eureka_query *q);
 
-/* After an instance's status override was written on one host, with result `e`, finds the other
- * hosts from which the instance is registered. If there are any, a "not found" in `e` is ignored.
+/* Called after an instance's status override was written on one host, with result `e`. Finds the
+ * other hosts from which the instance is registered. If there are any, a "not found" in `e` is
+ * ignored.
  *
  * The search comes after the write so that a concurrent registration from a new host cannot miss
- * the override. If the registration commits first, the search finds it. If it commits later, it
- * inherits the override (see moved_from). */
+ * the override. If the registration commits before the write, the search finds it. If it commits
+ * after the write, it inherits the override (see moved_from). */
 static enum err find_copies_after_override(struct eureka_query *q, enum err e)
 {
     if (e != ERR_OK && e != ERR_INSTANCE_NOT_FOUND)
@@ -66,7 +67,8 @@ static enum err find_copies_after_override(struct eureka_query *q, enum err e)
 }
 
 /* True if the request has set the status UP, but a health check or node maintenance keeps the
- * instance down. Another override does not count, because a concurrent request has set it. */
+ * instance down. Returns false if the instance has another status override, because only a
+ * concurrent request can have set that. */
 static bool stays_down(struct eureka_query *q)
 {
     struct arena *arena = &q->owner->arena;
@@ -174,8 +176,9 @@ static void on_registered(struct call *call, enum err e)
 
 /* Writes q->record to the catalog. If `anew` is set, it replaces the old record entirely.
  *
- * A registration may be accepted without a quorum, but an edit of the stored record may not. An
- * edit writes the whole record back, so a late merge could bring back outdated fields. */
+ * A registration may be accepted without a quorum, but an edit of the stored record needs one. An
+ * edit writes the whole record back. If it were accepted now and committed after the partition, it
+ * could overwrite newer fields with outdated ones. */
 static void rewrite(struct eureka_query *q, struct span agent, bool anew, registry_revise *revise)
 {
     struct catalog_write request = { .op = CATALOG_REGISTER,
@@ -235,11 +238,12 @@ static bool owns_vip(struct node *n, const struct catalog_service *s, struct spa
     return owns;
 }
 
-/* Returns the index of the first address in `set` that is taken, or set->n. An address is taken if
- * a service that the caller may not register has it as a VIP address. If the caller's service
- * already uses it too, the other service must also have a rightful claim (see owns_vip).
+/* Returns the index of the first VIP address in `set` that is taken, or set->n if none is. An
+ * address is taken if another service uses it, and the caller is not allowed to register that
+ * service. If the caller's service already uses the address too, it is taken only if the other
+ * service has a rightful claim to it (see owns_vip).
  *
- * Sets q->claimed to the addresses that are new to the caller's service. */
+ * Sets q->claimed to the addresses that the caller's service does not use yet. */
 static size_t find_taken_vip(struct eureka_query *q, const struct eureka_vip_set *set)
 {
     enum { FEW_VIPS = 8 };
@@ -260,7 +264,8 @@ static size_t find_taken_vip(struct eureka_query *q, const struct eureka_vip_set
     }
     arena_open(&scratch, &n->alloc);
     catalog_iterate_services(c, SPAN(CATALOG_NS), &walk);
-    /* Usually there are a few addresses, and none is new. owns_vip alone is then faster, because it
+    /* Usually the registration has only a few VIP addresses, and its service already uses them all.
+     * It is then faster to skip the search of each service's records and call only owns_vip, which
      * rarely has to read a record. */
     bool search_records = q->claimed.len || set->n > FEW_VIPS;
     while (first && (s = catalog_next_service(&walk)) != NULL) {
@@ -278,9 +283,9 @@ static size_t find_taken_vip(struct eureka_query *q, const struct eureka_vip_set
     return first;
 }
 
-/* Adds the addresses in `list` to `set`, except those that the caller may register as a service.
- * Returns false at the first address that exceeds the limit or is the name of another service. In
- * the latter case, sets *taken to it. */
+/* Adds the VIP addresses in `list` to `set`. Skips an address if the caller may register a service
+ * of that name. Returns false if `list` has too many addresses. Also returns false if an address is
+ * the name of another service, and then sets *taken to it. */
 static bool collect_vips(struct eureka_query *q, struct span list, struct eureka_vip_set *set,
                          struct span *taken)
 {
@@ -500,9 +505,9 @@ static enum err merge_metadata(struct call *call, const struct catalog_instance 
     return q->why ? ERR_BAD_REQUEST : ERR_OK;
 }
 
-/* Applies the request to `i`, the instance's copy on one host. A registration removes the copies on
- * other hosts, because they would confuse clients. Such a copy is left behind when a container
- * restarts with a new address, for example. */
+/* Applies the request to `i`, the instance's copy on one host. If the request is a registration,
+ * `i` is an old copy on another host, and is removed because it would confuse clients. Such a copy
+ * is left behind when a container restarts with a new address, for example. */
 static void change(struct eureka_query *q, const struct catalog_instance *i)
 {
     if (q->call.op == EUREKA_CANCEL || q->call.op == EUREKA_REGISTER) {

@@ -51,9 +51,9 @@ static enum err add_rest(struct can_i_evaluation *x, const char *verb, const cha
 
 /* Adds `read` to the requests to authorize.
  *
- * Also sets x->action.scope to the environment where the user needs a grant: the one that defines
- * the config or flag. This is skipped unless the caller of can-i may read the queried key, because
- * naming a parent environment would reveal that the key exists there. */
+ * Also sets x->action.scope to the environment that defines the config or flag, since the user
+ * needs a grant there. The scope is set only if the caller of can-i may read the queried key.
+ * Otherwise, naming a parent environment would reveal that the key exists in it. */
 static void add_read(struct can_i_evaluation *x, struct request read)
 {
     struct request own =

@@ -74,7 +74,8 @@ void probe_free_tls_contexts(struct node *n);
 
 struct contact { /* the leader's view of another member */
     uint64_t id;
-    int64_t since_ms; /* start of unbroken contact; 0 if the member is silent */
+    /* Since when the member has been in contact without a break; 0 if it is silent. */
+    int64_t since_ms;
 };
 
 struct probers {
@@ -86,7 +87,7 @@ struct probers {
     /* When the assignment of health checks to members changes, the catalog is scanned in steps to
      * apply it. This is the position at which that scan continues. */
     struct buf taken_to;
-    int64_t looked_ms;   /* when the leader last checked which members are alive */
+    int64_t looked_ms; /* when the leader last checked which members are alive */
     struct contact contacts[RAFT_MEMBERS_MAX];
 };
 

@@ -218,9 +218,9 @@ static void dial_redirect(void *context)
 {
     struct probe *p = context;
     const char *why = probe_resolve_target(p);
-    /* Keep the redirect's destination out of the check's output if responses may not be quoted
-     * (`status_only`). Resolving the destination has just set that flag. If resolving failed, the
-     * flag still has its value for the host that sent the redirect. */
+    /* If `status_only` is set, the check's output must not quote responses, so it must not name the
+     * redirect's destination either. probe_resolve_target has just set the flag for the
+     * destination. If it failed, the flag still applies to the host that sent the redirect. */
     struct span to = p->words.status_only ? SPAN("another address") : p->target.authority;
     if (p->resolving)
         loop_timer_set(p->node->loop, &p->lookup,

@@ -80,8 +80,9 @@ static bool is_member_port(struct node *n, const struct catalog_address *a, uint
  * - The node is identified by its IP address, not by a name.
  * - That address is loopback or belongs to a cluster member.
  *
- * Any other address may be forged. In earlier releases, a client could give its node a name that
- * looked like an IP address, and the name was taken for the client's real address. */
+ * The address of any other node is not trusted, because it may be forged. Earlier releases let a
+ * client give its node a name that looked like an IP address, and took that name for the client's
+ * real address. */
 void probe_copy_instance_addresses(struct probe *p, const struct catalog_instance *i)
 {
     const struct catalog_agent *agent = i->agent;
@@ -114,9 +115,9 @@ static bool may_probe_home(const struct probe_owner *o)
 bool probe_target_belongs_to_instance(const struct probe_owner *o, struct span name,
                                       struct catalog_address *a)
 {
-    /* A loopback target stands for the instance's own host. If the target is a host name that this
-     * member resolved to loopback, the instance must run on this member's host. On other hosts, the
-     * name may resolve differently. */
+    /* A loopback target stands for the instance's own host. A host name that this member has
+     * resolved to loopback is treated that way only if the instance runs on this member's host,
+     * because other hosts may resolve the name differently. */
     if (means_this_host(a) && may_probe_home(o) && (!name.len || o->is_local)) {
         /* Keep the target's address family, because a local instance may listen on only one of
          * 127.0.0.1 and ::1. */

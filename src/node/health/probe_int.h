@@ -20,8 +20,8 @@ struct probe_owner {
      * loopback or link-local. */
     bool trusts_home;
     bool is_local; /* true if the instance was registered from this member's host */
-    /* True if `home` is the address of a Consul node that was registered by name. A later
-     * registration can change such an address. */
+    /* True if the instance's Consul node is identified by a name, not by its IP address. A later
+     * registration of that node can then change its address, `home`. */
     bool is_named;
 };
 
@@ -36,8 +36,8 @@ struct probe {
     struct probe_options words;
     struct probe_owner owner;
     struct tcp_address address;
-    /* The probed address if the user root chose it, and otherwise all zeros. The check's output may
-     * quote responses from this address. */
+    /* The probed address if the root user chose it; otherwise all zeros. The check's output is
+     * allowed to quote responses from an address that root chose. */
     struct catalog_address root_choice;
     struct arena arena;
     struct loop_timer timer;

@@ -18,7 +18,8 @@ enum {
      * share one key, so simultaneous writes would conflict. */
     HEARTBEAT_STAGGER_MS = 30,
     HEARTBEAT_PROBE_MS = 2000, /* time allowed for a TCP probe of an instance's port */
-    /* How long TTL expiry can be postponed while the instance's port accepts connections. */
+    /* The longest time for which an overdue TTL check is kept from expiring because the instance's
+     * port still accepts connections. */
     HEARTBEAT_HELD_MS = 10 * 60 * 1000,
     HEARTBEAT_EXPIRE_US = 2000, /* time budget per loop iteration for expiry */
     HEARTBEAT_PAGE = 2000,      /* instances scanned per message of heartbeat ages */
@@ -300,7 +301,8 @@ static void handle_overdue(struct node *n, struct catalog_check_timer *t)
     } else if (!i->port) {
         if (!held)
             (void)postpone_expiry(n, i, t);
-        /* The postponement may be refused or lost, so check early that it was stored. */
+        /* The write that postpones the expiry may be refused or lost. So look at this check again
+         * after HEARTBEAT_RETRY_MS, without waiting for the postponement to end. */
         bool rechecks = !held && most > HEARTBEAT_RETRY_MS;
         catalog_timer_postpone(d->catalog, t, now + (rechecks ? HEARTBEAT_RETRY_MS : most - held));
     } else {

@@ -44,7 +44,7 @@ static bool mount_was_disabled(struct node *n, const struct bearer_token *t, int
 }
 
 /* True if the token's user was deleted, or its service account's tokens were revoked, after the
- * revision `created`. While authentication is disabled, the user need not exist. */
+ * revision `created`. A missing or deleted user is ignored while authentication is disabled. */
 static bool user_was_revoked(struct node *n, struct span user, int64_t created)
 {
     const struct auth *auth = n->machine.auth;
@@ -151,8 +151,8 @@ int client_token_count_ancestors(struct node *n, const struct bearer_token *t)
 bool client_token_is_valid_in_all_apis(struct node *n, struct span key, struct bearer_token *out)
 {
     /* Reject a token that is restricted by policies, source networks or a use count, because only
-     * the Vault API enforces these restrictions. Also reject it if a policy with a "deny" rule
-     * applies to its user. */
+     * the Vault API enforces these restrictions. Also reject a token whose user has a policy with a
+     * "deny" rule. */
     return key.len && client_token_load_if_valid(n, key, out) == ERR_OK && !out->chosen &&
            !out->networks.len && !out->uses && !n->subsystems.hooks->vault_token_has_deny(n, out);
 }
@@ -240,8 +240,9 @@ static bool flush(struct node *n, struct txn *txn)
     return accepted;
 }
 
-/* True if an ancestor of the token is past its expiry but still stored. A renewal of that ancestor
- * may be about to commit, which only the compare of its own deletion would detect. */
+/* True if an ancestor of the token is past its expiry but still stored. The token must then not be
+ * deleted yet, because a renewal of the ancestor may be about to commit. Only the transaction that
+ * deletes the ancestor has a compare that would detect such a renewal. */
 static bool awaits_deletion_of_ancestor(struct node *n, struct bearer_token t)
 {
     for (int i = 0; i < CLIENT_TOKEN_GENERATIONS_MAX; i++) {

@@ -36,8 +36,9 @@ uint64_t credential_password_fingerprint(const struct node *n, struct span user)
 int64_t credential_verified_token_expiry_ms(struct call *call, struct span token)
 {
     int64_t expiry_ms = login_token_expiry_ms(call->node, token);
-    /* If the token looks like an OIDC JWT, expiry_ms includes OIDC_SKEW_S of tolerance for the
-     * issuer's clock. Remove the tolerance if no OIDC issuer's key has verified the token. */
+    /* If the token looks like an OIDC JWT, expiry_ms was extended by OIDC_SKEW_S to allow for the
+     * OIDC issuer's clock. Take that extension back, unless the token was really verified with an
+     * OIDC issuer's key. */
     if (expiry_ms && !call->caller.signing_key && oidc_token_looks_like_jwt(call->node, token))
         expiry_ms -= OIDC_SKEW_S * 1000;
     return expiry_ms;
@@ -112,8 +113,8 @@ static bool account_of(struct node *n, const struct bearer_token *t, struct acco
 }
 
 /* Returns the service account key that was used to obtain the Vault token `t`, or NULL. Some tokens
- * record no key ID. For those, returns the last to expire of the keys that existed when the token
- * was created. */
+ * record no key ID. For such a token, this considers the keys that existed when the token was
+ * created, and returns the one that expires last. */
 static const struct account_key *key_of(const struct account *a, const struct bearer_token *t)
 {
     const struct account_key *best = NULL;

@@ -21,9 +21,9 @@ static bool open(struct node *n)
 
 /* True if the journal is certain to contain every auth change made within the last token TTL.
  *
- * The journal drops entries when it is full, and drops those that are JOURNAL_DAYS_MAX older than
- * its newest entry. Recent entries may therefore be missing if it is full, or if a wrong clock has
- * dated an entry far in the future. */
+ * Recent entries can be missing for two reasons. The journal drops entries when it is full. It also
+ * drops entries that are JOURNAL_DAYS_MAX older than its newest entry, and a wrong clock may have
+ * dated that entry far in the future. */
 static bool journal_covers_token_lifetime(const struct node *n)
 {
     const struct journal *j = n->machine.journal;
@@ -35,11 +35,12 @@ static bool journal_covers_token_lifetime(const struct node *n)
 }
 
 /* Returns an upper bound on the auth revision at which authentication was last disabled, or 0 if it
- * was not.
+ * has not been disabled.
  *
  * The journal of auth changes does not store auth revisions. So this starts at the current
  * revision, walks the journal backwards, and subtracts 1 for each change that always raises the
- * revision. Granting a role is not counted, because the user may already have had the role. */
+ * revision. Nothing is subtracted for granting a role, which does not raise the revision if the
+ * user already had the role. */
 static uint64_t find_disabled_revision(const struct node *n)
 {
     uint64_t revision = auth_revision(n->machine.auth);

@@ -56,9 +56,9 @@ struct proven {
     struct principal *who;
     uint64_t revision, generation, signing_key;
     int64_t until_ms;
-    /* True if the cached credential is a password. A token must never match such an entry. Wrong
-     * tokens are not throttled, so a client could otherwise guess passwords by sending them as
-     * tokens. */
+    /* True if the cached credential is a password. Such an entry must never match a token.
+     * Otherwise a client could guess passwords without limit by sending them as tokens, because
+     * wrong tokens are not throttled. */
     bool basic;
 };
 
@@ -76,7 +76,8 @@ struct origin {
     /* Identifies the credential of a forwarded request (credential_id_for_forwarding), or empty. */
     struct span forwarded_credential;
     bool child; /* The peer is a child process of this member, and acts as the root user. */
-    /* True for a public listener that refuses requests until authentication is enabled. */
+    /* True if the connection came in on a public listener, which refuses requests until
+     * authentication is enabled. */
     bool asks;
     /* The peer is a service, authenticated by a mesh certificate; `author` holds its name. */
     bool mesh;
@@ -132,7 +133,7 @@ struct caller {
     bool granted;
     /* True if an earlier check of this stream accepted its credential. */
     bool was_authenticated;
-    bool lost;      /* a stream's credential was revoked (login_credential_is_revoked) */
+    bool lost; /* a stream's credential was revoked (login_credential_is_revoked) */
     /* True if the credential seems to have expired, but this member lags behind the cluster and may
      * have missed its renewal. */
     bool maybe_renewed;
@@ -316,9 +317,9 @@ enum err client_token_load_if_valid(struct node *n, struct span key,
                                     struct bearer_token *out) MUST_CHECK;
 /* Returns the number of ancestors (parent, grandparent and so on) of the Vault token t. */
 int client_token_count_ancestors(struct node *n, const struct bearer_token *t);
-/* Follows the parents of `vault_token` to the token that a login created, and returns the
- * credential used in that login. Any new child token depends on the same credential. The result is
- * valid for this event loop iteration. */
+/* Returns the credential of the login from which `vault_token` descends. It is found by following
+ * the token's parents up to the token that the login created. A new child token depends on the same
+ * credential. The result is valid for this event loop iteration. */
 struct bearer_origin
 client_token_get_original_login_credential(struct node *n, const struct bearer_token *vault_token);
 enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
@@ -331,10 +332,9 @@ enum { RECONCILE_STEPS_MAX = 1000 };
 struct auth_goal;
 
 enum reconcile_mode {
-    /* The user or role is changed with the client's permissions, as the request's last write. */
+    /* Makes the change with the client's permissions. It is the request's last write. */
     RECONCILE_LAST_WRITE,
-    /* The user or role is changed with the client's permissions, and more writes follow in the same
-     * request. */
+    /* Makes the change with the client's permissions. The request has more writes afterwards. */
     RECONCILE_FIRST_WRITE,
     RECONCILE_BY_NODE, /* The node makes the change with its own permissions. */
 };

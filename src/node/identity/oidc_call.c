@@ -1,5 +1,5 @@
-/* Calls that wait for a request to the issuer: to exchange an authorization code or device code for
- * tokens, or to fetch claims that a bearer token lacks. */
+/* Suspends a call while a request is sent to the OIDC issuer. The request either exchanges an
+ * authorization code or device code for tokens, or fetches claims that a bearer token lacks. */
 #include "base/check.h"
 #include "api/rest/access/access.h"
 #include "base/format.h"

@@ -191,7 +191,8 @@ struct oidc *oidc_get_caller_issuer(const struct call *call)
     return call->node->state.identity->issuers[call->caller.issuer];
 }
 
-/* A token from an unknown issuer is assigned to the first issuer, which rejects it. */
+/* Chooses the OIDC issuer that verifies the call's token. A token from an unknown issuer is
+ * assigned to the first issuer, which rejects it. */
 void oidc_select_issuer(struct call *call, struct span token)
 {
     struct node *n = call->node;

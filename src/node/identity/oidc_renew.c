@@ -22,7 +22,9 @@ struct oidc_session {
     /* The session expires at `ends_ms`, and its next renewal is due at `due_ms`. Both are Unix
      * times. */
     int64_t ends_ms, due_ms;
-    int64_t store_again_ms; /* When to check that ends_ms was stored; 0 if it was. */
+    /* When to check again whether `ends_ms` has been written to the store; 0 if no such write is
+     * pending. */
+    int64_t store_again_ms;
     bool busy;
 };
 

@@ -1,9 +1,9 @@
 /* Decides which roles an OIDC token grants and revokes, using rules that map claims to roles.
  *
  * A user has one set of roles, but can hold several valid tokens with different claims. A record in
- * the key "confman/revoked/USER" therefore says which rules the newest token matched. The record
- * only stops a token from granting or revoking a role. It never grants one itself, because writing
- * it can fail.
+ * the key "confman/revoked/USER" therefore says which rules the newest token matched. The record is
+ * used only to stop a token from granting or revoking a role. No role is granted from the record
+ * alone, because the write that updates it can fail and leave it outdated.
  *
  * The record starts with its expiry in Unix milliseconds. For each rule, a space and
  * "RULE,ISSUED,UNTIL" follow (see struct rule_state). Earlier releases read and write only the
@@ -95,8 +95,8 @@ static void propose_record(const struct oidc *o, const struct record *r)
 }
 
 /* Records in `s` whether an OIDC token's claims `c` match role mapping rule `i`. Returns true if
- * `s` must be stored. If `s` holds the opposite result from a newer token, it is normally left
- * unchanged. Set `decides` to overwrite it anyway. */
+ * `s` must be stored. If a newer token has given the opposite result, `s` normally keeps that
+ * result. If `decides` is set, this token overwrites it anyway. */
 static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t i, bool decides,
                        int64_t now_s)
 {
@@ -128,9 +128,9 @@ static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t
 /* Clears the assumed rule matches for `role`, and returns true if there were any.
  *
  * Earlier releases did not record which mapping rule granted a role. When their records are loaded,
- * every rule for the role is assumed to have matched. This function is called once a token has the
- * claim of one of these rules. That token then decides whether the user keeps the role, as in
- * earlier releases. */
+ * every rule for the role is assumed to have matched. The assumption is dropped once a token
+ * contains the claim that one of these rules tests. That token then decides whether the user keeps
+ * the role, as in earlier releases. */
 static bool drop_assumed_matches(const struct oidc *o, struct record *r, struct span role)
 {
     bool changed = false;
@@ -147,9 +147,9 @@ static bool drop_assumed_matches(const struct oidc *o, struct record *r, struct 
 /* Updates the user's record of matched role mapping rules from a token's claims. Returns true if
  * the record must be stored.
  *
- * In an interactive login, a missing claim means that the user has no value for it. For a bearer
- * token, rules on a missing claim keep their state, because issuers omit claims for some
- * clients. */
+ * The token may lack the claim that a rule tests. In an interactive login, this means that the user
+ * has no value for the claim. With a bearer token, the rule keeps its recorded state, because
+ * issuers omit claims for some clients. */
 static bool merge_token(const struct oidc *o, struct record *r, const struct oidc_claims *c,
                         bool by_login)
 {
@@ -159,8 +159,9 @@ static bool merge_token(const struct oidc *o, struct record *r, const struct oid
     /* When a user's tokens disagree about a role, the newest normally wins. In two cases, the token
      * being presented wins even if it is older:
      * - It comes from an interactive login.
-     * - Its issuer is in --oidc-issuers-file. Those issuers serve workloads, whose claims can
-     *   differ for each job, and a newer job's token must not override an older job's. */
+     * - Its issuer is in --oidc-issuers-file. Those issuers give tokens to workloads, and each
+     *   job's token can have different claims. An older job must not lose its roles because a newer
+     *   job has started. */
     bool decides = by_login || o->is.name[0];
     for (size_t i = 0; i < o->n_rules; i++) {
         if (!c->there[i] && !by_login)

@@ -26,9 +26,9 @@ static int64_t signed_token_expiry_ms(struct call *call)
     return *end_ms;
 }
 
-/* True if a stream's password or simple token is no longer valid. That includes the case that
- * authentication was disabled at some time after the login, because the stream would not have
- * noticed a password change during that time. */
+/* True if a stream's password or simple token is no longer valid. Also true if authentication was
+ * disabled at any time after the login. The password may have changed during that time without the
+ * stream noticing. */
 static bool password_login_is_revoked(const struct call *call, struct span user)
 {
     const struct logins *l = &call->node->state.identity->logins;
@@ -88,8 +88,9 @@ bool login_credential_is_revoked(struct call *call, struct span user)
     c->maybe_renewed = c->lost && !c->basic && !c->ticket &&
                        replica_staleness_ms(n) >= HEALTHY_STALENESS_MS &&
                        credential_may_have_been_renewed(n, c->said);
-    /* Schedule the next recheck for when the credential expires. Skip this for a valid credential
-     * if `user` is empty, because expiry_ms then leaves out a signed token's expiry. */
+    /* Schedule the next recheck for when the credential expires. If `user` is empty, expiry_ms
+     * ignores the expiry of a signed token and may be too late. In that case, store it only if the
+     * credential is already invalid. */
     if (user.len || c->lost)
         c->recheck_at_ms = expiry_ms ? expiry_ms : INT64_MAX;
     if (c->lost && c->long_lived)

@@ -47,9 +47,9 @@ static void append_origin(struct call *call, struct buf *ticket)
     buf_close(&bytes);
 }
 
-/* The ticket's expiry is rounded to whole days, so that a caller gets the same ticket all day. The
- * ticket is part of the bulk evaluation response, so every new ticket changes that response's
- * ETag. */
+/* Creates the caller's ticket for a flag stream. Its expiry is rounded to whole days, so that a
+ * caller gets the same ticket all day. This matters because the ticket is part of the bulk
+ * evaluation response, so every new ticket changes that response's ETag. */
 struct span url_ticket_create_for_flag_stream(struct call *call, struct span environment)
 {
     struct node *n = call->node;

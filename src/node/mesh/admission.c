@@ -46,9 +46,9 @@ static void encode_error_after_admission(enum err e, const char *detail, struct 
     http_build_error(e, text, arena, out);
 }
 
-/* Called after the write that creates the service's user. If it succeeded, the service is admitted
- * to the mesh, even if issuing its join token fails next. The call's error encoder is therefore
- * replaced by one that tells the client so. */
+/* Called after the write that creates the service's user. If that write succeeded, the service is
+ * admitted to the mesh, even if the next step, issuing its join token, fails. From here on, the
+ * call's error responses therefore say that the service has been admitted. */
 static void on_user_written(struct call *call, enum err e)
 {
     static const struct work_ops admitted = { .problem = encode_error_after_admission };

@@ -47,8 +47,8 @@ struct mesh {
     struct arena memory;
     int64_t upkeep_ms, laggards_ms, warn_ms, tokens_ms; /* next due time of each periodic task */
 
-    /* The count of xDS client status changes when this member last stored its summary of those
-     * clients. */
+    /* The value that the counter of xDS client status changes had when this member last stored its
+     * summary of those clients. */
     uint64_t seen_version;
     int64_t seen_ms;
     struct map invalid; /* invalid configs, by hash of their key */

@@ -114,9 +114,9 @@ struct span mesh_get_current_crls(struct node *n, struct arena *wiped)
         all.items[i] = m->regions.items[i];
         complete &= sign_lists(n, &all.items[i], serials, wiped) == ERR_OK;
     }
-    /* If the CA record that all regions share lacks some revoked serial numbers, sign new
-     * revocation lists for its issuers. That happens when a region has revoked a certificate, and
-     * the home region has not copied the revocation yet. */
+    /* Sign new revocation lists for the shared issuers too, if the shared CA record lacks some
+     * revoked serial numbers. That happens when a region has revoked a certificate, and the home
+     * region has not yet copied the revocation into that record. */
     struct ca_state ca = m->authority;
     for (size_t i = 0; serials.n > ca.n_revoked && i < ca_signer_count(&ca); i++)
         complete &= mesh_sign_crl(n, &ca.signers[i], serials, ca.version + 1, wiped) == ERR_OK;

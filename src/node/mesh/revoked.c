@@ -45,8 +45,8 @@ static bool adopt_key(void *context, struct span key, const struct kv_version *v
     if (ca_is_serial_revoked(a->authority, serial))
         return true;
     /* Add the missing serial number to the CA's revocation list. Do so even if the revocation seems
-     * to have expired, because the clock may be wrong. Only when the list is full is an expired
-     * revocation deleted instead. */
+     * to have expired, because the clock may be wrong. If it has expired and the list is full,
+     * delete its key instead. */
     if (number_read(kv_value(v), &until_ms) &&
         (until_ms / 1000 > now_s || a->authority->n_revoked < AUTHORITY_REVOKED_MAX)) {
         a->added += ca_revoke_serial(a->authority, serial, now_s, true);

@@ -10,7 +10,7 @@
 enum {
     SEEN_BYTES_MAX = 256 << 10,
     /* Limits how often this member writes the summary of its xDS clients through Raft. After each
-     * write it pauses 1 ms for every this many bytes of the summary. */
+     * write, the member pauses for the summary's size divided by this number, in milliseconds. */
     SEEN_BYTES_PER_MS = 4,
 };
 

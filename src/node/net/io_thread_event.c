@@ -240,8 +240,8 @@ void io_thread_report_sent_bytes_to_core_thread(struct net_conn *c)
     }
     /* Report how many bytes were sent, so that the core thread can compute how many are unsent.
      *
-     * To save events, unsent bytes are normally not reported for a connection that carries only
-     * HTTP/2 streams or complete HTTP/1.1 responses (`c->written` is 0). There are two exceptions:
+     * `c->written` is 0 for a connection that carries only HTTP/2 streams or complete HTTP/1.1
+     * responses. To save events, such a connection reports its unsent bytes only in two cases:
      * - The output buffer is full.
      * - The socket is full. The client is then not reading, so its unsent bytes must count against
      *   the memory limit of streams. */

@@ -25,8 +25,8 @@ static http_error_encoder *error_encoder(const struct transport *t, enum err e)
     const struct net_options *o = t->on->options;
     if (t->encode_error)
         return t->encode_error;
-    /* The request's path selects the API's error format, but is certain to be known only if the
-     * body was too large. */
+    /* The error format depends on the API, which is found from the request's path. The path is
+     * reliably known only for ERR_BODY_TOO_LARGE, so other errors use the default format. */
     if (e != ERR_BODY_TOO_LARGE)
         return http_build_error;
     return o->find_error_encoder(o->context, http1_refused_head(t->http1)->path);

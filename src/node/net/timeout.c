@@ -63,7 +63,8 @@ static void check_http1(struct transport *t, int64_t age)
         time_out(t);
 }
 
-/* A new client is not late if a busy server has yet to read its request. */
+/* Times out a new connection that has sent no request. If input is waiting in the socket, the delay
+ * is this busy server's fault, so the connection is kept until the idle timeout. */
 static void check_new(struct transport *t, int64_t age)
 {
     const struct params *p = t->on->options->params;
@@ -114,8 +115,9 @@ void net_conn_evict_if_slow_reader(struct net_conn *c, enum net_eviction evict)
         net_thread_add_command(c, ORDER_CHECK_STALL)->number = evict;
     if (!t || t->gone)
         return;
-    /* Try to send, because the kernel reports a socket as writable only when much of its buffer is
-     * free, which takes a slow reader a long time. */
+    /* Try to send now, to find out whether the client has read anything. Waiting for the socket to
+     * become writable would not do: the kernel reports that only when much of the buffer is free,
+     * which takes a slow reader a long time. */
     t->stall_check_pending = true;
     transport_mark_dirty(t);
     if ((evict && is_stalled_since(t, t->socket_progress_at)) ||
@@ -135,9 +137,10 @@ void net_stream_evict_if_slow_reader(struct net_stream *s, enum net_eviction evi
         return;
     }
     net_conn_evict_if_slow_reader(s->conn, evict ? NET_EVICT_STALLED : NET_EVICT_NONE);
-    /* Decide whether the client has stopped reading this HTTP/2 stream. The stream does not count
-     * as stalled while the socket itself has unsent output, or while the client is reading the
-     * backlog of another stream that this function checks. */
+    /* Decide whether the client has stopped reading this HTTP/2 stream. In two cases the stream is
+     * not considered stalled, even if it makes no progress:
+     * - The socket itself has unsent output.
+     * - The client is reading the backlog of another checked stream on the same connection. */
     size_t unsent = h2_stream_queued(s->h2);
     /* Ask the HTTP/2 layer whether data was sent. The queue's length is not enough to tell, because
      * new updates may have replaced the sent bytes. */

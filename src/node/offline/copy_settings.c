@@ -1,6 +1,7 @@
 /* Keeps a test copy (`snapshot restore --copy`) from using the production cluster's files and
- * addresses. This file must handle every setting for a file that the server writes or an address
- * that it advertises. Subsystems that only act on external systems check node_is_copy instead. */
+ * addresses. Every setting that names a file that the server writes, or an address that it
+ * advertises, must be handled here. Subsystems that only act on external systems check node_is_copy
+ * instead. */
 #include <stdio.h>
 #include <string.h>
 #include "node/disk/disk.h"

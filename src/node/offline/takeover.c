@@ -194,8 +194,9 @@ static const char etcd_refusal[] =
     "with `confman import etcd`, or start one member alone with --force-new-cluster";
 
 /* Reads etcd's log, and checks that its data directory may be converted. Without
- * --force-new-cluster, the directory must be freshly restored. Members that have run may have
- * stopped at different revisions, so their directories cannot form one cluster again. */
+ * --force-new-cluster, the directory must be freshly restored. If etcd has run in the directories,
+ * its members may have stopped at different revisions, and their converted directories could not
+ * form one cluster. */
 static enum err check_etcd_log(void *context, uint64_t index)
 {
     struct takeover *t = context;

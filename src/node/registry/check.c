@@ -5,8 +5,9 @@
 
 enum { CHECK_FORMS_LEVEL = 13, NAMED_PORTS_LEVEL = 17 };
 
-/* True unless the check is a plain HTTP GET or TCP check. A leader of an older release supports
- * only those two and would report any other as failing. */
+/* True if the check needs a newer cluster version, as every check except a plain HTTP GET or TCP
+ * check does. A leader of an older release supports only those two kinds, and would report any
+ * other as failing. */
 static bool needs_newer_cluster(const struct catalog_check *c, enum probe_kind kind,
                                 const struct probe_target *t)
 {

@@ -46,8 +46,8 @@ static void on_replied(struct waiter *t, const struct reply *reply)
  * A merge must not be refused, because its writes were already acknowledged. Also, an instance with
  * unmerged writes gets no health results and cannot be deregistered by other members.
  *
- * The default priority in the reserve is the lowest (RESERVE_LOGIN), which leaves space for health
- * changes and emergency writes. */
+ * If the merge's writes have no priority of their own in the reserve, they get the lowest
+ * (RESERVE_LOGIN). That leaves space for health changes and emergency writes. */
 static struct request_reserve reserve_for_merge(struct node *n, const struct request *r)
 {
     enum reserve_class class = space_reserve_compute_write_priority(&n->machine, r, &n->turn).class;
@@ -64,13 +64,13 @@ static void propose(struct node *n, const struct provisional_merge *m)
     *p = (struct merge_proposal){ { .ops = &ops }, n, m->newest, m->losers, m->group.len };
     memcpy(p->group, m->group.data, m->group.len);
     r.author = m->author.len ? m->author : r.author;
-    /* Let the merge use the space reserve, unless the cluster currently cannot commit. Retries of
-     * the merge would then only use up log space. */
+    /* Let the merge use the space reserve, but not while the cluster cannot commit. In that state,
+     * retries of the merge would only use up log space. */
     if (request_cost(&r) && !replica_quorum_is_stalled(n))
         r.reserve = reserve_for_merge(n, &r);
-    /* Below cluster version MACHINE_LEVEL_RESERVE, a quota or an alarm can refuse the merge, but
-     * only when its log entry is applied. Do a dry run first, so that retries that would be refused
-     * stay out of the log. */
+    /* Below cluster version MACHINE_LEVEL_RESERVE, a quota or an alarm can refuse the merge. The
+     * refusal comes only when the log entry is applied, so each retry would add a useless entry to
+     * the log. A dry run avoids that. */
     if (request_check(&r, &n->turn) == ERR_OK && replica_dry_run(n, &r) == ERR_OK &&
         replica_propose(n, &r, &p->waiter, 0) == ERR_OK)
         merging_of(n)->proposals++;
@@ -221,11 +221,11 @@ static int64_t transit_ms(const struct peer_arrivals_dated *reply, struct loop_c
                                                             : (int64_t)round_trip_ms;
 }
 
-/* Processes a peer's reply, which says how long ago the peer accepted the conflicting writes.
- * `since_ms` is the reply's transit time.
+/* Processes a peer's reply, which says how long ago the peer accepted the writes that conflict with
+ * our provisional writes. `since_ms` is the reply's transit time.
  *
- * The reply is ignored if the round trip took more than `limit_ms`. The limit is lower for a reply
- * without a timestamp, whose transit time is unknown. */
+ * The reply is ignored if the round trip took more than `limit_ms`. The caller passes a lower limit
+ * for a reply without a timestamp, whose transit time is unknown. */
 static void receive_ages(struct node *n, uint64_t from, const struct peer_arrivals *a,
                          struct loop_clocks now, int64_t since_ms, uint64_t limit_ms)
 {

@@ -165,13 +165,13 @@ static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
            (round_trip_ms <= state(n)->no_leader_ms || round_trip_ms <= state(n)->no_quorum_ms);
 }
 
-/* True if frame `f` must be dropped because a network partition may have delayed it. This concerns
- * a peer's unsolicited report of a write's age ("I accepted this write 1 s ago"). A delayed report
- * would make the write look newer than it is.
+/* True if frame `f` must be dropped because a network partition may have delayed it. Only one kind
+ * of frame is dropped: a peer's unsolicited report of a write's age ("I accepted this write 1 s
+ * ago"). If such a report is delayed, the write looks newer than it is.
  *
- * A report is dropped only if we will learn the age anyway. Before merging our provisional writes,
- * we query the peers for such ages. So the report is dropped if that query includes this write, or
- * has not been sent yet. */
+ * Before we merge our provisional writes, we query the peers for such ages. A report is dropped
+ * only if that query will give us the age anyway: either the query asks about this write, or it has
+ * not been sent yet. */
 static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)
@@ -231,12 +231,13 @@ static bool lacks_a_member(struct node *n)
 }
 
 /* Records when a client reported a TTL check's status. Another member may have accepted a different
- * status without a quorum. Before merging, that member queries us for this time, to decide which
- * status is newer.
+ * status without a quorum. Before that member merges its write, it queries us for this time, to
+ * decide which status is newer.
  *
- * We may stop before the query comes. So while any member is unreachable, the time of a warning or
- * critical status is also broadcast at once. The time of a passing status is never broadcast: a
- * delayed message would make it look too new, and it could override a later failure. */
+ * This member may stop before that query arrives. So while any member is unreachable, the time of a
+ * warning or critical status is also broadcast at once. The time of a passing status is never
+ * broadcast. If that message were delayed, the passing status would look too new, and could
+ * override a later failure. */
 void registry_record_ttl_check_update_time(struct node *n, const struct catalog_write *w,
                                            const struct catalog_key_parts *key_parts,
                                            int64_t accepted_ms)
@@ -339,8 +340,9 @@ static void each_second(struct node *n)
 
 /* ---- state changes ---- */
 
-/* True if a slow link makes this member apply writes long after their commit. Their times of
- * arrival would then make them look newer than provisional writes that followed them. */
+/* True if a slow link makes this member apply writes long after their commit. The time at which
+ * such a write arrives must not be taken as its time. It would make the write look newer than
+ * provisional writes that were really made after it. */
 static bool applies_late(struct node *n)
 {
     return !registry_provisional_write_queue_is_empty(n) &&

@@ -107,7 +107,8 @@ struct partition {
 /* True if the cluster has other members and its version supports provisional writes. */
 bool registry_supports_writes_without_quorum(const struct node *n);
 struct provisional *registry_get_provisional_writes(struct node *n);
-/* The same, for a caller that stores or sends ages with a timestamp. Ages are relative to `now`. */
+/* Like registry_get_provisional_writes, for a caller that stores or sends the writes' ages together
+ * with a timestamp. The ages are relative to `now`. */
 struct provisional *registry_get_provisional_writes_at(struct node *n, struct loop_clocks now);
 /* Returns the provisional writes, for an operation that changes the catalog. Afterwards, call
  * registry_notify_watchers_of_provisional_writes. */

@@ -126,7 +126,8 @@ static bool awaits_lookup(struct node *n)
 }
 
 /* Updates the catalog nodes that represent the cluster's members. Does nothing while a member's
- * host name is being resolved, because a member with a new URL would drop out of the catalog. */
+ * host name is being resolved. A member whose URL has just changed has no known address until then,
+ * and would drop out of the catalog. */
 static void update_member_nodes(struct node *n)
 {
     struct registry *d = n->state.registry;

@@ -14,9 +14,9 @@ struct subsystem;
 /* Returns the service catalog, or NULL if this member has no state yet or is still building the
  * catalog. On NULL, callers respond with HTTP 503 or DNS SERVFAIL. */
 const struct catalog *registry_get_catalog_if_ready(const struct node *n);
-/* Discards old values of provisional writes; call it periodically. The catalog keeps such a value
- * in a history after it is replaced, merged or dropped. The value is discarded once this function
- * has been called `periods` more times. */
+/* Call this periodically to discard old values of provisional writes. After a provisional write is
+ * replaced, merged or dropped, the catalog keeps its value in a history. The value is discarded
+ * once this function has been called `periods` more times. */
 void registry_forget_old_provisional_values(struct node *n, unsigned periods);
 /* Returns the catalogs of the other regions, or NULL if this is not a region or they are still
  * loading. */
@@ -26,8 +26,8 @@ const struct catalog_regions *registry_remote_catalogs(const struct node *n);
  * and has not received all of their data. */
 bool registry_is_loading_remote_catalogs(const struct node *n);
 /* True while the leader of a federation's only region is publishing the region's services for the
- * first time. It stays true for at most 10 s, because the publishing never completes if services
- * keep changing. */
+ * first time. The result is true for at most 10 s. This limit is needed because the publishing
+ * never completes if services keep changing. */
 bool registry_is_publishing_services_for_first_time(const struct node *n);
 /* Returns how stale the local copy of a region's catalog may be, in milliseconds. The copy has
  * everything that the region published longer ago than that. If the region has been unable to
@@ -68,7 +68,7 @@ bool registry_authorize_read(const struct call_request *request, struct span ns,
                              struct span service);
 /* Returns the consistency level for a registry write. With authentication enabled, the write waits
  * for a read index, which is needed to check its credential. Without authentication it does not
- * wait. It can then commit even if this member can only send messages, not receive them. */
+ * wait, so it can commit even if this member can send messages but receives none. */
 enum call_consistency registry_consistency_level_for_writes(const struct node *n);
 
 /* ---- writing ---- */
@@ -103,8 +103,8 @@ void registry_read_modify_write(struct call *call, const struct catalog_write *w
  * yet. Either refuse such an early request at once, or call this again when the catalog is
  * ready. */
 struct span registry_get_caller_host_ip(struct call *call, const struct http_request *r);
-/* Records who registered each health check that members will probe: an administrator, or else the
- * caller's IP address. That later decides whether the check's output may show the probed target's
+/* Records in each active health check who registered it: an administrator, or else the caller's IP
+ * address. When the check runs, this decides whether its output may quote the probed target's
  * response. The caller must have been authenticated. */
 void registry_record_who_registered_checks(struct call *call, struct catalog_check *checks,
                                            size_t n);

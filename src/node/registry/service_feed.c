@@ -20,8 +20,9 @@ enum {
     /* Interval between attempts to send a service's full state to the subscribers that wait for
      * it. */
     FEED_RETRY_MS = 20,
-    /* New subscribers of a service with this many instances wait for the end of the loop iteration,
-     * so that those which arrive together share one encoding of its state. */
+    /* If a service has at least this many instances, its new subscribers wait until the end of the
+     * loop iteration. Subscribers that arrive together then share one encoding of the service's
+     * state. */
     FEED_LARGE_INSTANCES = 100,
 };
 
@@ -222,8 +223,9 @@ static void refresh_due_feeds(struct node *n)
     }
 }
 
-/* The time budget starts after the first subscriber, so that others can share its encoded state
- * before a write outdates it. */
+/* Sends waiting subscribers the full state of their service, until the time budget is used up. The
+ * budget starts only after the first subscriber is served. This leaves time for others to reuse the
+ * state that was encoded for it, before a write makes that encoding outdated. */
 static void continue_pass(struct node *n)
 {
     struct service_feeds *all = feeds_of(n);

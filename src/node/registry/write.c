@@ -158,9 +158,9 @@ static void stored(struct journal_wait *wait, enum err e)
     finish(w, w->repeats_passing ? ERR_OK : e);
 }
 
-/* Suspends a write until this member's provisional writes are merged. A write waits like this if
- * the journal is full, or to keep its place behind earlier provisional writes. Waiting is
- * worthwhile because this member has a leader or had one recently.
+/* Suspends a write until this member's provisional writes are merged. This happens if the journal
+ * is full, or if the write must not overtake earlier provisional writes. The merge can be expected
+ * soon, because this member has a leader or had one recently.
  *
  * After REQUEST_TIMEOUT_MS, the write fails with ERR_TIMEOUT (outcome unknown), because an earlier
  * attempt may still commit. */
@@ -183,9 +183,9 @@ static void add_to_journal(struct registry_work *w)
                                          .extended = n->machine.level >= MACHINE_LEVEL_CALLERS,
                                          .credential =
                                              credential_encode_id_for_revocation_check(w->call) };
-    /* Remember that there was no quorum at this time. After a short partition, this member may have
-     * no other sign of it, because it never lost its leader. Skip this if the write is provisional
-     * only to keep it behind the instance's earlier provisional writes. */
+    /* Remember that there was no quorum at this time. A short partition may leave no other trace,
+     * because this member can keep its leader throughout. Skip this if the write is provisional
+     * only because it must not overtake the instance's earlier provisional writes. */
     if (!provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->write) ||
         !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
@@ -423,15 +423,17 @@ static bool plan_duplicate_removal(const struct registry_work *w, struct txn *ou
     return x.catalog && catalog_build_remove_duplicates_txn(&x, w->place.service, w->place.id, out);
 }
 
-/* True if a registration that has raced with another one for an ID must be reverted and planned
- * again. Its `revise` callback has not seen the other instance, and may refuse to replace it. */
+/* True if this registration must be reverted and planned again when it turns out to have raced with
+ * another one for the same ID. Its `revise` callback ran without seeing the other instance, and
+ * might have refused to replace it. */
 static bool replans_after_race(const struct registry_work *w)
 {
     return w->revise && w->write.op == CATALOG_REGISTER && !w->was_reverted;
 }
 
-/* Saves the keys of `t` for resolve_duplicates. A write is not reverted for a duplicate that
- * existed before it, because neither owner could then update its instance. */
+/* Saves the keys that `t` changes, so that resolve_duplicates can revert the write. Saves none if
+ * the duplicate already exists before this write. If writes were reverted for such a duplicate, the
+ * owners of both copies could never update their instances. */
 static void save_revertible_keys(struct registry_work *w, const struct txn *t)
 {
     struct txn removal;
@@ -444,12 +446,13 @@ static void save_revertible_keys(struct registry_work *w, const struct txn *t)
         w->revertible[w->n_revertible++] = op->type == KV_OP_PUT ? op->put.key : op->del.key;
 }
 
-/* Completes a successful write. Instance IDs and check IDs are unique on a host, but concurrent
- * registrations of one ID write different keys, so both commit. A compare that prevented this would
- * have to cover the whole namespace, and all registrations would conflict.
+/* Completes a successful write. Instance IDs and check IDs must be unique on a host. But two
+ * concurrent registrations of one ID can write different keys, so both commit. A compare cannot
+ * prevent this: it would have to cover the whole namespace, and then all registrations would
+ * conflict.
  *
- * Instead, the later request removes the other copies before it responds. If the caller is not
- * allowed to do that, its write is reverted and refused. */
+ * Instead, the later request removes the duplicates before it responds. If its caller is not
+ * allowed to remove them, its own write is reverted and refused. */
 static void resolve_duplicates(struct registry_work *w)
 {
     struct txn t;
@@ -483,7 +486,8 @@ static void committed(struct call_request *request, const struct reply *reply)
             call_refuse(request, ERR_PERMISSION_DENIED);
             return;
         }
-        /* The other copy may have been reverted too, so the request gets one more attempt. */
+        /* The write was reverted because of a duplicate. The request that wrote the duplicate may
+         * have reverted its write too, so try once more. */
         w->was_reverted = true;
         w->phase = WRITING;
         w->revision = w->stamp = 0;
@@ -493,7 +497,9 @@ static void committed(struct call_request *request, const struct reply *reply)
     if (w->phase == WRITING)
         w->revision = reply->revision;
     else
-        w->n_revertible = 0; /* Reverting would not restore the removed copies. */
+        /* Duplicates have been removed, and a revert would not bring them back. So the write must
+         * not be reverted any more. */
+        w->n_revertible = 0;
     resolve_duplicates(w);
 }
 
@@ -514,7 +520,8 @@ static void commit(struct registry_work *w, const struct txn *t)
 {
     struct node *n = w->call->node;
     struct request r = txn_to_request(t, false);
-    /* A check's new output is optional, so it must not use the tokens reserved for retries. */
+    /* A rate limit that refuses a registry write reserves a token for the retry. A write that only
+     * updates a check's output is optional, so it must not use these reserved tokens. */
     w->call->maintains_registry = !w->output_only;
     enum err e = call_apply_rate_limits(&w->commit);
     if (e != ERR_OK) {
@@ -529,9 +536,10 @@ static void commit(struct registry_work *w, const struct txn *t)
     call_commit(&w->commit, &r);
 }
 
-/* Completes a write that would change nothing. If the instance has a duplicate, another request may
- * be about to revert its record. The record is then written again, so that one of the two fails its
- * compare. */
+/* Completes a write that would change nothing. There is one exception: if the instance has a
+ * duplicate, a concurrent request may be about to revert the instance's record (see
+ * resolve_duplicates). This request then writes the unchanged record again, so that either this
+ * write or the revert fails its compare. */
 static void complete_unchanged(struct registry_work *w)
 {
     struct txn t;
@@ -552,18 +560,18 @@ static void complete_unchanged(struct registry_work *w)
     commit(w, &t);
 }
 
-/* True if this member's state is recent enough to handle the heartbeat. That normally takes a read
- * index, because another member may have changed the check's status. This function then records the
- * heartbeat's time and starts the wait. An up-to-date leader needs no read index for a "passing"
- * heartbeat. */
+/* True if this member's state is recent enough to handle the heartbeat. That normally requires a
+ * read index, because another member may have changed the check's status. If one is needed, this
+ * function records the heartbeat's time and starts waiting for the read index. An up-to-date leader
+ * needs none for a "passing" heartbeat. */
 static bool heartbeat_is_current(struct registry_work *w)
 {
     struct node *n = w->call->node;
     if (w->call->current || (w->write.status == CATALOG_PASSING && read_barrier_is_unnecessary(n)))
         return true;
-    /* A stalled member refuses heartbeats, but still extends the TTL for a "passing" one, because
-     * the client may know no other member. A refused failure report must not extend the TTL,
-     * because the check would then stay passing. */
+    /* A stalled member refuses heartbeats. If the refused heartbeat says "passing", the member
+     * still extends the TTL, because the client may know no other member. If it reports a failure,
+     * the TTL is not extended, because that would keep the check passing. */
     bool extends_ttl =
         w->write.status == CATALOG_PASSING || !replica_is_stalled_but_quorum_is_not(n);
     if (extends_ttl && authorize_instance(w) == ERR_OK && !w->call->waiter.dry_run)

@@ -62,7 +62,7 @@ void replica_request_periodic_read_index(struct node *n)
 
 /* Limits on a follower's lag, in multiples of stall_unit_ms:
  * - The follower is "behind" if its lag exceeds BEHIND.
- * - It is "stalled" if its lag exceeds STALLED, but only after a grace period.
+ * - It is "stalled" if its lag exceeds STALLED and a grace period has ended.
  *
  * The grace period starts when the follower falls behind, and lasts BEHIND units. It lets the
  * follower catch up after an election or a process pause. */

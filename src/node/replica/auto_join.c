@@ -2,12 +2,13 @@
  * lost disk, so it asks all others in --initial-cluster whether the cluster exists.
  *
  * It uses its initial member id only if every other member replies that no election has begun. That
- * is safe even after a disk loss. A candidate stores its term before it requests votes, so any
- * member that had received a vote from this id would report an election.
+ * is safe even after a disk loss, because this id cannot have voted yet. A candidate stores its
+ * term before it requests votes, so any member that had received a vote from this id would report
+ * an election.
  *
  * In every other case it waits for the leader, which removes the old member and adds one with a new
- * id. A missing reply never counts as an answer, so a partitioned member cannot create a second
- * cluster. */
+ * id. A missing reply is never taken to mean "no election", so a partitioned member cannot create a
+ * second cluster. */
 #include <stdio.h>
 #include "base/check.h"
 #include "base/crc.h"
@@ -75,8 +76,8 @@ static bool is_address(struct span url, const char *text)
     return tcp_parse(text, &a, NULL) == ERR_OK && peers_same_address(&a, url);
 }
 
-/* Finds the member with the joining server's address, or else with its name. The server either is
- * that member or will replace it. */
+/* Finds the member that has the joining server's address. If there is none, finds the member that
+ * has its name. The server either is that member or will replace it. */
 static const struct member *find_caller(struct node *n, const struct peer_auto_join *j)
 {
     const struct cluster *c = &n->state.replica->cluster;
@@ -92,9 +93,10 @@ static const struct member *find_caller(struct node *n, const struct peer_auto_j
 }
 
 /* True if this member may tell `caller`, a server that starts with --auto-join, that the cluster
- * has never run. Three things must hold. Our log has only the initial membership (index 1, term 1).
- * We have never seen `caller` with an earlier data directory. Our applied index is 0, which rules
- * out a restore from backup. */
+ * has never run. All of these must hold:
+ * - Our log has only the initial membership (index 1, term 1).
+ * - We have never seen `caller` with an earlier data directory.
+ * - Our applied index is 0, which rules out a restore from backup. */
 static bool is_new_to(struct node *n, const struct member *caller)
 {
     const struct replica *r = n->state.replica;

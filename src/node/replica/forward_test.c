@@ -64,8 +64,8 @@ static void add_reader(struct node *n, struct read_batch *b, struct test_reader 
     VEC_PUSH(&b->readers, &n->alloc, r);
 }
 
-/* A reader that first had to wait for a leader can time out although its read index request is
- * recent. */
+/* A reader's timeout includes the time that it waited for a leader. It must therefore time out even
+ * if its read index request was sent only recently. */
 TEST(forward_fails_an_overdue_reader_whose_request_is_recent)
 {
     struct node *n = start_follower(1);

@@ -23,8 +23,8 @@ struct reconfigure {
     void *context;
     struct arena arena;
     struct request request;
-    uint64_t member;  /* id of the affected member */
-    struct span name; /* name of the affected member; empty if unknown */
+    uint64_t member;          /* id of the affected member */
+    struct span name;         /* name of the affected member; empty if unknown */
     struct span required_key; /* see reconfigure_add_precondition; empty if there is none */
     int64_t required_revision;
     enum {
@@ -114,7 +114,8 @@ static enum err build_with_added(struct node *n, struct reconfigure *x,
     bool known = n->machine.level >= MACHINE_LEVEL_RECONFIGURE;
     if (!known && !r->member.learner && n->state.replica->cluster.alone && !n->params.hold_level)
         /* Make the request retry until the cluster version supports RAFT_INVITED, which adds a
-         * member without a vote. A standalone server raises its version just after it starts. */
+         * member without a vote. The wait is short, because a standalone server raises its version
+         * just after it starts. */
         return ERR_CHANGE_PENDING;
     unsigned voter = known ? RAFT_INVITED : RAFT_VOTER;
     membership_builder_add(w, x->member, r->member.learner ? 0 : voter, &info);
@@ -209,8 +210,8 @@ static bool is_replicating(const struct node *n, uint64_t id)
 }
 
 /* Refuses a change of peer addresses that would lose the quorum. Each member whose address changes
- * counts as down. Clusters with one or two voters are exempt, because they could otherwise never
- * change an address. */
+ * is assumed to be down. Clusters with one or two voters are exempt, because they have no quorum
+ * with one voter down, and so could never change an address. */
 static enum err check_new_addresses(const struct node *n, const struct raft_member *members,
                                     size_t count)
 {
@@ -249,8 +250,9 @@ enum err reconfigure_check_quorum(const struct node *n, const struct raft_member
         if (m && !m->votes && !alive)
             return ERR_LEARNER_BEHIND;
         voters++;
-        /* When adding a member, count stalled members as up. Otherwise no replacement could be
-         * added for them. This is safe because the new member votes only after it has caught up. */
+        /* When adding a member, treat stalled members as up. Otherwise a replacement for a stalled
+         * member could not be added. This is safe because the new member votes only after it has
+         * caught up. */
         up += adds ? alive : is_replicating(n, members[i].id);
         started += alive || is_started(m);
     }

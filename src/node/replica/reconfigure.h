@@ -44,9 +44,9 @@ typedef void reconfigure_done(void *context, const struct reconfigured *r);
  * in a later loop iteration. */
 struct reconfigure *reconfigure_start_member_change(struct node *n, const struct request *r,
                                                     reconfigure_done *done, void *context);
-/* Makes a change that has just been started depend on a key. Before each attempt, the member
- * catches up with the leader, and gives up with ERR_PRECONDITION if v is no longer the key's
- * version. */
+/* Makes a membership change that has just been started conditional on the key of `v` staying
+ * unchanged. Before each attempt, this member catches up with the leader. If `v` is then no longer
+ * the key's current version, the change fails with ERR_PRECONDITION. */
 void reconfigure_add_precondition(struct reconfigure *change, const struct kv_version *v);
 /* Ensures that the request's completion callback is not called. */
 void reconfigure_detach_done_callback(struct reconfigure *change);
@@ -59,7 +59,7 @@ const char *reconfigure_explain_refusal(const struct node *n, const struct reque
                                         struct arena *arena);
 void reconfigure_advance_membership_changes(struct node *n);
 void reconfigure_wake_event_loop(void *context); /* only wakes up the event loop */
-void reconfigure_close(struct node *n);   /* frees all requests without answering them */
+void reconfigure_close(struct node *n);          /* frees all requests without answering them */
 
 /* Checks that the members that this node sees as alive would form a quorum of the new membership. A
  * new member counts as down, and so does a voter whose peer address changes. A cluster of one may

@@ -33,10 +33,10 @@ enum {
     REQUEST_TIMEOUT_MS = 7000, /* as in etcd: 5 s plus two election timeouts */
 };
 
-/* Proposes a write, locally or through the leader. The waiter t, if not NULL, receives the outcome
- * later. `lease` is 0, except when the leader expires a lease or clears its TTL checkpoint; it is
- * then the lease's id. After an error (ERR_STOPPED, ERR_NOSPACE, ERR_TOO_MANY_REQUESTS, ...)
- * nothing was proposed. */
+/* Proposes a write, locally or through the leader. The waiter `t`, if not NULL, receives the
+ * outcome later. `lease` is normally 0. When the leader expires a lease or clears the lease's TTL
+ * checkpoint, it is that lease's id. If this returns an error (ERR_STOPPED, ERR_NOSPACE,
+ * ERR_TOO_MANY_REQUESTS, ...), nothing was proposed. */
 enum err replica_propose(struct node *n, const struct request *r, struct waiter *t,
                          int64_t lease) MUST_CHECK;
 /* Like replica_propose, for a transaction that was built from this member's state, with compares
@@ -57,11 +57,13 @@ void cas_scheduler_on_retried_write_received(struct node *n, uint64_t write_id);
  * holds back competing writes (write_turn.h). */
 bool replica_retry_fits_in_write_turn(int64_t attempt_ms);
 /* Proposes a transaction with the server's own permissions, without a waiter. Returns the errors of
- * replica_propose. A follower that cannot keep up with the log refuses with ERR_UNHEALTHY. It would
- * otherwise flood the log, because callers retry until they see the transaction applied locally. */
+ * replica_propose. A follower that cannot keep up with the log refuses with ERR_UNHEALTHY. Callers
+ * retry until they see the transaction applied locally, so on such a follower they would flood the
+ * log. */
 enum err replica_propose_txn(struct node *n, const struct txn *t) MUST_CHECK;
-/* Adds a waiter to the proposal that has just been accepted without one. Background writes use
- * this, because overload refuses a proposal with a waiter sooner, as if it came from a client. */
+/* Adds a waiter to the proposal that has just been accepted without one. Background writes use this
+ * instead of proposing with a waiter. A proposal that has a waiter is treated as a client's, and is
+ * refused sooner during an overload. */
 void replica_await_last_proposal(struct node *n, struct waiter *waiter);
 /* Returns the error that the request would get now, without proposing it. Besides the errors of
  * replica_propose, this may be ERR_QUOTA_EXCEEDED or ERR_CORRUPT_CLUSTER. */
@@ -126,8 +128,8 @@ void leasing_renew_lease(struct node *n, struct waiter *t, int64_t lease);
 uint64_t read_barrier_begin(struct node *n);
 bool read_barrier_has_passed(const struct node *n, uint64_t barrier);
 /* True if this member is the leader and has applied everything that it knows to be committed. A
- * write then needs no read barrier. That is safe even if the member was deposed without knowing it,
- * because its write then cannot commit. */
+ * write then needs no read barrier. This is safe even if another leader has been elected without
+ * this member's knowledge, because the write then cannot commit. */
 bool read_barrier_is_unnecessary(const struct node *n);
 
 /* ---- cluster status ---- */
@@ -188,8 +190,8 @@ bool replica_store_is_nearly_full(const struct node *n); /* true above 3/4 of th
 /* Returns the index of the last log entry that this member had at startup. The result is lowered if
  * a leader has since truncated the log. */
 uint64_t replica_last_index_at_startup(const struct node *n);
-/* False while a newly started member expects the leader to raise the cluster version; it reports
- * "not ready" during that time. Once true, the result stays true. */
+/* False while a newly started member expects the leader to raise the cluster version. The member
+ * reports "not ready" during that time. Once true, the result stays true. */
 bool replica_cluster_version_is_settled(const struct node *n);
 /* True if the checkpoint and log that were read at startup leave authentication enabled. */
 bool replica_auth_was_enabled_at_startup(const struct node *n);
@@ -200,9 +202,9 @@ bool replica_auth_was_enabled_at_startup(const struct node *n);
 typedef enum err author_check(struct node *n, const struct request *r);
 void replica_set_author_check(struct node *n, author_check *check);
 
-/* Called when a server with an empty data directory asks to join. If a join token was redeemed for
- * `peer_url` and that server is not a member yet, the callback starts adding it and returns a
- * message for that server's log. Otherwise the callback returns NULL. */
+/* Called when a server with an empty data directory asks to join. The callback starts adding the
+ * server if a join token was redeemed for `peer_url` and the server is not a member yet. It then
+ * returns a message that the joining server writes to its log. Otherwise it returns NULL. */
 typedef const char *member_admission(struct node *n, struct span peer_url);
 void replica_set_join_admission_hook(struct node *n, member_admission *admission);
 
@@ -229,11 +231,11 @@ const char *replica_peer_url(const struct node *n); /* the address that other me
 
 /* True if writes are refused for lack of disk or memory. */
 bool replica_is_out_of_disk_or_memory(const struct node *n);
-/* True if this member refuses ordinary writes for lack of space. A follower with a full disk still
- * forwards writes for as long as it can keep up with the log. */
+/* True if this member refuses ordinary writes for lack of space. A follower with a full disk does
+ * not refuse them as long as it can keep up with the log; it forwards them to the leader. */
 bool replica_refuses_writes_for_lack_of_space(const struct node *n);
-/* False if disks are full and the remaining log space is kept for writes that are more urgent than
- * logins. */
+/* True if the log has space for logins. False if disks are full, so that the remaining log space is
+ * kept for more urgent writes. */
 bool replica_has_log_space_for_logins(const struct node *n);
 /* True if the full disks of other members are the only reason why ordinary writes are refused. */
 bool replica_writes_blocked_by_full_peer_disks(const struct node *n);
@@ -243,8 +245,8 @@ bool replica_quorum_is_stalled(const struct node *n);
  * not stalled. The result is false for a member that gets no replies, because it may be in a
  * partition. */
 bool replica_is_stalled_but_quorum_is_not(const struct node *n);
-/* True if the write fits neither within --quota-backend-bytes nor in the reserve that a full store
- * keeps for emergency writes. */
+/* True if the write would exceed --quota-backend-bytes, and does not fit in the reserve that a full
+ * store keeps for emergency writes either. */
 bool replica_is_over_quota(struct node *n, const struct request *r);
 int64_t replica_store_bytes_max(const struct node *n);
 bool replica_compacts_automatically(const struct node *n);

@@ -130,9 +130,9 @@ struct space {
 struct member_vitals {
     uint64_t id;
     int64_t at_ms, clock_base_ms;
-    /* Used to estimate how much of the member's preallocated log segment is left. This is the value
-     * that the leader's counter follower_log_bytes had when the member last reported having such a
-     * segment. */
+    /* The value of the leader's counter follower_log_bytes when the member last reported that it
+     * has a preallocated log segment. The counter's growth since then estimates how much of that
+     * segment is used up. */
     int64_t log_bytes_at;
     uint8_t fitness;
     bool disk_low;
@@ -206,9 +206,9 @@ struct replica {
     struct proposal long_proposal;
     /* Result of the entry that is being applied in steps; NULL until it is complete. */
     const struct machine_done *long_done;
-    size_t long_step;   /* keys deleted per step of a large delete; smaller in tests */
-    bool taking;        /* true while proposer_handle_update is processing Raft's output */
-    bool has_new_work;  /* a proposal or read was queued after proposer_process_pending ran */
+    size_t long_step;  /* keys deleted per step of a large delete; smaller in tests */
+    bool taking;       /* true while proposer_handle_update is processing Raft's output */
+    bool has_new_work; /* a proposal or read was queued after proposer_process_pending ran */
     /* True if the leader should check again whether it can raise the cluster version, for example
      * because a member has connected. */
     bool level_news;
@@ -222,10 +222,10 @@ struct replica {
     int64_t store_bytes_max;
     struct upkeep *upkeep;
     uint64_t spare; /* number of a preallocated segment; 0 if none */
-    /* The size of the preallocated log segment. If there is none, this is at most the size of the
-     * newest segment in use. */
+    /* The size of the preallocated log segment. If no segment is preallocated, this value is at
+     * most the size of the newest segment in use. */
     uint32_t spare_bytes;
-    uint32_t next_segment_bytes; /* from storage_next_segment_bytes */
+    uint32_t next_segment_bytes; /* the size that the next log segment should have */
     /* The index of the last auth change or login in the log that was read at startup. */
     uint64_t auth_index;
     /* The index of the last auth change, not counting logins, in the log that was read at
@@ -311,9 +311,9 @@ void proposer_process_pending(struct node *n);
 void proposer_fail_all(struct node *n); /* at shutdown, fails all pending requests */
 void proposer_on_checkpoint_installed(
     struct node *n); /* called after a received checkpoint replaced the state */
-/* Reports ERR_TIMEOUT as the final outcome of proposal `p`, to both its waiter and its observer
- * callback. The real outcome is not awaited even for the observer, because the process may be
- * killed before it is known. */
+/* Reports ERR_TIMEOUT as the final outcome of proposal `p`, to both its waiter and its observer.
+ * Neither is called again if the proposal commits later. The observer does not wait for the real
+ * outcome, because the process may be killed before that is known. */
 void proposal_time_out(struct node *n, struct proposal *p);
 void proposer_expire_requests(struct node *n);
 void proposer_on_raft_timer(void *context);

@@ -14,9 +14,9 @@ bool replica_is_out_of_disk_or_memory(const struct node *n)
 }
 
 /* True if this member is a follower that leaves the space check for writes to the leader. A
- * follower does so for as long as it can write its log. Refusing writes itself would not save
- * space, because its log receives every write anyway. Also, only the leader knows whether a quorum
- * has space. */
+ * follower does so for as long as it can write its log. It would save no space by refusing its own
+ * clients' writes, because its log receives all of the cluster's writes anyway. Also, only the
+ * leader knows whether a quorum has space. */
 static bool defers_to_leader(const struct node *n)
 {
     const struct space *s = space_of(n);
@@ -24,9 +24,10 @@ static bool defers_to_leader(const struct node *n)
            n->machine.level >= MACHINE_LEVEL_VITALS;
 }
 
-/* True if this member refuses writes for lack of space. The leader also refuses them when too few
- * members have disk space to form a quorum. Otherwise ordinary writes would use up the log space
- * that the full members need for deletes and emergency writes. */
+/* True if this member refuses writes for lack of space. The leader also refuses writes when the
+ * members that have disk space are too few for a quorum. The quorum then includes members with full
+ * disks, and ordinary writes would use up the log space that those members need for deletes and
+ * emergency writes. */
 bool replica_refuses_writes_for_lack_of_space(const struct node *n)
 {
     return (replica_is_out_of_disk_or_memory(n) || space_of(n)->quorum_low) && !defers_to_leader(n);
@@ -139,13 +140,13 @@ void store_space_charge_write_to_reserve(struct node *n, const struct request *r
 
 /* ---- the preallocated log ---- */
 
-/* When a disk becomes full, about one preallocated log segment or more is still unused. The
- * functions below track how much of this log space remains.
+/* When a disk becomes full, the log still has preallocated space left: about one segment or more.
+ * The functions below track how much of this space remains.
  *
  * Each member measures its own log, so a restart or an election does not reset the amount.
  * Followers report only whether they have a spare segment. If the quorum needs followers with full
- * disks, the leader estimates their space from the bytes that it has sent since they last had a
- * spare. */
+ * disks, the leader estimates their remaining space from the bytes that it has sent since they last
+ * had a spare segment. */
 
 void store_space_update_estimate_of_follower_log_size(struct node *n, size_t bytes)
 {

@@ -99,7 +99,8 @@ static void log_clock_state(struct node *n, int64_t own_base_ms)
 }
 
 /* Decides by majority whether this member's wall clock is trusted. Members that may run an older
- * release are not counted, so that time-based work does not pause during an upgrade. */
+ * release do not report their clocks, and are left out of the vote. Otherwise time-based work could
+ * pause during an upgrade for lack of a majority. */
 static void vote_on_clock(struct node *n)
 {
     const struct cluster *c = &n->state.replica->cluster;
@@ -222,9 +223,9 @@ int64_t member_health_estimate_free_log_bytes_of_quorum(const struct node *n)
     return sorted[voters / 2];
 }
 
-/* Returns how suitable a member is as the leader (enum fitness). A member of an older release
- * reports nothing and counts as UNFIT_DISK_LOW. It is thus chosen only if the current leader is
- * running out of log space. */
+/* Returns how suitable a member is as the leader (enum fitness). A member of an older release does
+ * not report its fitness, and is treated as UNFIT_DISK_LOW. It therefore gets the leadership only
+ * if the current leader is in a worse state, such as running out of log space. */
 static unsigned fitness_of(const struct node *n, uint64_t id)
 {
     const struct member_vitals *v = answer_of(n, id, FITNESS_VALID_MS);
@@ -275,10 +276,10 @@ const char *replica_explain_why_member_cannot_lead(const struct node *n, uint64_
     return v->fitness == UNFIT_STALLED ? "it is stalled" : "its disk is full";
 }
 
-/* Transfers leadership if this leader is unfit and another member is fitter. Equal fitness is not
- * enough, so leadership cannot circulate forever. The leader first waits one tick, so that the
- * other members' reports date from after its own problem began. A full store causes no transfer,
- * because all members hold the same data. */
+/* Transfers leadership if this leader is unfit and another member is strictly fitter. Requiring a
+ * fitter member keeps the leadership from circulating forever. The leader first waits one tick, so
+ * that it compares with reports that the other members sent after its problem began. A full store
+ * causes no transfer, because all members hold the same data. */
 static void hand_over_if_unfit(struct node *n)
 {
     struct vitals *s = vitals_of(n);

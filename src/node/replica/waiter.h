@@ -29,8 +29,8 @@ struct waiter_ops {
     struct proposal_observer *(*note)(struct waiter *t, const struct request *r);
     /* Two optional callbacks that recheck the client's credential before a proposal. `unconfirmed`
      * returns true if this member may have missed a revocation. The proposal then waits for the
-     * member to catch up, and is rejected if `confirm` returns an error. `confirm` must not propose
-     * anything. */
+     * member to catch up. After that, `confirm` is called, and an error from it rejects the
+     * proposal. `confirm` must not propose anything. */
     bool (*unconfirmed)(struct waiter *t);
     enum err (*confirm)(struct waiter *t);
 };

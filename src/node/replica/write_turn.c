@@ -69,9 +69,9 @@ static void release_write(struct node *n, struct held_write *w)
         proposal_report_failure(n, &w->proposal, e);
 }
 
-/* Proposes the delayed writes that need not wait any longer. `member` has the write turn, or is 0;
- * its repeatedly conflicting writes are always released. A write that is marked as refused fails
- * instead of being proposed. */
+/* Proposes the delayed writes that need not wait any longer. `member` is the member that has the
+ * write turn, or 0 if none has. That member's repeatedly conflicting writes are always released. A
+ * write that is marked as refused fails instead of being proposed. */
 static void release_writes(struct node *n, uint64_t member)
 {
     struct write_turns *t = &n->state.replica->turns;

@@ -27,8 +27,8 @@ enum {
     /* Maximum length of a turn, during which the leader delays competing writes for one member. */
     WRITE_TURN_MS = 500,
     /* A follower whose write turn timed out must wait this long for its next turn, so that it
-     * cannot starve other members. After a normal turn, it waits only as long as the turn took. It
-     * does not wait if the turn delayed no other member. */
+     * cannot starve other members. After a turn that ended in time, the follower waits only as long
+     * as the turn took. There is no wait after a turn that delayed no other member. */
     WRITE_TURN_BACKOFF_MS = 2000,
 };
 

@@ -143,8 +143,9 @@ static void raise_seal_alarm(struct replication *r, const struct remote_region *
                             SPAN_ARG(self));
 }
 
-/* Raises an alarm if a region can connect to us, but we cannot connect to it. Its heartbeats still
- * arrive then, but its records do not, because they use only the connection that we dial. */
+/* Raises an alarm if a region can connect to us, but we cannot connect to it. In that state we
+ * still receive its heartbeats, but not its replication records, because records travel only on the
+ * connection that we dial. */
 static void check_outbound(struct replication *r, const struct remote_region *x)
 {
     const struct region_channel *c = &x->channel;

@@ -162,8 +162,8 @@ static void track_read_only(struct remote_region *x, int64_t now_ms)
 /* Records when the remote region became able to publish its services under its current writer ID.
  *
  * While the direct link is down, only our leader learns the region's state, through a third region.
- * Followers assume that the region can publish. Otherwise they would ignore its services until the
- * link is back. */
+ * Followers do not know the state, and assume that the region can publish. Without that assumption
+ * they would ignore its services until the link is back. */
 static void track_publishing(struct remote_region *x, int64_t now_ms)
 {
     const struct region_group_progress *p =

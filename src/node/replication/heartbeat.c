@@ -1,12 +1,12 @@
 /* Sends and receives the heartbeats between regions, which carry the clock, state, version vectors
  * and region table. A member that has lost contact with its leader reports that in its heartbeats.
- * The receiver then does not use them to update the state of the sender's region. */
+ * The receiver does not use such heartbeats to update the state of the sender's region. */
 #include "node/replication/replication_int.h"
 
 enum {
     /* Maximum round trip for measuring a peer's clock; a slower heartbeat is too imprecise. */
     CLOCK_ROUND_TRIP_MS_MAX = 1000,
-    /* A restarted region gets no client traffic while it catches up, but at most for this long. */
+    /* Maximum time for which a restarted region gets no client traffic while it catches up. */
     BEHIND_MS_MAX = 60000,
     PREFERRED_MS = 3 * HEARTBEAT_MS,
 };

@@ -1,9 +1,9 @@
 /* Keeps two regions from writing as the home of one prefix when failover is automatic.
  *
  * A home region writes only while a majority of regions confirms that it is the home. Each member
- * requests this confirmation with every heartbeat. It is valid for HOME_LEASE_MS from the request,
- * minus the staleness of the confirming member's state. It therefore expires at most HOME_LEASE_MS
- * after the confirming region has committed a takeover.
+ * requests this confirmation with every heartbeat. A confirmation is valid for HOME_LEASE_MS from
+ * the request, minus the staleness of the confirming member's state. So once a region has committed
+ * a takeover, its confirmations of the old home expire within HOME_LEASE_MS.
  *
  * A new home region waits longer than HOME_LEASE_MS after a majority first confirms it. Any two
  * majorities overlap, so the old home has stopped writing by then. The wait is skipped if all
@@ -97,10 +97,10 @@ void home_lease_persist_auto_failover_setting(struct replication *r)
 
 /* ---- checking for a disk rollback after startup ---- */
 
-/* True while home region writes must wait for the check for a disk rollback. A member that started
- * from an old disk image would reuse version numbers. To rule that out, it first compares its
- * replication records with those of each reachable region. During the wait it can also learn that
- * another cluster has replaced this one. */
+/* True while this region must delay its writes as a home region, until it has checked for a disk
+ * rollback. A member that started from an old disk image would reuse version numbers. To rule that
+ * out, the member first compares its replication records with those of each reachable region.
+ * During the wait it can also learn that another cluster has replaced this one. */
 
 static bool awaits_rollback_check(struct replication *r)
 {
@@ -249,9 +249,9 @@ void home_lease_record_grant_from_region(struct replication *r, const struct reg
         g->sent_ms > (uint64_t)now)
         return;
     int64_t until_ms = (int64_t)g->sent_ms - (int64_t)g->age_ms + HOME_LEASE_MS;
-    /* Ignore a home lease confirmation that has already expired on arrival. Behind slow links, such
-     * confirmations would keep making the lease look recently held. This region would then never
-     * report that it cannot write. */
+    /* Ignore a home lease confirmation that has already expired on arrival. Over a slow link, every
+     * confirmation may arrive expired. If they were recorded, the lease would always look recently
+     * held, and this region would never report that it cannot write. */
     if (until_ms <= now)
         return;
     if (until_ms > x->confirmed_until_ms)

@@ -37,10 +37,12 @@ struct replication_receiver {
     /* `credit` is the flow-control window; `granted` is how many bytes the source may still
      * send. */
     int64_t credit, granted;
-    /* A member that is out of space searches `queue` for emergency writes (core/reserve).
-     * `examined` is the number of the last record searched. `emergency` is the number of the last
-     * record that contained such a write, and `access_edit` that of the last record with a
-     * repeatable edit that might revoke access. */
+    /* A member that is out of space searches `queue` for emergency writes (core/reserve). These are
+     * record numbers:
+     * - `examined`: the last record searched;
+     * - `emergency`: the last record with an emergency write;
+     * - `access_edit`: the last record with a Vault edit that might revoke access, but that a
+     *   client can repeat indefinitely (RESERVE_LOGIN). */
     uint64_t examined, emergency, access_edit;
     struct region_relay relay;
     enum alarm_kind trouble;
@@ -281,10 +283,13 @@ static bool pause_for(struct replication_receiver *in, enum alarm_kind trouble, 
 
 /* True if there is space to propose records received from other regions.
  *
- * A full region must still accept emergency writes (core/reserve). Such a write can be applied only
- * after the records that it depends on, which may be in any stream. So while one is queued, all
- * records are accepted, up to RESERVE_BYTES in total. A repeatable edit has the same effect, but
- * only within the lower limits for logins, so that it leaves space for emergency writes. */
+ * A region that is out of space must still accept emergency writes (core/reserve). Such a write can
+ * be applied only after the records that it depends on, which may be in any stream. So while an
+ * emergency write is queued, all records are accepted, up to RESERVE_BYTES in total.
+ *
+ * Records are also accepted while a Vault edit is queued that might revoke access but that a client
+ * can repeat indefinitely (RESERVE_LOGIN). The lower limits for logins then apply, to leave space
+ * for emergency writes. */
 static bool has_space(const struct replication *r)
 {
     const struct intakes *all = &r->intakes;
@@ -349,7 +354,8 @@ static enum reserve_class class_of_op(struct replication *r, const struct region
         return deleting_key_might_revoke_access(op->put.key) ? RESERVE_EMERGENCY : RESERVE_NONE;
     case REGION_OP_USER:
     case REGION_OP_ROLE:
-    /* A region must know the current home to forward its own emergency writes there. */
+    /* A change of the home region counts as an emergency, because this region must know the current
+     * home to forward its own emergency writes there. */
     case REGION_OP_HAND:
     case REGION_OP_HOME:
         return RESERVE_EMERGENCY;

@@ -36,9 +36,9 @@ enum err region_propose_command_with_seal_fingerprint(struct replication *r,
                                                       struct region_command c,
                                                       uint64_t federation_id, struct waiter *waiter)
 {
-    /* A standby cluster must propose nothing. A cluster that only suspects that it was replaced
-     * must not propose gossip. Applying the gossip could take the region back from the cluster that
-     * replaced it. */
+    /* A standby cluster must propose nothing. A cluster that so far only suspects that it was
+     * replaced may propose anything except gossip, because applying the gossip could take the
+     * region back from its replacement. */
     if (standby_mode_is_on(r) ||
         (c.kind == REGION_DO_GOSSIP && standby_peer_reports_this_cluster_replaced(r)))
         return ERR_REGION_STANDBY;
@@ -238,8 +238,8 @@ static bool is_low_on_space(const struct node *n)
  * low on space compacts anyway, so that it can keep accepting writes. From cluster version
  * MACHINE_LEVEL_RECOVERY on, the values that the run needs are also saved outside the history.
  *
- * A run proposes writes only after its start has been applied. So it is enough to check the applied
- * state, once the leader has applied all entries of earlier terms. */
+ * Checking the applied state is enough, because a run proposes no writes until its start has been
+ * applied. On a new leader, this holds only after it has applied all entries of earlier terms. */
 static enum err admit_compaction(struct node *n, int64_t revision)
 {
     if (revision > kv_revision(n->machine.kv) && replica_is_leader(n) &&

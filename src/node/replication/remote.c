@@ -2,17 +2,17 @@
 #include "node/replication/replication_int.h"
 
 enum {
-    /* How long to keep connecting to a removed region that does not know that it was removed. If it
-     * has also removed us, the federation is split in two, and only this connection can detect
-     * that. */
+    /* How long to keep connecting to a removed region that does not know that it was removed. That
+     * region may have removed us as well, which splits the federation in two. Only this connection
+     * can detect such a split. */
     FORMER_MS = 7 * 24 * 3600 * 1000,
     /* How long to stay connected to a region that knows it was removed, so that the response to its
      * removal request can be delivered. */
     FAREWELL_MS = 30000,
     /* How long we stay connected to a remote member that reports stale state, before dialing
-     * another member of its region. The stale member needs one tick to decline our forwarded
-     * requests. The value is below REGION_AWAY_MS, so that we reconnect before the region counts as
-     * unreachable. */
+     * another member of its region. The delay gives the stale member the one tick that it needs to
+     * decline our forwarded requests. It is below REGION_AWAY_MS, so that we reconnect before the
+     * region counts as unreachable. */
     STALE_MS = 2000,
     SILENCE_MS = 10000, /* a silent connection is closed after this, even if TCP is alive */
 };

@@ -32,9 +32,10 @@ enum { REGION_NEVER_MS = INT32_MAX };
  * Returns 0 for this region. */
 int64_t region_ms_since_heartbeat(const struct node *n, struct span name);
 /* Returns how long the named region has been refusing writes to its service catalog. A region
- * refuses them while it is joining, is drained with REGION_DRAIN_ALL, or has a wrong clock. Returns
- * 0 once it has accepted writes for long enough to publish its services, and REGION_NEVER_MS if
- * this member has never seen it accept them. */
+ * refuses such writes while it is joining, is drained with REGION_DRAIN_ALL, or has a wrong clock.
+ *
+ * Returns 0 once the region has accepted writes for long enough to publish its services. Returns
+ * REGION_NEVER_MS if this member has never seen the region accept them. */
 int64_t region_ms_since_catalog_became_read_only(const struct node *n, struct span name);
 /* Returns why another region may be unable to write its rollout reports, or NULL. `survives_drain`
  * is true if the region is known to keep writing them while it is drained. */
@@ -113,8 +114,8 @@ bool region_may_lack_writes_after_failover(const struct node *n, struct span key
 
 /* ---- forwarded requests, on any member ---- */
 
-/* As the first header of an error response: the request had no effect, and another member of the
- * same region may be able to serve it. */
+/* If this is the first header of an error response, the request had no effect, and another member
+ * of the same region may be able to serve it. */
 #define DECLINED_HEADER "x-confman-declined"
 
 /* Receives the response to a forwarded request; `a` is NULL on an error. ERR_REGION_UNREACHABLE
@@ -238,7 +239,7 @@ struct region_overview {
     uint64_t unconfirmed; /* our records that the region has not confirmed */
     uint64_t overdue;     /* unconfirmed records that were written at least 10 s ago */
     int64_t lag_ms;       /* age of our copy of its data; 0 if it is reachable and `behind` is 0 */
-    int64_t compared_ms; /* when anti-entropy with the region last finished (wall clock), or 0 */
+    int64_t compared_ms;  /* when anti-entropy with the region last finished (wall clock), or 0 */
 };
 
 struct region_status {

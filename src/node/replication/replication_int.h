@@ -220,7 +220,7 @@ struct home_lease {
 };
 
 struct trust {
-    bool known;         /* true if current_ms is valid */
+    bool known; /* true if current_ms is valid */
     /* True if, at the last tick, this region's copy of the users and roles was too stale to
      * trust. */
     bool refuses;
@@ -292,8 +292,9 @@ struct replication {
     VEC(struct unsaved_loss) losses;
     VEC(struct region_forwarded_request *) forwardings; /* sorted by id */
     VEC(struct region_admin_task_run *) tasks;
-    /* The last Raft log index at the time when a task's proposal last failed. The failed command
-     * may still take effect until the log is applied up to here. */
+    /* The index of the last Raft log entry at the moment when a task's proposal most recently
+     * failed. The failed command may still take effect until the log is applied up to this
+     * index. */
     uint64_t failed_task_index;
     VEC(struct unreplicated_writes_query *) inquiries;
     VEC(struct global_quorum_request *) quorums;
@@ -376,8 +377,9 @@ void region_channel_send_frame(struct replication *r, struct region_channel *c,
 /* Disconnects if the protocol version has to be negotiated again after an upgrade. */
 void region_channel_drop_if_protocol_outdated(const struct replication *r,
                                               struct region_channel *c);
-/* True if the peer is a member of this cluster, or of a region in the region table. False if the
- * peer uses an id that its region has given up, for example after a restore. */
+/* True if the peer is a member of this cluster, or of a region in the region table. A peer of
+ * another region is not trusted while this cluster is on standby. Nor is it trusted if it uses a
+ * writer ID that its region has given up, for example after a restore. */
 bool region_channel_is_trusted(const struct replication *r, const struct region_channel *c);
 
 /* ---- probe.c: connections to clusters that are not regions yet ---- */
@@ -533,7 +535,8 @@ bool standby_peer_reports_this_cluster_replaced(const struct replication *r);
  * has taken over our region. */
 bool standby_cluster_may_have_been_replaced(struct replication *r);
 /* True if this cluster is taking its region back from the cluster that replaced it, and has no new
- * writer ID yet. Always false if this cluster has lost replication records that it wrote. */
+ * writer ID yet. The exception is a cluster that has lost some of its own replication records, for
+ * which the result is always false. */
 bool standby_needs_new_writer_id_to_become_active(struct replication *r);
 void standby_detect_rival_cluster_from_heartbeat(struct replication *r, struct region_channel *c,
                                                  const struct region_frame_heartbeat *h);
@@ -541,9 +544,9 @@ void standby_persist_state_and_try_takeover(struct replication *r);
 /* Returns a region that has not consented to our standby takeover, or an empty name. A region
  * consents by reporting that no other cluster acts as our region. */
 struct span standby_find_region_that_blocks_takeover(struct replication *r);
-/* True if `region_name` blocks our standby takeover. A region blocks it until it reports that no
- * other cluster acts as our region. If some regions do report another cluster, the result is true
- * only for the first of them. */
+/* True if our standby takeover is waiting for `region_name`. The takeover waits for each region to
+ * report that no other cluster acts as our region. If some regions report that another cluster
+ * does, the result is true only for the first of those regions. */
 bool standby_awaits_takeover_consent_from(struct replication *r, struct span region_name);
 enum err standby_propose_takeover_of_region(struct replication *r, struct waiter *waiter);
 void standby_raise_alarms(struct replication *r);

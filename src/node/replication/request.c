@@ -30,7 +30,7 @@ struct region_forwarded_request {
     struct buf declined;
     /* Bit i is set if the request was already sent to the target region's i-th address. */
     uint32_t tried;
-    int64_t begun_ms;    /* when the current attempt began */
+    int64_t begun_ms; /* when the current attempt began */
     int64_t deadline_ms;
     enum err failed;
     region_forward_callback *done;
@@ -87,8 +87,8 @@ static void finish_with_answer(struct replication *r, struct region_forwarded_re
 }
 
 /* Fails a forwarded request that no member has served. If a member declined the request, the caller
- * gets that member's response. But if a later attempt is still unanswered, the caller gets an
- * error, because the request may have been executed. */
+ * normally gets that member's response. The exception is when a later attempt is still unanswered.
+ * The caller then gets an error, because that attempt may have executed the request. */
 static void finish_failed(struct replication *r, struct region_forwarded_request *f)
 {
     struct region_frame frame;
@@ -158,7 +158,8 @@ static const struct region_info *target_of(const struct replication *r,
     return at < 0 ? NULL : &t->regions[at];
 }
 
-/* Returns false if there is no member left to try or to wait for. */
+/* Tries to send the request to another member of the target region. Returns false if no untried
+ * member is left and no connection is still being opened. */
 static bool try_another_member(struct replication *r, struct region_forwarded_request *f)
 {
     const struct region_info *target = target_of(r, f);

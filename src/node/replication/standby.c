@@ -7,18 +7,18 @@
  *
  * If no region has contact with a rival, this cluster takes over automatically. Once any region has
  * reported a rival, only an operator can start the takeover. Otherwise a short outage of the rival
- * could hand the region to a forgotten copy.
+ * could hand the region to a forgotten copy of the cluster.
  *
- * The replacement and the report are stored in region-local keys, so that they survive restarts and
- * reach every member. */
+ * Two facts are stored in region-local keys, so that they survive restarts and reach every member:
+ * that this cluster was replaced, and that a region has reported a rival. */
 #include "node/replication/replication_int.h"
 #include "base/format.h"
 #include "core/keys/keys.h"
 #include "core/txn/txn.h"
 
 enum {
-    /* If a peer keeps reporting contact with this region for this long while we are on standby,
-     * another cluster is acting as this region. */
+    /* While this cluster is on standby, a peer should report no contact with our region. If a peer
+     * keeps reporting contact for this long, another cluster must be acting as our region. */
     RIVAL_MS = REGION_AWAY_MS + 2000,
 };
 
@@ -159,9 +159,9 @@ static bool has_intact_history(struct replication *r, const struct region_table 
  * Does nothing if the key is up to date.
  *
  * A takeover is detected when other regions list a different writer ID for our region. A lagging
- * member can be wrong about this, if its own cluster has changed the ID. Its write is harmless,
- * because it names a writer ID that is no longer in use. Only a caught-up leader, which cannot be
- * wrong, may set `intact`. */
+ * member sees the same thing if its own cluster has changed the ID. That member's mistaken write is
+ * harmless, because the key then names a writer ID that is no longer in use. A caught-up leader
+ * cannot make this mistake, so only it may set `intact`. */
 static void store_replacement(struct replication *r)
 {
     struct replacement stored = stored_replacement(r);
@@ -275,11 +275,12 @@ static int64_t reported_silence_s(struct replication *r, const struct region_cha
     uint64_t seconds = 0;
     if (!read_tables(r, c, &t, &next))
         t = *region_active_table(r);
-    /* The heartbeat's `silences` are indexed by the sender's region table. We cannot read them
+    /* The heartbeat's `silences` are indexed by the sender's region table, so we cannot read them
      * without that version of the table.
      *
-     * A sender on standby never sends its table, so assume that it has no contact with our region.
-     * Otherwise, if all regions were restored from backups, none could ever leave standby. */
+     * A sender on standby never sends its table, so its `silences` may never become readable.
+     * Assume that such a sender has no contact with our region. Otherwise, if all regions were
+     * restored from backups, none could ever leave standby. */
     if (t.epoch != h->epoch)
         return h->fault == REGION_FAULT_STANDBY ? INT64_MAX : -1;
     if (h->age_ms > REGION_AWAY_MS && h->fault != REGION_FAULT_STANDBY)
@@ -385,9 +386,9 @@ void standby_persist_state_and_try_takeover(struct replication *r)
         store_replacement(r);
     }
     /* Gossip suggests that another cluster has replaced ours, but this member may only be lagging.
-     * Lag is ruled out once the member is known to have been up to date more than RIVAL_MS after
-     * the gossip arrived. Then go on standby. Do not wait for REPLACEMENT_KEY to be written,
-     * because a full store can block that write. */
+     * Go on standby once lag is ruled out. That is when the member is known to have been up to date
+     * at a time more than RIVAL_MS after the gossip arrived. Do not wait for REPLACEMENT_KEY to be
+     * written, because a full store can block that write. */
     if (standby_peer_reports_this_cluster_replaced(r) &&
         (int64_t)region_get_local_member_staleness_ms(r->n) + RIVAL_MS <
             loop_lasting_ms() - s->superseded_ms)

@@ -60,7 +60,8 @@ static void receive(struct replication *r, const struct region_frame_table_relay
     x->epoch = now.epoch;
     x->state = f->state;
     struct region_command gossip = { .kind = REGION_DO_GOSSIP, .bytes = f->gossip };
-    if (is_new) /* If the proposal fails, the next frame brings the same gossip again. */
+    /* The result is ignored: if the proposal fails, the next frame brings the same gossip again. */
+    if (is_new)
         region_propose_command_with_seal_fingerprint(r, gossip, region_federation_id(r), NULL);
 }
 

@@ -51,8 +51,8 @@ static struct span find_prefix_being_sent(const struct replication *r)
 }
 
 /* Fails the drain, and returns true, if the region was expelled or a rejoin has undone the drain.
- * An expelled region gets a new writer ID, which has no unconfirmed records. Its drain would thus
- * look complete, although records of the old ID were discarded. */
+ * Without this check, the drain of an expelled region would look complete. Such a region gets a new
+ * writer ID, which has no unconfirmed records, while the records of its old ID were discarded. */
 static bool fail_interrupted_drain(struct replication *r, struct region_admin_task_run *t)
 {
     const struct regions *regions = r->n->machine.regions;
@@ -133,8 +133,8 @@ static const struct region_channel *find_split_channel(const struct replication 
     return NULL;
 }
 
-/* True if a connected region has a pending change of the region table that removes this region. A
- * region that has not connected yet may already have committed that change. */
+/* True if a connected region has a pending change of the region table that removes this region.
+ * Such a change may already have been committed by a region that has not connected to us yet. */
 static bool is_being_removed(struct replication *r)
 {
     struct region_table now, next;
@@ -177,8 +177,9 @@ static bool has_unapplied_task_command(const struct replication *r)
 }
 
 /* Ends the drain and resumes writes. This is refused while the region's removal is pending: the
- * removal could complete at any moment, and unreplicated writes would be lost. The leader must have
- * applied all entries of earlier terms, because one of them could be such a removal. */
+ * removal could complete at any moment, and unreplicated writes would be lost. It is also refused
+ * until the leader has applied all entries of earlier terms, because one of those entries could be
+ * such a removal. */
 static void undo_drain(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);

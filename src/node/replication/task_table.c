@@ -344,9 +344,8 @@ static void keep_pending_removals(struct replication *r, struct region_admin_tas
             names[c->n_names++] = arena_copy(&t->arena, x->name);
 }
 
-/* True if the change to the region table affects the data of other regions. That means that it
- * changes where their keys are replicated, or which region takes over from them as the home
- * region. */
+/* True if the change to the region table affects the data of other regions. It does if it changes
+ * where their keys are replicated, or which region would take over from them as the home region. */
 static bool affects_other_regions(const struct replication *r, const struct region_change *c)
 {
     if (c->kind == REGION_CHANGE_REMOVE || c->kind == REGION_CHANGE_URLS)

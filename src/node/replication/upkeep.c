@@ -23,10 +23,10 @@ enum err region_propose_home_region_change(struct replication *r, const struct r
     if (clock_skew_blocks_writes(r))
         return ERR_REGION_CLOCK_SKEW;
     struct region_key_placement place = region_get_key_placement(r->n->machine.regions, m->prefix);
-    /* A forced failover must not move a prefix from authenticated regions to one without
-     * authentication. Normally we compare our setting with the regions that share the prefix. A
-     * removed home region may have been the only one of them with authentication on. So after a
-     * removal, compare with all regions (group 1). */
+    /* If the other regions use authentication, a forced failover must not move a prefix to a region
+     * that has it disabled. Normally we compare our setting with that of the regions that share the
+     * prefix. If the home region was removed, compare with all regions (group 1) instead, because
+     * the home may have been the only one of the sharing regions with authentication enabled. */
     bool removed =
         place.home.len && region_find_index_by_name(region_active_table(r), place.home) < 0;
     uint32_t group = removed ? 1 : place.group;
@@ -150,9 +150,9 @@ static bool may_write_resolved(struct node *n)
            place.may == REGION_WRITABLE;
 }
 
-/* `marker` is the store key that marks a conflict on `key` as resolved. Returns true if both keys
- * have been in the same replication group since the marker was written. A region that has the
- * marker then also has the write that resolved the conflict. */
+/* True if `key` and `marker` have been in the same replication group since the marker was written.
+ * `marker` is the store key that marks a conflict on `key` as resolved. If the result is true, a
+ * region that has the marker also has the write that resolved the conflict. */
 static bool replicates_with_marker(struct node *n, struct span key, struct span marker)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
@@ -170,8 +170,9 @@ static bool replicates_with_marker(struct node *n, struct span key, struct span 
  * deleted. `marker` is the key that marks the conflict as resolved. `result` is the timestamp of
  * the resolving write, if known.
  *
- * A region can have the marker without the value, because markers go to all regions. If the regions
- * with the value are lost, a conflict record from a backup may hold the last copy. */
+ * The marker alone is not enough. Markers go to all regions, so a region can have the marker
+ * without the value. If the regions that had the value are lost, a conflict record from a backup
+ * may hold the last copy of the value. */
 static bool has_resolution(struct node *n, const struct region_conflict *c, struct span marker,
                            struct span result)
 {
@@ -188,9 +189,10 @@ static bool has_resolution(struct node *n, const struct region_conflict *c, stru
 
 /* Writes a replicated marker that says that a conflict is resolved.
  *
- * A conflict's ID identifies only the losing write, and one write can lose more than once. So the
- * marker stores the winning write's timestamp, to tell such conflicts apart. With
- * `has_resulting_value`, it also stores the timestamp of the key's current value. */
+ * A conflict's ID identifies only the losing write. If one write loses more than once, its
+ * conflicts have the same ID, so the marker stores the winning write's timestamp to tell them
+ * apart. If `has_resulting_value` is set, the marker also stores the timestamp of the key's current
+ * value. */
 void region_replicate_conflict_resolution(struct node *n, struct span conflict_key,
                                           const struct region_conflict *c, bool has_resulting_value)
 {
@@ -279,8 +281,8 @@ static bool resolve_denylist_conflict(struct node *n, const struct kv_version *v
 }
 
 /* Cleans up the next page of stored conflicts between regions, and wraps around after the last
- * page. It resolves conflicts about revoked credentials, deletes those already resolved, and erases
- * destroyed versions of secrets from the rest. */
+ * page. Conflicts about revoked credentials are resolved. Conflicts that are already resolved are
+ * deleted. In the remaining conflicts, destroyed versions of secrets are erased. */
 static void scrub_conflicts(struct replication *r)
 {
     struct node *n = r->n;

@@ -17,13 +17,14 @@ bool service_accounts_continue_request_on_reply(struct call *call, const struct 
 /* Applies the per-prefix rate limits to the planned changes of a batch, as one request. */
 enum err transaction_rate_limit_batch(struct call_request *request) MUST_CHECK;
 
-/* The state of an import, rollback or undo that is kept when its changes must be computed again. */
+/* The state of an import, rollback or undo that survives when the request has to compute its
+ * changes again. */
 struct large_plan {
     /* Copies of the request's original change set and import. Planning overwrites the originals, so
      * a retry restores them from here. */
     struct change_set set;
     struct import import;
-    int64_t revision;  /* The plan is known to be valid up to this revision. */
+    int64_t revision; /* The plan is known to be valid up to this revision. */
     /* How many times concurrent writes have invalidated this request's planned changes. */
     unsigned outdated;
 };

@@ -76,9 +76,9 @@ static const struct rollout *load(struct request_state *a)
     if (!r)
         reject(a, ERR_ROLLOUT_NOT_FOUND, NULL);
     /* A direct write to one of the rollout's keys ends the rollout. Report such a rollout as ended
-     * even before the leader has stored that, with two exceptions:
-     * - An abort request needs the stored state, because it writes the final state itself.
-     * - Outside the home region, a running repair can make a key look overwritten when it is
+     * even before the leader has stored that. The stored state is returned instead in two cases:
+     * - For an abort request, because that request writes the final state itself.
+     * - Outside the home region, where a running repair can make a key look overwritten when it is
      *   not. */
     bool aborts = a->req->what == ROLLOUTS_COMMAND && a->req->verb == ROLLOUT_ABORT;
     if (aborts || !replica_is_in_config_home_region(call->node))
@@ -125,8 +125,8 @@ static bool may_use_gate(const struct request_state *a, const struct rollout_gat
                call_acl_resource_for_key(CALL_READ, gate_permission_key(g, &a->call->arena)));
 }
 
-/* Authorizes the gates that the caller has specified. Gates that a guard requires need no
- * permission. Returns false after responding with an error. */
+/* Checks that the caller is allowed to use the gates that it has specified. A gate that is required
+ * by a guard needs no permission. Returns false after responding with an error. */
 static bool authorize_gates(struct request_state *a)
 {
     const struct rollout_start *s = &a->req->start;
@@ -228,9 +228,9 @@ static void write_start(struct request_state *a)
     const char *why =
         rollout_build_start_txn(&a->req->start, n->machine.kv, &call->arena, &request.txn);
     enum err e = why ? ERR_ROLLOUT_INVALID : request_check(&request, &n->turn);
-    /* Charge the write to the per-prefix rate limits of the rollout's keys. The dummy request
-     * `counted` stands for what this call has already been charged: the limit on the empty prefix.
-     * That limit is thus not charged twice. */
+    /* Charge the write to the per-prefix rate limits of the rollout's keys. This call has already
+     * been charged to the limit on the empty prefix. The dummy request `counted` represents that
+     * earlier charge, so that the same limit is not charged twice. */
     const struct request counted = { .type = REQUEST_RANGE };
     if (e == ERR_OK)
         e = call_charge_write_to_rate_limits(&a->request, &counted, &request);

@@ -63,9 +63,10 @@ static bool may_read(const struct client_scan *x, struct span user, struct span 
            ERR_OK;
 }
 
-/* Returns a copy of the plan with only the changes that the subscription's user may read, either in
- * the change's environment or in the subscribed one. The check is needed because a subscription can
- * name or refer to any keys. */
+/* Returns a copy of the plan with only the changes that the subscription's user is allowed to read.
+ * Read permission on the key in either the change's environment or the subscribed environment is
+ * enough. The filter is needed because a subscription can name or refer to any key, even one that
+ * its user may not read. */
 static const struct rollout_plan *readable_plan(struct client_scan *x,
                                                 const struct delivery_row *row, struct arena *arena)
 {
@@ -277,9 +278,9 @@ static void begin_client(struct client_scan *x, const struct delivery_row *row)
     x->speaks = x->behind = false;
 }
 
-/* Records the client's environment, if subscription `s` is its first one in an environment of the
- * rollout. Returns true if the client has had such a subscription so far, or if the rollout applies
- * to all environments. */
+/* Returns true if the client is within the rollout's environments. That is the case if the rollout
+ * applies to all environments, or if `s` or an earlier visited subscription of the client is in one
+ * of them. The first such subscription also sets the client's environment. */
 static bool note_environment(struct client_scan *x, const struct delivery_scope *s)
 {
     struct rollout_client *c = &x->client;

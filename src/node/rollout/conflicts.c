@@ -4,8 +4,11 @@
  * Replication merges data key by key. Suppose that the old home ended the rollout, and the new home
  * also wrote the rollout's state. The old home's final state then survives only as a conflict
  * record, although the rest of its transaction takes effect. The leader of the home region
- * therefore writes that final state again. Both "undone" and "done" replace the state of a running
- * rollout. "done" also replaces "undone" if any of the new values is in effect. */
+ * therefore writes that final state again.
+ *
+ * If the rollout is still running, it takes the lost final state, whether that is "undone" or
+ * "done". If the rollout is "undone", a lost "done" replaces that only if any of the new values is
+ * in effect. */
 #include "core/region/region.h"
 #include "node/rollout/rollout_int.h"
 
@@ -32,8 +35,8 @@ static struct kv_range_result unchecked_conflicts(struct node *n)
 }
 
 /* True if any of the rollout's keys was last written by `final`, the transaction that completed the
- * rollout. Writes are compared by wall clock time, because a deleted key has no replication
- * metadata to compare. */
+ * rollout. That transaction is recognized by its wall clock time, because a deleted key has no
+ * replication metadata to compare. */
 static bool has_value_in_effect(const struct kv *kv, const struct rollout *r,
                                 const struct region_writer *final)
 {
@@ -64,9 +67,10 @@ static bool read_lost_end(struct node *n, const struct kv_version *v, struct los
     if (!r || r->state.log[0].at_ms != lost.log[0].at_ms || r->state.phase == ROLLOUT_DONE ||
         r->state.phase == lost.phase)
         return false;
-    /* The write that marked the rollout as done lost a conflict. Write it again only if a move of
-     * the home region caused the conflict. After the removal of a region, the rollout's new values
-     * are lost too, so it is not done. */
+    /* If the write that marked the rollout as done lost a conflict, repeat that write only when a
+     * move of the home region caused the conflict. A conflict can also come from the removal of a
+     * region. In that case the rollout's new values were lost as well, so the rollout is not
+     * done. */
     if (lost.phase == ROLLOUT_DONE && !span_is(c.why, "moved"))
         return false;
     if (r->state.phase == ROLLOUT_UNDONE && !has_value_in_effect(kv, r, &c.lost))
@@ -85,9 +89,11 @@ static bool read_lost_end(struct node *n, const struct kv_version *v, struct los
 }
 
 /* True if another region has edited the rollout's draft, or has unlinked the draft from the
- * rollout. This can happen after a forced failover, when two regions act as the home. A region
- * unlinks the draft by aborting the rollout, rejecting the draft or starting a second rollout of
- * it. An edit needs a separate check, because it leaves the draft's state unchanged. */
+ * rollout. This can happen after a forced failover, when two regions act as the home.
+ *
+ * A region unlinks the draft by aborting the rollout, rejecting the draft or starting a second
+ * rollout of it. That shows in the draft's state. An edit does not change the state, so it needs a
+ * separate check. */
 static bool has_lost_its_draft(struct node *n, const struct rollout *r, int64_t *checked_revision)
 {
     const struct kv *kv = n->machine.kv;
@@ -140,7 +146,7 @@ void rollout_mark_done_if_former_home_region_finished(struct node *n)
             continue;
         n->state.rollouts->conflicts_checked = false;
         if (end.next.phase != ROLLOUT_DONE)
-            continue; /* the rollout's driver rolls it back */
+            continue; /* the rollout driver will roll this rollout back */
         struct request r = { .type = REQUEST_TXN,
                              .author = SPAN("rollout"),
                              .auth_revision = REQUEST_BY_NODE };

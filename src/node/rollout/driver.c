@@ -175,9 +175,9 @@ static void query_gates(struct driver *d, const struct rollout *r, const struct 
     }
 }
 
-/* True if the rollout may move to the state `next`, given the state of this member's wall clock. If
- * the clock is not trusted, the rollout must not advance or time out, but a failure may still stop
- * it. */
+/* True if this member's wall clock is reliable enough for the rollout to move to the state `next`.
+ * While the clock is not trusted, the rollout must not advance or time out. A failure may still
+ * stop the rollout. */
 static bool clock_allows(struct node *n, const struct rollout *r, const struct rollout_state *next)
 {
     bool stops = next->phase == ROLLOUT_UNDONE || next->phase == ROLLOUT_HELD;

@@ -1,9 +1,9 @@
-/* rollout: the leader drives rollouts, every member counts its clients for them, and /v1/rollouts
- * controls them.
+/* rollout: the leader drives rollouts, every member counts its own clients of each rollout, and
+ * operators control rollouts through /v1/rollouts.
  *
  * core/rollout decides from the replicated state which value a client gets. This module only
- * advances that state, with one transaction per step that is conditional on the state's revision. A
- * step is therefore atomic, and a deposed leader cannot make one. */
+ * advances that state. Each step is one transaction that is conditional on the state's revision. A
+ * step is therefore atomic, and a deposed leader cannot commit one. */
 #pragma once
 
 struct call;

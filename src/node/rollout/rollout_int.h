@@ -28,8 +28,8 @@ struct rollouts {
     /* The rollout requests in progress, not counting commands to a running rollout. */
     const struct call_request *calls[ROLLOUT_CALLS_MAX];
     size_t n_calls;
-    /* Caches that no stored conflict holds a rollout's lost final state, so that the conflicts need
-     * not be scanned again (conflicts.c). */
+    /* True if the stored conflicts were scanned and none of them holds a rollout's lost final
+     * state. They then need not be scanned again (conflicts.c). */
     bool conflicts_checked;
     bool ended;
 };

@@ -262,7 +262,8 @@ static void run(struct call_request *request)
 {
     struct call *call = request->call;
     enum region_verb verb = call->rest->regions->verb;
-    /* Only a read index proves that this member has all of its region's acknowledged writes. */
+    /* The what-if-lost report must cover all of this region's acknowledged writes. Only a read
+     * index proves that this member has them. */
     if (verb == REGIONS_WHAT_IF_LOST && !call_pass_or_await_read_barrier(request, CALL_AVAILABLE))
         return;
     /* Leave the pipeline, because forwarding and operator tasks manage their own waits. */
@@ -285,9 +286,9 @@ static void run(struct call_request *request)
         call_end(call, ERR_REGION_NONE);
 }
 
-/* Handles the routes below /v1/regions and /v1/conflicts. Operators need them most when a region is
- * in trouble, so they need no quorum, and only the conflict and explain routes count against rate
- * limits. */
+/* Handles the routes below /v1/regions and /v1/conflicts. Operators need these routes most when a
+ * region is in trouble. So the routes work without a quorum, and only the conflict and explain
+ * routes count against rate limits. */
 void regions_handle_rest(struct call *call)
 {
     static const struct call_ops ops = { .run = run };

@@ -24,14 +24,16 @@ void routing_reset_caught_up_flag_and_session_token(struct node *n)
 }
 
 /* True if this member is staler than the read allows, so that the read must wait for a read index.
- * False if there is no leader, because the read is then rejected at once. */
+ * The exception is when there is no leader: the read is then rejected at once instead of
+ * waiting. */
 static bool bounded_needs_leader(struct call *call)
 {
     return call->bounded && !call_is_within_max_staleness(call) && replica_leader_id(call->node);
 }
 
-/* True if a draft action or rollback names a revision that this member has not applied yet. The
- * revision must be translated here before the request can be forwarded. */
+/* True if a draft action or rollback names a revision that this member has not applied yet.
+ * Revisions differ between regions, so this member must translate the revision for the home region
+ * before it forwards the request. It can do that only once it has applied the revision. */
 static bool names_unapplied_revision(const struct call *call)
 {
     const struct change_set *c = call->rest ? call->rest->change : NULL;

@@ -27,7 +27,8 @@ static void reject(struct call *call, enum err e)
 
 int64_t routing_catch_up_timeout_ms(struct node *n)
 {
-    /* A full region applies only urgent records, so a long wait would not help. */
+    /* A region that is out of space applies only urgent replication records. It is unlikely to
+     * catch up, so a long wait would not help. */
     return replica_refuses_writes_for_lack_of_space(n) ? SESSION_WAIT_MS : FORWARD_MS;
 }
 
@@ -78,8 +79,8 @@ static void read_from_home(struct routing_call_state *x, int64_t timeout_ms,
         return;
     }
     session_track_replication_groups_of_key_range(x, HOME_KEY, SPAN_NONE);
-    /* Tracking HOME_KEY has also made it the call's routing key. Undo that, or the client's own
-     * request could be forwarded to the home region. */
+    /* The tracking above has also made HOME_KEY the call's routing key. Clear the routing key, or
+     * the client's own request could be forwarded to the home region. */
     x->key = SPAN_NONE;
     x->target = arena_copy(&x->call->arena, home_placement(n).home);
     x->answered = answered;

@@ -34,8 +34,9 @@ static struct span name_of(struct call *call, struct span id)
     return span_of(name, prefix.len + id.len);
 }
 
-/* Checks the caller's permission on a conflict. A conflict exposes the raw stored value, so for a
- * key that is hidden from raw reads the caller must be allowed to read all reserved keys. */
+/* Checks the caller's permission on a conflict. A conflict exposes the key's raw stored value. So
+ * if the key is hidden from raw reads, the caller also needs permission to read all reserved
+ * keys. */
 static enum err authorize(struct call *call, const struct region_conflict *c, bool writes)
 {
     enum call_verb verb = writes ? CALL_PUT : CALL_READ;
@@ -207,7 +208,8 @@ static void list(struct call *call)
         if (region_conflict_decode(kv_value(page.items[i]), &call->arena, &c.of) != ERR_OK ||
             !span_starts(c.of.key, request->prefix) || authorize(call, &c.of, false) != ERR_OK)
             continue;
-        /* Stop at a readable conflict, because its ID becomes the page token. */
+        /* Check for a full page only at a conflict that the caller may read. That conflict's ID
+         * becomes the page token, which the caller sees. */
         if (n_listed >= request->limit || a.body.len >= CONFLICTS_PAGE_BYTES_MAX)
             break;
         jsonw_object(w);
@@ -370,9 +372,9 @@ static bool undeletes_versions(const struct secret *now, struct secret *lost, in
 }
 
 /* Returns why restoring the losing write of a secret needs --force, or NULL if it does not. Force
- * is needed if the restore would silently undo what the winning region changed or deleted. The
- * losing write may be only an automatic re-encryption after a key rotation, and not a user's
- * change. */
+ * is needed if the restore would silently undo what the winning region changed or deleted. Note
+ * that the losing write is not always a change by a user. It can be just an automatic re-encryption
+ * after a key rotation. */
 static const char *secret_restore_objection(struct call *call, const struct region_conflict *c)
 {
     static const char drops[] = "restoring this write would remove versions of the secret that "
@@ -598,9 +600,10 @@ static void write_loser_when_decryptable(struct routing_call_state *x)
         routing_wait_until(x, has_encryption_keys, KEYS_WAIT_MS, on_keys_awaited);
 }
 
-/* True if the value was replaced or deleted after the stamp in ?unchanged_since=. The server's
- * re-encryption of a secret does not count, unless it hides a version that the restore would
- * undo. */
+/* True if the value was replaced or deleted after the timestamp in ?unchanged_since=. A
+ * re-encryption of a secret by the server is normally not treated as a change. The exception is
+ * when the restore would undo a version of the secret, because a user's change may then have
+ * preceded the re-encryption. */
 static bool changed_since_earlier_restore(struct call *call, const struct region_conflict *c)
 {
     const struct machine *m = &call->node->machine;

@@ -87,8 +87,8 @@ static void cursor_seek(struct cursor *c, size_t at, struct arena *arena)
 }
 
 /* Returns the cursor with the lowest conflict ID, or NULL. Each cursor reads one region's page of
- * conflicts. On a tie, prefer a cursor that has used up its page. The merge must stop at that
- * cursor, because its region's next page has not been fetched. */
+ * conflicts. On a tie, a cursor that has used up its page wins. That makes the merge stop, as it
+ * must, because that region's next page has not been fetched. */
 static const struct cursor *lowest(const struct cursor *cursors, size_t n)
 {
     const struct cursor *best = NULL;

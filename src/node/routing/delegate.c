@@ -122,7 +122,8 @@ static void on_replicated(struct routing_call_state *x)
         replica_retry_fits_in_write_turn(loop_now_ms(call->node->loop) - x->delegated_ms);
     if (x->answer && !session_can_skip_wait_for_replication(x))
         reply.err = ERR_HOME_SILENT;
-    /* The error is not ERR_NOSPACE, because that promises that nothing was written. */
+    /* Keep the error ERR_HOME_SILENT. ERR_NOSPACE would promise the client that nothing was
+     * written, but the home region may have applied the write. */
     if (x->answer && reply.err == ERR_HOME_SILENT && call_vault(call) &&
         replica_refuses_writes_for_lack_of_space(call->node)) {
         call_refuse_http(call, reply.err,
@@ -251,8 +252,9 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
     x->target = arena_copy(&call->arena, place.home);
     x->answered = on_home_response;
     session_track_replication_groups_of_key_range(x, HOME_KEY, SPAN_NONE);
-    /* Tracking HOME_KEY has also made it the call's routing key. Undo that: if this write is part
-     * of a login, the client's actual request must still be routed by its own key. */
+    /* The tracking above has also made HOME_KEY the call's routing key. Clear the routing key: if
+     * this write is part of a login, the client's actual request must still be routed by its own
+     * key. */
     x->key = SPAN_NONE;
     forward_http_request_to_target_region(x, &request, r->author, FORWARD_MS);
     return true;
@@ -297,8 +299,9 @@ static const struct work_ops command_ops = { .replied = on_applied,
                                              .delegated = true };
 
 /* In a forwarded transaction, turns value compares on the seal's keys back into revision compares.
- * The sender used values because revisions differ between regions. But a value compare needs read
- * permission on the seal's keys, which a user who writes a secret may lack. */
+ * The sender used value compares because revisions differ between regions. They cannot be kept,
+ * because a value compare needs read permission on the seal's keys, and a user who writes a secret
+ * may lack that permission. */
 static void seal_by_revision(struct call *call, struct kv_txn *t)
 {
     struct kv_compare *compares = ARENA_ARRAY(&call->arena, struct kv_compare, t->n_compares);

@@ -1,6 +1,6 @@
-/* Protects against mass deletion. A user must confirm the number of keys if their deletions within
- * one minute exceed both 1,000 keys and a tenth of a replication group's keys. Each member counts
- * only the requests that it receives. */
+/* Protects against mass deletion. If a user's deletions within one minute exceed both 1,000 keys
+ * and a tenth of a replication group's keys, the user must confirm the number of keys. Each member
+ * counts only the requests that it receives. */
 #include "base/hash.h"
 #include "core/keys/keys.h"
 #include "node/routing/routing_int.h"

@@ -61,9 +61,11 @@ static const struct kv_version *served_override(struct node *n, struct span key)
 
 /* True if the flag stays off when `definition` replaces the flag override.
  *
- * A flag can be off in two ways. It is disabled or serves false; or its kill switch is set, and it
- * serves the default variant, which can be true. If the override is off in the first way,
- * `definition` must be too. */
+ * A flag can be off in two ways:
+ * 1. It is disabled or serves false.
+ * 2. Its kill switch is set. It then serves its default variant, which can be true.
+ *
+ * If the override is off in the first way, `definition` must also be off in the first way. */
 static bool stays_off(struct span definition, const struct kv_version *override,
                       struct arena *arena)
 {
@@ -234,8 +236,9 @@ static bool is_obsolete(struct node *n, struct kill_switch_check *check,
         return true;
     size_t count = kv_versions(n->machine.kv, key, 0, history, HISTORY_MAX);
     for (size_t i = 0; i < count && history[i]->mod_revision > override->mod_revision; i++) {
-        /* The margin applies only to switching off. The version that replaced it must be newer than
-         * the override, or an earlier edit would cancel a kill switch. */
+        /* Look for a version that switched the flag off (`off`), and the version that replaced it
+         * (`next`). `off` may be up to CLOCK_MARGIN_MS older than the override. `next` gets no such
+         * margin, or an edit from before the override could cancel the kill switch. */
         const struct kv_version *off = history[i], *next = history[i ? i - 1 : 0];
         if (!off->tombstone && stays_off(kv_value(off), override, &n->turn) &&
             kv_updated_ms(off) + CLOCK_MARGIN_MS >= kv_updated_ms(override) &&
@@ -245,8 +248,8 @@ static bool is_obsolete(struct node *n, struct kill_switch_check *check,
     return false;
 }
 
-/* Deletes a flag override. The same transaction raises an alarm if the flag will not simply stay
- * off, because it was deleted or is on for some users. */
+/* Deletes a flag override. If the replicated flag is now deleted or is on for some users, the same
+ * transaction raises an alarm, because the flag will not simply stay off. */
 static void end_override(struct node *n, const struct kv_version *override, struct span key)
 {
     struct txn t = { .arena = &n->turn };

@@ -174,7 +174,8 @@ void forward_http_request_to_target_region(struct routing_call_state *routing,
     /* Put our request ID before the client's headers. The receiver uses the first header of this
      * name, so both regions log the same ID. */
     put_header(&headers, SPAN(REQUEST_ID_HEADER), call_request_id(routing->call));
-    /* A Vault request runs here. It sends only internal requests, which have another user. */
+    /* Send no credential ID for a Vault request. Such a request runs in this region, and forwards
+     * only internal requests, which run as a different user. */
     if (user.len && !span_is(r->method, METHOD_COMMAND) && !call_vault(routing->call))
         put_header(&headers, SPAN(CREDENTIAL_HEADER), credential_id_for_forwarding(routing->call));
     if (routing->blocks) {

@@ -164,8 +164,8 @@ bool routing_admit_xds_stream_if_region_is_fresh(struct call *call)
 /* True if the request may subscribe to configs or drafts. Regions share those, so the session token
  * must be checked.
  *
- * It is true for every new WebSocket, because only the opening request can carry a session token.
- * It is false for an SSE stream that opens without a subscription, because each later POST carries
+ * Every new WebSocket is treated as subscribing, because its later messages cannot carry a session
+ * token. An SSE stream that opens without a subscription is not, because each later POST carries
  * its own token. */
 static bool subscribes_to_shared_keys(const struct call *call)
 {

@@ -13,12 +13,12 @@
 struct footprint {
     struct node *node;
     struct span homed, home; /* a key with the policy "home", and its home region */
-    /* A key that does not have `home` as its home region. It has another home, or it is a shared
-     * key without a home that the request writes. */
+    /* A key outside the home region `home`. This is either a key with a different home region, or a
+     * written key that is shared but has no home region. */
     struct span other;
-    struct span local;       /* a key that is not replicated between regions */
-    bool local_in_range;     /* `local` came from a key range rather than from a single key */
-    bool homed_elsewhere;    /* some key's home is another region */
+    struct span local;    /* a key that is not replicated between regions */
+    bool local_in_range;  /* `local` came from a key range rather than from a single key */
+    bool homed_elsewhere; /* some key's home is another region */
 };
 
 static void add_key(struct footprint *f, struct span key, bool writes)
@@ -147,7 +147,8 @@ bool routing_reject_if_keys_span_regions(const struct routing_call_state *routin
         return false;
     if (f.local.len)
         reject_local_keys(call, &f);
-    /* Some keys are not replicated to this region; forwarding would bypass data residency. */
+    /* Refuse the request if some of its keys are not replicated to this region. Forwarding it would
+     * bypass data residency. */
     else if (routing->absent)
         call_end(call, ERR_REGION_ABSENT);
     else if (wants_home && f.other.len)

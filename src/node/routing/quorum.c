@@ -8,8 +8,8 @@ struct quorum_call {
     struct work work;
     struct global_quorum_request *rounds;
     uint32_t group;
-    /* When any prefix rule last changed. Copied from the region table at the start of the vote, to
-     * detect a rule change during the vote. */
+    /* The time of the last change to any prefix rule. It is copied from the region table at the
+     * start of the vote, to detect a rule change during the vote. */
     uint64_t cut;
 };
 
@@ -83,8 +83,8 @@ static void finish(struct routing_call_state *x)
 }
 
 /* True if a retried write was answered with "already done", but the original write may have lost a
- * conflict between regions. The client would take that answer for success, although most regions
- * may have kept the write only as a conflict record. */
+ * conflict between regions. That answer would mislead the client: it means success, although most
+ * regions may have kept the write only as a conflict record. */
 static bool repeats_lost_write(const struct routing_call_state *x)
 {
     struct call *call = x->call;
@@ -108,8 +108,8 @@ static bool prefix_left_group(const struct routing_call_state *x, uint32_t group
 }
 
 /* True if the votes for a GLOBAL_QUORUM request are invalid, because its keys may have moved to
- * another replication group. A read that may span several prefixes loses its votes when any prefix
- * rule changes. */
+ * another replication group. For a read that may span several prefixes, a change of any prefix rule
+ * invalidates the votes. */
 static bool votes_are_void(const struct routing_call_state *x)
 {
     const struct region_table *t = regions_current_table(x->call->node->machine.regions);

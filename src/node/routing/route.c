@@ -124,9 +124,11 @@ static void forward_again(struct routing_call_state *x)
 }
 
 /* Schedules one retry of a forwarded write that the home region refused with ERR_ROUTE_NOWHERE, and
- * returns true if it did. The write may add a mesh route to an instance that the client has just
- * registered in this region. Regions publish their instances only once a second, so the home region
- * may not know that instance yet. A write that consists of several transactions is not retried. */
+ * returns true if it did. A write that consists of several transactions is not retried.
+ *
+ * The retry helps a client that registers an instance in this region and then at once adds a mesh
+ * route to it. Regions publish their instances only once a second, so the home region may not know
+ * that instance yet. */
 static bool retry_after_catalog_is_published(struct routing_call_state *x)
 {
     enum { PUBLISHED_MS = 1500 };
@@ -194,8 +196,9 @@ static void on_fenced(struct routing_call_state *x)
 }
 
 /* Handles a call whose keys have no writable home region, because the home is moving or still
- * joining. The call fails, unless it switches flags off; that runs locally. A move to an
- * unreachable region never finishes, and must not block a kill switch. */
+ * joining. The call fails, except that a write which switches flags off runs locally. The exception
+ * exists because a move to an unreachable region never finishes, and must not block a kill
+ * switch. */
 static void on_no_home(struct routing_call_state *x, struct region_key_placement place)
 {
     enum err e = place.may == REGION_MOVING ? ERR_REGION_MOVING : ERR_REGION_JOINING;
@@ -339,7 +342,8 @@ static bool shed(struct call *call)
         region_health_status(n, regions_local_name(n->machine.regions)).health !=
             REGION_IS_DEGRADED)
         return false;
-    /* Shedding does not help against the backend quota, and operators export before they delete. */
+    /* Do not shed load if only the backend quota is exceeded. Shedding would not free any space,
+     * and operators need bulk requests to export data before they delete it. */
     if (alarm_any(&n->machine.alarms, ALARM_NOSPACE) && !replica_is_out_of_disk_or_memory(n))
         return false;
     if (!rest_should_shed_request_in_degraded_region(call->rest))

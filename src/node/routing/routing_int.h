@@ -38,7 +38,7 @@ enum {
 /* HTTP method of a forwarded conflict restore. The body carries the conflict, because the home
  * region may not have it. */
 #define METHOD_RESTORE "RESTORE"
-/* Precedes the HTTP method of a forwarded request of Consul's API. */
+/* Prefix for the HTTP method of a forwarded Consul API request, as in "CONSUL GET". */
 #define METHOD_CONSUL "CONSUL "
 #define TEXT(s) (int)((s).len < 200 ? (s).len : 200), (s).len ? (const char *)(s).data : ""
 
@@ -123,7 +123,7 @@ struct routing_call_state {
     struct span answerer; /* the region that responded */
     enum err err;         /* the error, if there is no response */
     struct http_answer *answer;
-    int64_t retry_ms;     /* the delay before a retry that the response suggests, or 0 */
+    int64_t retry_ms; /* the delay before a retry that the response suggests, or 0 */
     /* True once this write, which was forwarded to the home region, has been counted against that
      * region's rate limits. */
     bool charged_at_home;

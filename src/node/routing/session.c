@@ -273,8 +273,9 @@ static int64_t staleness_ms(const struct routing_call_state *x, struct span only
 }
 
 /* True if the read requires fresh data (bounded staleness or home consistency), but this region's
- * copy of the keys is no longer updated because the region was removed from the federation. False
- * if the region is still in the federation and merely does not store those keys. */
+ * copy of the keys is no longer updated because the region was removed from the federation. A
+ * region that is still in the federation and merely does not store those keys has no abandoned
+ * copy. */
 static bool has_abandoned_copy(const struct routing_call_state *x, bool bounded)
 {
     return x->absent &&

@@ -192,7 +192,8 @@ static void on_exposure_result(void *context, const struct region_exposure *x)
     }
     write_sole_prefixes(w, regions_current_table(m->regions), q->call->rest->regions->name);
     jsonw_put_number(w, "age_ms", x->age_ms);
-    /* Another region, or a member without a read index, may not know of the latest writes. */
+    /* The report may miss the latest writes if it is about another region, or if this member got no
+     * read index. */
     bool stale = !self || !q->call->current;
     jsonw_put_bool_if_set(w, "stale", stale);
     jsonw_put_bool(w, "complete", x->complete && !stale);

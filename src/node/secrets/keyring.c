@@ -10,8 +10,9 @@
 #include "wire/json/json.h"
 
 enum { PUBLISH_MS = 100, PUBLISH_MAX = 8 };
-/* The transaction that restores a transit key also removes its deletion markers, one for each home
- * region that deleted it. This limit leaves one operation free for writing the key itself. */
+/* The transaction that restores a transit key also removes the key's deletion markers, one for each
+ * home region that deleted the key. Removals are added only until the transaction has this many
+ * operations, which leaves one for writing the key itself. */
 enum { UNDO_OPS_MAX = TXN_MAX - 1 };
 
 bool secrets_cluster_is_federated(const struct node *n)
@@ -81,8 +82,8 @@ static struct kv_range_result deletion_markers(struct node *n, struct span ring_
 }
 
 /* Returns the deletion markers for the store key `ring_key`, except those of the transit key that
- * is stored there now. A stored key can have a marker if it was deleted and restored, and an
- * expelled region then sent the marker late. */
+ * is stored there now. An existing key can have a marker if the key was deleted and then restored,
+ * and an expelled region sent the marker only after the restore. */
 static struct kv_range_result markers_in_force(struct node *n, struct span ring_key)
 {
     struct kv_range_result markers = deletion_markers(n, ring_key);
@@ -378,9 +379,9 @@ void key_archive_remove_deletion_markers(struct node *n, struct txn *t, struct s
     if (seal_read_ring(n, ring_key, &current) != ERR_OK)
         current.n = 0;
     /* Remove the deletion markers of two transit keys:
-     * - the restored key, so that its archived versions become usable again;
-     * - `current`, which the restore overwrites. A key's markers are ignored only while the key is
-     *   stored, so these would otherwise take effect now. */
+     * - The restored key, so that its archived versions become usable again.
+     * - `current`, the key that the restore overwrites. Its markers have been ignored because it is
+     *   in the store. They would take effect once it is overwritten. */
     for (size_t i = 0; i < markers.n && t->n_ops < UNDO_OPS_MAX; i++)
         if (marker_is_of(markers.items[i], &key) || marker_is_of(markers.items[i], &current))
             txn_delete(t, arena_copy(t->arena, kv_key(markers.items[i])), SPAN_NONE);

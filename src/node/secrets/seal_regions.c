@@ -3,8 +3,10 @@
  * The root keys are replicated, together with the id of the seal key that encrypts them. Each seal
  * configuration is replicated in a separate store key, named after that id. So if two regions write
  * the root keys concurrently, the configuration needed to decrypt them survives, whichever write
- * wins. A region's own configuration for the same seal key takes precedence, because the region may
- * use a different KMS. */
+ * wins.
+ *
+ * If a region has its own configuration for the same seal key, it uses that instead of the
+ * replicated one, because the region may use a different KMS. */
 #include "base/text.h"
 #include "core/region/region.h"
 #include "core/region/table.h"
@@ -39,8 +41,8 @@ const struct kv_version *seal_find_config(struct node *n)
 {
     const struct kv_version *own = secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG));
     const uint8_t *id = current_seal_id(n);
-    /* Call key_archive_count_entries last, because it is slow and this code runs after every batch
-     * of writes. */
+    /* Test key_archive_count_entries last in this condition, because it is slow and this code runs
+     * after every batch of writes. */
     if (!id || describes(own, id) || (!n->machine.regions && !key_archive_count_entries(n)))
         return own;
     /* `own` describes an outdated seal key: the seal was replaced, or another region's seal won a
@@ -214,8 +216,10 @@ static bool delete_unused_roots(struct node *n, struct txn *t)
     return true;
 }
 
-/* A rewrap keeps the seal's ID, so an older export can hold a ciphertext that the key service no
- * longer decrypts. A sealed member accepts any settings, because they may repair its own. */
+/* True if importing would replace seal settings that currently work. Such an import is refused,
+ * because the export may be outdated: a rewrap keeps the seal's ID, so an older export can hold a
+ * ciphertext that the key service no longer decrypts. A sealed member accepts any settings, because
+ * they may repair its own. */
 static bool would_replace_settings_in_use(struct node *n, struct span imported)
 {
     const struct kv_version *stored = secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG));

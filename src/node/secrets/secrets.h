@@ -79,8 +79,11 @@ struct key_ring {
 };
 struct key_ring ring_of_namespace(struct node *n, struct span name);
 /* Starts a write that adds a key to the ring. With by_node, the write does not need the caller's
- * permissions. For a write through a Vault mount, pass the store key of the mount's record. A new
- * ring would otherwise bring back a mount that is disabled at the same time. */
+ * permissions.
+ *
+ * For a write through a Vault mount, pass the store key of the mount's record as `mount_key`. The
+ * write then fails if that record changes. Otherwise a new ring could bring back a mount that is
+ * being disabled at the same time. */
 enum err ring_add_key(struct call *call, const struct key_ring *r, bool by_node,
                       struct span mount_key) MUST_CHECK;
 /* Reads the key ring stored under `at`; out->n is 0 if there is none yet. Fails with ERR_CORRUPT or
@@ -96,8 +99,8 @@ struct span seal_encrypt(struct node *n, const uint8_t *key, struct span aad, st
  * failure. */
 enum err seal_unwrap_key(struct node *n, const uint8_t *by, struct span aad, struct span ciphertext,
                          uint8_t key[CIPHER_KEY]) MUST_CHECK;
-/* True if this node has the seal key that decrypts the root keys. Before root keys exist, any seal
- * key counts. */
+/* True if this node has the seal key that decrypts the root keys. Before root keys exist, having
+ * any seal key is enough. */
 bool seal_is_unsealed(struct node *n);
 /* True if a seal key file is unreadable, or the files no longer have the key that is in use. The
  * next start would then fail, or leave the member sealed. */

@@ -1,7 +1,8 @@
-/* Verifies that encrypted data can be decrypted. For a backup, it unseals the loaded state and
- * decrypts everything. That node is not running: it has only its parameters, its state machine and
- * this subsystem. A running node uses the same code to check a single record before restoring it
- * from a conflict. */
+/* Verifies that encrypted data can be decrypted.
+ *
+ * To verify a backup, it unseals the loaded state and decrypts everything. The `struct node` is
+ * then not a running server: it has only its parameters, its state machine and this subsystem. A
+ * running node uses the same code to check a single record before restoring it from a conflict. */
 #include <stdio.h>
 #include "node/secrets/check.h"
 #include "node/secrets/secret_int.h"
@@ -201,9 +202,9 @@ static bool can_decrypt_ring(struct node *n, enum secret_purpose purpose, struct
                              struct span value)
 {
     struct secret_keys keys;
-    /* The root keys must exist at their store key SECRET_SEAL, and not only in the key archive.
-     * SECRET_SEAL cannot be created once a key ring exists, so the key ring must not be stored
-     * first. */
+    /* Require the root keys at their store key SECRET_SEAL; a copy in the key archive is not
+     * enough. If the key ring were stored first, SECRET_SEAL could never be created, because that
+     * is refused once a key ring exists. */
     bool good = secrets_store_get(n, SPAN(SECRET_SEAL)) &&
                 secret_keys_read(value, &n->turn, &keys) == ERR_OK;
     for (size_t i = 0; good && i < keys.n; i++)

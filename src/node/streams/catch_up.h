@@ -25,9 +25,9 @@ struct watcher_catch_up {
     void (*told)(struct node *n);
 };
 
-/* The history of shared keys from before this region rejoined the federation counts as compacted,
- * because it has changes that no client made. Returns the revision of the rejoin if the watcher
- * needs that history, and otherwise 0. */
+/* Returns the revision at which this region rejoined the federation, if the watcher needs history
+ * of shared keys from before that revision. Otherwise returns 0. That history is treated as
+ * compacted, because it contains changes that no client made. */
 int64_t watcher_compacted_revision_after_region_rejoin(const struct node *n,
                                                        const struct watcher *w);
 

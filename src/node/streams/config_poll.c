@@ -166,8 +166,9 @@ static int64_t newer(int64_t revision, const struct kv *kv, struct push_range ra
     return written > revision ? written : revision;
 }
 
-/* Returns the revision of the last write or deletion that could affect the poll's result. It is at
- * least kv_oldest_retained_revision, because the store has no record of older deletions. */
+/* Returns the revision of the last write or deletion that could affect the poll's result. The
+ * returned revision is at least kv_oldest_retained_revision, because a deletion before that would
+ * have left no record in the store. */
 int64_t config_poll_last_change_revision(const struct config_poll *p,
                                          const struct config_poll_result *result)
 {

@@ -37,9 +37,9 @@ struct config_poll {
     bool filterable;
     bool accepts_stale; /* the client accepts old data, so a stalled member may answer */
     int64_t wait_ms;
-    /* Called after each read. It returns false to wait for a change, but must not do so after an
-     * error or if result->expired is set. It returns true once it has handled the request, as a
-     * call_ops.run function would. */
+    /* Called after each read. It returns true once it has handled the request, as a call_ops.run
+     * function would. It returns false to wait for a change. After an error, or if result->expired
+     * is set, it must return true. */
     bool (*respond)(struct config_poll *poll, const struct config_poll_result *result);
 
     /* The remaining fields are private. */

@@ -33,7 +33,8 @@ static bool split_range(const struct kv_op *op, struct span *environment, struct
     return true;
 }
 
-/* The scope is named after all of its environments, as in "prod,default". */
+/* Records a poll of `prefix` in the environments `levels`. The scope is named after all of these
+ * environments, as in "prod,default". */
 static void record_prefix(struct poll *p, struct span prefix, const struct span *levels, size_t n,
                           struct arena *arena)
 {

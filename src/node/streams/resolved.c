@@ -62,7 +62,7 @@ struct resolved_subscriber {
     struct ring sharing;       /* link in the list snapshot->subscribers */
     struct snapshot *snapshot; /* the configs that the client has; NULL before the first message */
     uint64_t waves; /* hash of the set of rollouts whose new values the client was last sent */
-    int64_t runs; /* The revision that the client is using, according to its subscribe message. */
+    int64_t runs;   /* The revision that the client is using, according to its subscribe message. */
     uint64_t barrier;       /* the read barrier to pass before the first message; 0 for none */
     int64_t since_ms;       /* when the client subscribed */
     int64_t waits_since_ms; /* when the pending update first had to wait; 0 if it has not */
@@ -545,7 +545,8 @@ bool resolved_views_send_updates_step(struct node *n)
         return false;
     resume_waiting(x);
     /* The time budget starts only after the first subscriber is served. Resolving its configs may
-     * be slow, and the following subscribers should still get to reuse that cached result. */
+     * be slow and could use up the whole budget, leaving no time for the following subscribers to
+     * reuse the cached result. */
     for (bool first = true; !ring_is_alone(&x->due) && (first || loop_left(n->loop));
          first = false) {
         struct resolved_subscriber *v = x->due.next->owner;
@@ -571,9 +572,9 @@ bool resolved_views_send_updates_step(struct node *n)
 
 /* ---- events ---- */
 
-/* True if a rollout in `set` changes a key that the snapshot's configs depend on. If the snapshot
- * has an unresolved reference, not all of its dependencies are known, so the result is true for any
- * rollout. A rollout waits for such clients too. */
+/* True if a rollout in `set` changes a key that the snapshot's configs depend on. A snapshot with
+ * an unresolved reference may depend on keys that are not known, so it is treated as part of every
+ * rollout. Rollouts also wait for the clients of such a snapshot. */
 static bool is_in_rollout(const struct snapshot *s, const struct rollout_set *set)
 {
     bool is = set->n && (s->unresolved || rest_subscription_in_rollout(&s->scope, set));

@@ -86,7 +86,9 @@ static struct span cache_key(struct secret_rotation *r, const struct subscriber_
     return buf_all(b);
 }
 
-/* A resuming client can need searches from two revisions, which cannot share a filter. */
+/* Returns the filter for the secrets that changed after revision `since`. A resuming client can
+ * need searches from two revisions. A filter works for only one revision, so it is reset when
+ * `since` changes. */
 static struct reference_filter *filter_for_revision(struct secret_rotation *r, int64_t since)
 {
     if (r->filter.built && r->filter.secrets_since != since) {
@@ -229,9 +231,9 @@ static void send_staggered(struct secret_rotation *r)
     }
 }
 
-/* Disconnects the notified clients whose send queue exceeds twice its limit. The queue can grow
- * that far because notifications cannot be replayed from history, and so are sent even if it is
- * full. The client is notified again when it resumes. */
+/* Disconnects each notified client whose send queue exceeds twice its limit. Notifications cannot
+ * be replayed from history, so they are added even to a full queue, which can therefore grow past
+ * the limit. A disconnected client is notified again when it resumes. */
 static void disconnect_slow_clients(struct secret_rotation *r)
 {
     struct map ended;
@@ -306,8 +308,8 @@ static bool open_for_resume(struct secret_rotation *r, struct node *n, int64_t s
 }
 
 /* Notifies a resuming client of any changed secrets, and frees `r`. The notification carries a
- * random delay (stagger), so that clients do not all react at once. Delays cannot be evenly spaced
- * here, because only one client is notified. */
+ * delay (stagger), so that clients do not all react at once. Delays are normally spaced evenly
+ * among the notified clients. Here there is only one client, so its delay is random. */
 static void close_after_resume(struct secret_rotation *r)
 {
     if (r->notifications.n)

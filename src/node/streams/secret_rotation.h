@@ -7,7 +7,7 @@
 #pragma once
 #include "node/streams/subscription_view.h"
 
-/* One search for changed secrets, on behalf of any number of subscribers. */
+/* The state of one search for changed secrets. One search can serve any number of subscribers. */
 struct secret_rotation;
 
 /* Notifies the subscribers that use a changed secret. `changes` lists the applied changes, or is

@@ -67,8 +67,8 @@ void watch_stream_init(struct node *n); /* call after the watch hub has been cre
  * token is not treated as a revocation. The name is cached in *cached_user, in the call's arena. */
 struct span stream_get_user(struct call *call, struct span *cached_user);
 /* Called when the cluster's authentication is switched off. Ends the stream if its listener
- * requires authentication. The client's access could otherwise no longer be revoked or
- * restricted. */
+ * requires authentication. If the stream stayed open, its client's access could no longer be
+ * revoked or restricted. */
 void stream_end_if_auth_is_required(struct call *call);
 /* Ends the watches that are no longer permitted after an auth change. */
 void watch_stream_reauthorize(struct node *n);
@@ -133,7 +133,7 @@ void subscription_notify_progress(struct node *n);
  * removed. */
 void subscription_end_absent(struct node *n);
 void subscription_stop_all(struct node *n, enum err e); /* redirects all clients to other members */
-void subscription_tick(struct node *n);     /* every second */
+void subscription_tick(struct node *n);                 /* every second */
 void subscription_collect_gauges(const struct node *n, struct gauges *g);
 
 /* ---- subscription_sse.c ---- */

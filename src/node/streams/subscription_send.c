@@ -71,8 +71,9 @@ static void note_due(struct subscription *u, int64_t runs)
         delivery_due(u->known, runs + 1);
 }
 
-/* True if the scope's subscribers are sent a change for this revision. They are not if it wrote
- * only overridden configs. Returns false for a compacted revision. */
+/* True if the scope's subscribers are sent a change for this revision. They get none if the
+ * revision wrote only inherited configs that their environment overrides. Returns false for a
+ * compacted revision. */
 static bool revision_changes_scope(struct node *n, const struct delivery_scope *s, int64_t revision,
                                    struct arena *arena)
 {
@@ -91,10 +92,13 @@ static bool revision_changes_scope(struct node *n, const struct delivery_scope *
     return found;
 }
 
-/* Marks a client as out of date if it has read a change after `runs`, the revision that it has
- * applied. A client that subscribes with `reads` gets its values from list requests, so this member
- * may never have sent that change. Only each environment's last write below `prefix` is examined.
- * Writes elsewhere must not count, because older clients do not acknowledge unchanged values. */
+/* Marks a client as out of date if it has read a change that it has not applied. `runs` is the
+ * revision that the client has applied. A client that subscribes with `reads` gets its values from
+ * list requests, so this member may never have sent it that change.
+ *
+ * Only each environment's last write below `prefix` is examined. Writes outside `prefix` must be
+ * ignored, because older clients do not acknowledge a revision that leaves their values
+ * unchanged. */
 static void note_unapplied_read(struct subscription *u, struct span prefix, int64_t runs)
 {
     struct node *n = u->stream->call->node;
@@ -108,7 +112,8 @@ static void note_unapplied_read(struct subscription *u, struct span prefix, int6
     size_t count = push_list_key_ranges(&s, &scratch, ranges);
     for (size_t i = 0; i < count && delivery_wanted_revision(u->known) <= runs; i++) {
         int64_t written = kv_revision_at(n->machine.kv, ranges[i].key, ranges[i].end, INT64_MAX);
-        /* The first range is the client's own environment, which nothing overrides. */
+        /* A write to the first range always reaches the client, because that range is the client's
+         * own environment. A write to an inherited environment may be overridden. */
         if (written > runs && written <= u->seen &&
             (i == 0 || revision_changes_scope(n, &s, written, &scratch)))
             delivery_due(u->known, written);
@@ -152,9 +157,9 @@ static bool has_same_ancestry_at(const struct kv *kv, const struct delivery_scop
     return same;
 }
 
-/* True if the scope's ancestors were the same at every revision from `revision` on. History is
- * replayed with the current ancestors, so a parent that was changed and changed back counts too.
- * Returns false if there are too many versions to examine. */
+/* True if the scope's environment had the same ancestors at every revision from `revision` on.
+ * History is replayed with the current ancestors, so the result is false even if a parent was
+ * changed and then changed back. It is also false if there are too many versions to examine. */
 static bool has_same_ancestry_since(const struct kv *kv, const struct delivery_scope *s,
                                     int64_t revision, struct arena *arena)
 {
@@ -196,7 +201,8 @@ void subscription_resume_from_client_revision(struct subscription *subscription,
         note_unapplied_read(subscription, m->reads, m->runs);
     if (revision == now)
         return;
-    /* Finding the deleted secrets takes the state at `revision`, not only the later changes. */
+    /* To find deleted secrets, the state at `revision` itself is needed, in addition to the later
+     * changes. */
     int64_t oldest_needed = subscription->wants_secrets ? revision : revision + 1;
     if (oldest_needed < kv_compact_revision(kv)) {
         n->metrics.push_compacted++;
@@ -423,7 +429,8 @@ static size_t revision_end(const struct watch_batch *b, size_t from)
 
 /* Encodes the revision that starts at index `from` of a batch of past changes. The result is
  * cached, so that all subscribers of the view that receive this batch in the same catch-up step
- * share one encoding. Later revisions wait until a subscriber has space for them. */
+ * share one encoding. The batch's later revisions are encoded only when a subscriber has queue
+ * space for them. */
 static struct span encode_past_revision(struct node *n, struct view *v, const struct watch_batch *b,
                                         size_t from)
 {
@@ -453,7 +460,8 @@ static struct span encode_past_revision(struct node *n, struct view *v, const st
 static void send_rollout_history(struct node *n, struct subscription *u,
                                  const struct watch_batch *batch)
 {
-    enum { ENCODING_COST = 7 }; /* of a byte that is encoded for one subscriber, in copied bytes */
+    /* Encoding a byte for a single subscriber costs as much as copying this many bytes. */
+    enum { ENCODING_COST = 7 };
     int64_t from = batch->changes[0]->now->mod_revision - 1;
     struct arena scratch;
     size_t i = 0;
@@ -484,7 +492,8 @@ static void send_history(struct node *n, const struct watch_batch *batch)
 {
     struct subscription *u = batch->watcher->owner;
     struct delivery_scope *s = u->view->scope;
-    if (!admit_stream_may_grow_now(u->stream->call)) { /* Avoid encoding changes in vain. */
+    /* Check first, so as not to encode changes that cannot be sent. */
+    if (!admit_stream_may_grow_now(u->stream->call)) {
         watch_mark_unsynced(n->state.streams->subscriptions->hub, batch->watcher,
                             batch->changes[0]->now->mod_revision);
         return;

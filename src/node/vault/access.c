@@ -89,8 +89,8 @@ static enum err authenticate(struct vault_work *w)
             return ERR_USER_EMPTY;
         return enabled && !t->chosen && !t->user.len ? ERR_AUTH_TOKEN : ERR_OK;
     }
-    /* While auth is disabled any token is accepted, except by the token endpoints, which operate on
-     * the token itself. */
+    /* Reject an invalid Vault token. While authentication is disabled, only the token endpoints
+     * reject it, because they operate on the token itself. */
     if (span_starts(text, SPAN(BEARER_PREFIX)) &&
         (enabled || w->mount.engine == VAULT_ENGINE_TOKEN))
         return ERR_AUTH_TOKEN;
@@ -118,9 +118,10 @@ static struct span token_user_name(struct vault_work *w, const struct bearer_tok
                                 basename(arena_text(w->arena, t->role.len ? t->role : t->user))));
 }
 
-/* Sets call->token_owner, by which rate limits and audit searches group tokens. Token names are not
- * enough, because a client can create tokens with any name. The owner is the token's user, or else
- * the login that the token descends from. It is set only for a token with its own policy list. */
+/* Sets call->token_owner, by which rate limits and audit searches group tokens. Grouping by token
+ * name would not work, because a client can create tokens with any name. The owner is the token's
+ * user. For a token without a user, it is the login that the token descends from. An owner is set
+ * only for a token with its own policy list. */
 static void set_token_owner(struct vault_work *w, const struct bearer_token *t)
 {
     if (!t->chosen || w->call->token_owner)
@@ -148,7 +149,7 @@ bool vault_rate_limit_login(struct vault_work *w, const struct bearer_token *t)
     w->login_counted = true;
     enum err e = call_rate_limit_login(&w->pipeline, token_user_name(w, t));
     if (e != ERR_OK)
-        vault_set_caller(w, t); /* The audit record of the refusal names the user. */
+        vault_set_caller(w, t); /* so that the audit record of the refusal names the user */
     return vault_check_err(w, e);
 }
 

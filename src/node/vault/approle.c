@@ -159,10 +159,10 @@ static bool add_to_filter(void *context, struct span key, const struct kv_versio
     return true;
 }
 
-/* False if no role under `prefix` has the role ID `id`, which is given as a JSON string; true if
- * one may have it. The check uses a set of ID hashes, which is rebuilt after each change to the
- * roles. Without it, any unauthenticated client could cause a scan of all roles by sending a wrong
- * ID. */
+/* True if a role under `prefix` may have the role ID `id`, which is given as a JSON string. False
+ * means that none has it. The check uses a set of ID hashes, which is rebuilt after each change to
+ * the roles. Without this filter, any unauthenticated client could cause a scan of all roles by
+ * sending a wrong ID. */
 static bool filter_has(struct vault_state *state, const struct kv *kv, struct span prefix,
                        struct span id)
 {
@@ -190,8 +190,8 @@ static struct role find_by_id(struct vault_work *w, const char *id)
     s.member = ARENA_JOIN(w->arena, SPAN("\"role_id\":"), text);
     s.prefix = span_text(vault_mount_store_key_prefix(w, &w->mount));
     /* Scan all roles for the role ID. A login first checks a cached set of role ID hashes, and
-     * skips the scan for an unknown ID. A role update always scans, because its write would
-     * invalidate the cache anyway. */
+     * skips the scan for an unknown ID. A role update does not use that cache, because its own
+     * write would invalidate the cache at once. */
     if (w->route->op != VAULT_APPROLE_LOGIN ||
         filter_has(vault_state(w->node), w->node->machine.kv, s.prefix, text))
         kv_scan(w->node->machine.kv, s.prefix, 0, visit_role, &s);
@@ -347,7 +347,8 @@ bool vault_delete_secret_ids_in_batches_if_too_many(struct vault_work *w, const 
     if (!w->node->machine.regions)
         return true;
     struct region_verdict others = count_other_writes(w, span_text(prefix));
-    /* Delete no secret IDs ahead of the main transaction in these cases:
+    /* Secret IDs are normally deleted in batches ahead of the main transaction. Skip that in two
+     * cases:
      * - The transaction is too large even without these deletions. It will be refused, so the
      *   secret IDs must stay intact.
      * - The transaction fits in one replication record together with these deletions. */
@@ -423,9 +424,9 @@ static bool update_role_id(struct vault_work *w, const struct role *r, const cha
     return true;
 }
 
-/* Creates or updates an AppRole. As a special case, if root creates an AppRole without policies on
- * the built-in mount, a client that logs in with that AppRole acts as the confman user of the same
- * name. */
+/* Creates or updates an AppRole. There is a special case for an AppRole that root creates on the
+ * built-in mount without policies. A client that logs in with such an AppRole acts as the confman
+ * user of the same name. */
 static bool update_role(struct vault_work *w, struct role r, json_t *fields)
 {
     const char *before = jsonr_get_string(r.record, "role_id");
@@ -433,8 +434,8 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
     r.record = vault_copy_json(w, r.record);
     if (!before[0]) {
         /* Delete any secret IDs left from an earlier role of this name, so that they cannot log in
-         * to the new role. One region may have issued them while another deleted the role, and
-         * older releases do not clean them up. */
+         * to the new role. Such IDs can remain if one region issued them while another region
+         * deleted the role, because older releases do not clean them up. */
         if (vault_count_keys(w, id_key(w, &r, "")))
             vault_remove_prefix(w, id_key(w, &r, ""));
         vault_set_string(
@@ -508,7 +509,8 @@ bool vault_handle_approle_field_request(struct vault_work *w)
         w, vault_fields_with_defaults(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));
     json_t *one = json_pack("{sO}", field, json_object_get(all, field));
     /* "policies" and "period" are Vault's old names for token_policies and token_period. For these
-     * two paths, return the value under both names. All other field paths contain a dash. */
+     * two paths, return the value under both names. They are recognized as the only field paths
+     * without a dash. */
     if (reads && !strchr(w->names.word, '-'))
         json_object_set(one, w->names.word, json_object_get(all, w->names.word));
     return reads ? vault_respond_data(w, one) : update_role(w, r, vault_autorelease(w, one));
@@ -620,7 +622,9 @@ bool vault_handle_secret_id_request(struct vault_work *w)
         return VAULT_BAD(w, "missing %s", field);
     const char *hash = by_accessor ? find_by_accessor(w, &r, given) : vault_sha256_hex(w, given);
     json_t *id = id_get(w, &r, hash);
-    /* Existing clients of the built-in mount rely on being able to destroy a secret ID twice. */
+    /* Destroying an unknown accessor is normally an error. On the built-in mount it succeeds,
+     * unless another role has the accessor, because existing clients rely on being able to destroy
+     * a secret ID twice. */
     if (!id && by_accessor && destroys && (w->mount.record || any_role_has_accessor(w, given)))
         return VAULT_FAIL(w, 500, VAULT_ONE_ERROR(NO_ACCESSOR), given);
     if (!id)
@@ -636,8 +640,8 @@ static bool refuse_login(struct vault_work *w, const char *why)
 }
 
 /* Refuses a login with an unknown secret ID, but first catches up with the home region, because
- * another region may have just issued that ID. This is not done for an unknown role ID, because
- * anyone could then cause requests to the home region. */
+ * another region may have just issued that ID. An unknown role ID causes no such catch-up, because
+ * anyone could then trigger requests to the home region. */
 static bool refuse_unknown_secret_id(struct vault_work *w, const char *secret)
 {
     if (!secret[0])

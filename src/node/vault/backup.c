@@ -185,8 +185,9 @@ static struct span encode_backup(struct vault_work *w, const struct vault_key *k
     return vault_move_buf_to_arena(w->arena, &b);
 }
 
-/* True if this backup's write has conflicted with another backup of the same version. That one has
- * updated backup_info already. Writing it again would make n concurrent backups retry n times. */
+/* True if this backup's write has conflicted with a concurrent backup of the same key version. The
+ * other backup has already updated backup_info, so this one need not write it. Otherwise each of n
+ * concurrent backups could retry up to n times. */
 static bool is_recorded_by_concurrent_backup(struct vault_work *w, const struct vault_key *k)
 {
     enum { CONCURRENT_MS = 60000 };
@@ -374,9 +375,9 @@ static bool restore_versions(struct vault_work *w, struct vault_key *k, json_t *
 /* Sets min_available_version and min_decryption_version of a restored transit key back to their
  * original values, given in `minimums`.
  *
- * Vault's backup format makes us raise both settings if the key's version numbers start far above
- * 1, as after a forced failover (core/region/era.h). If they stayed raised, lower versions from
- * another region would be unusable. */
+ * A key's version numbers can start far above 1, as after a forced failover (core/region/era.h). To
+ * fit such a key into Vault's backup format, the backup raises both settings. If they stayed
+ * raised, lower versions from another region would be unusable. */
 static void restore_minimums(struct vault_key *k, json_t *minimums)
 {
     int64_t first = jsonr_get_integer(minimums, "min_available_version");

@@ -1,10 +1,11 @@
 /* Collects a request's key conversions, runs them on a worker thread and keeps their results. */
 #include "node/vault/convert.h"
 
-/* This many conversions run at once, so that a request for a few versions needs no second pass. */
+/* A request's first conversions, up to this many, run directly on the core thread. A request for a
+ * few versions then need not wait for the worker thread and run its handler again. */
 enum { INLINE_CONVERSIONS = 4 };
-/* A waiting request can hold several megabytes. While this many wait, others convert their keys on
- * the core thread, which limits the memory without refusing them. */
+/* Maximum number of requests that wait for the worker thread, because each can hold several
+ * megabytes. Further requests convert their keys on the core thread instead of being refused. */
 enum { WAITING_REQUESTS_MAX = 32 };
 
 struct conversion {
@@ -50,7 +51,8 @@ bool vault_convert_key(struct vault_work *w, vault_key_converter *convert,
         *out = SPAN("");
         return true;
     }
-    /* Results are found by their input, because the key may have changed during the job. */
+    /* Match the worker's results by their input, not by their order, because the transit key may
+     * have changed while the job ran. */
     for (const struct conversion *c = all->queued; c; c = c->next)
         if (c->type == type && span_equal(c->input, input)) {
             *out = span_of(w->job_result.data + c->offset, c->len);

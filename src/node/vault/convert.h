@@ -10,8 +10,9 @@
 typedef bool vault_key_converter(const struct crypto_key_type *type, struct span input,
                                  struct buf *out);
 
-/* Returns false if the conversion fails. If it is left to the worker thread, *out is empty.
- * `input` must be in the call's arena, and a request must use only one converter. */
+/* Converts a key, and returns false if that fails. The conversion may instead be queued for the
+ * worker thread; the result is then true and *out is empty. `input` must be in the call's arena,
+ * and a request must use only one converter. */
 bool vault_convert_key(struct vault_work *w, vault_key_converter *convert,
                        const struct crypto_key_type *type, struct span input, struct span *out);
 /* Returns true if all conversions have returned their results, or the request has failed. Otherwise

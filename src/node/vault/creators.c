@@ -31,8 +31,8 @@ static bool is_same_identity(const struct bearer_token *a, const struct bearer_t
 }
 
 /* Adds `creator` to `list`, the identities whose "deny" rules also apply to token `t`. A creator is
- * an ancestor token or the token's user. Root is skipped. So is a duplicate: a creator with the
- * same policies and alias as `t` or as a list entry. */
+ * an ancestor token or the token's user. Nothing is added if the creator is root, or if it has the
+ * same policies and alias as `t` or as an entry of the list. */
 static void add_creator(struct vault_work *w, const struct bearer_token *t,
                         const struct bearer_token *creator, struct vault_creator **list)
 {
@@ -192,9 +192,9 @@ bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t)
     buf_open(&one, w->arena->alloc);
     buf_span(&all, vault_encode_originating_login_of_token(w, t));
     for (const struct vault_creator *c = creators; c && can_store; c = c->next) {
-        /* Store the orphan token's former ancestors, so that their "deny" rules still apply to it.
-         * Skip an ancestor without its own policy list. Its rules come from its user's roles, and
-         * the orphan has the same user. */
+        /* Store the orphan token's former ancestors, so that their "deny" rules still apply to the
+         * orphan. An ancestor without its own policy list need not be stored: its rules come from
+         * its user's roles, and the orphan has the same user. */
         if (!c->token.chosen)
             continue;
         buf_reset(&one);

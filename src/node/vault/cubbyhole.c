@@ -89,9 +89,10 @@ bool vault_handle_cubbyhole_request(struct vault_work *w)
 
 /* ---- response wrapping ---- */
 
-/* Ties the wrapping token `t` to the user and login credential of `creator`, the token that
- * requested the wrapping. `t` becomes invalid with either of them, but survives the revocation of
- * `creator` itself. If `creator` has root access, `t` is tied only to the user. */
+/* Ties the wrapping token `t` to the user and the login credential of `creator`, the token that
+ * requested the wrapping. `t` becomes invalid when that user or that credential does. Revoking
+ * `creator` itself does not affect `t`. If `creator` has root access, `t` is tied only to the
+ * user. */
 static void bind_to_creator(struct vault_work *w, const struct bearer_token *creator,
                             struct bearer_token *t)
 {

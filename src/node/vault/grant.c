@@ -2,8 +2,8 @@
 #include "node/vault/vault_int.h"
 #include "base/text.h"
 
-/* Maximum lifetime of a token that is issued during an upgrade, while older members cannot yet
- * check whether the credential that created it was revoked. */
+/* Maximum lifetime of a token that is issued during an upgrade. Until the upgrade ends, older
+ * members cannot check whether the credential that created the token was revoked. */
 enum { UNRECORDED_ORIGIN_TTL_MS = 3600 * 1000 };
 
 /* Clears t->origin, the token's login credential, because older members cannot read that field
@@ -147,9 +147,9 @@ static void assign_policies(struct vault_work *w, const struct vault_login *l,
 
 /* Ties a token to its auth method's mount, so that disabling the method revokes the token.
  *
- * A built-in method has no mount record. Its login is instead made conditional on the method not
- * being disabled meanwhile. A federation must omit that condition: tokens are region-local, and a
- * region-local write cannot compare a shared key. */
+ * A built-in method has no mount record to tie the token to. Instead, the login's write gets a
+ * compare that fails if the method is disabled meanwhile. In a federation this compare is left out,
+ * because tokens are region-local, and a region-local write cannot compare a shared key. */
 static void bind_to_mount(struct vault_work *w, struct bearer_token *t)
 {
     if (w->mount.record)
@@ -203,7 +203,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
         assign_policies(w, l, t);
     }
     /* Apply the rate limit in a dry run too. AppRole does a dry run before it consumes a use of the
-     * secret ID, so a rate-limited login then costs no use. */
+     * secret ID, so a login that is refused here does not consume one. */
     if (!vault_rate_limit_login(w, t))
         return false;
     if (!l->by_password)
@@ -282,10 +282,10 @@ static void warn_if_unknown(struct vault_work *w, const char *name)
         vault_warn(w, VAULT_TEXT(w, "Policy \"%s\" does not exist", name));
 }
 
-/* Returns the policy name in the letter case to store in the new token. A policy name also grants
- * the role of that name, and role names are case-sensitive. A caller that holds only "Ops" must not
- * be able to grant the role "ops". So if the caller may grant only its own policies (`held`), their
- * spelling is used. */
+/* Returns the policy name in the letter case that the new token must store. The case matters
+ * because a policy name also grants the role of that name, and role names are case-sensitive. For
+ * example, a caller that holds only "Ops" must not be able to grant the role "ops". So if the
+ * caller may grant only its own policies (`held`), the spelling in `held` is used. */
 static const char *spell_name(struct vault_work *w, json_t *role, json_t *held, json_t *spellings,
                               const char *name)
 {

@@ -21,8 +21,9 @@ bool vault_start_http_fetch(struct vault_work *w, struct vault_fetch *f, const c
 const char *vault_log_auth_provider_http_error(struct vault_work *w, const struct vault_fetch *f);
 struct span vault_trim_url_slash(const char *url); /* url without a trailing slash */
 
-/* Reads the auth method's config. If it has changed since the login's last pass, clears w->state,
- * because the keys and verdicts in it came from the former issuer. */
+/* Reads the auth method's config. If the config has changed since the login's handler last ran,
+ * also clears w->state, because the keys and verification results in it belong to the former
+ * issuer. */
 json_t *vault_jwt_read_login_config(struct vault_work *w);
 /* Looks up the role that a login names, and sets l->role and l->role_key. */
 bool vault_jwt_find_login_role(struct vault_work *w, const char *name, struct vault_login *l);

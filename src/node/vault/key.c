@@ -95,9 +95,9 @@ static void insert_version(struct secret_keys *all, const struct secret_key *v)
  * setting that it lacks. `other` is an archived transit key that another region created under the
  * name of the current key `k`.
  *
- * The ordinary settings of `k` do not count, or anyone could expose `other` by creating an
- * exportable key with its name. But `k` can allow it with a "kept_" setting, such as
- * "kept_exportable", which only the key's config endpoint sets. */
+ * The ordinary settings of `k` are ignored. Otherwise anyone could expose `other` by creating an
+ * exportable key with the same name. Only a "kept_" setting of `k`, such as "kept_exportable",
+ * applies to `other`, and only the key's config endpoint sets those. */
 static const char *missing_setting(struct vault_work *w, const struct vault_key *k,
                                    const struct vault_key *other, enum vault_disclosure what)
 {

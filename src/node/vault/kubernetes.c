@@ -14,10 +14,11 @@ static bool load_reviewer(struct vault_work *w, struct vault_key *k)
     return vault_key_load(w, VAULT_TEXT(w, SECRET_TRANSIT "~%s/reviewer", w->mount.store), k);
 }
 
-/* True if `config` has a stored reviewer token for calling Kubernetes' TokenReview API. If the
- * config says "no_reviewer", any stored token is ignored. The token and the config are separate
- * keys, so after a conflict between regions the token may come from another config, for a different
- * API server. */
+/* True if `config` has a stored reviewer token for calling Kubernetes' TokenReview API.
+ *
+ * If the config says "no_reviewer", a stored token is ignored. Such a token can exist after a
+ * conflict between regions, because the token and the config are separate keys. It then belongs to
+ * another config, possibly for a different API server. */
 static bool has_reviewer(json_t *config, const struct vault_key *reviewer)
 {
     return reviewer->latest && !jsonr_get_bool(config, "no_reviewer");

@@ -221,8 +221,9 @@ static json_t *record_of(struct vault_work *w, const struct vault_mount *m)
 }
 
 /* Fills in `m` from `d`, a mount that is inactive because it lost a conflict between regions
- * (core/mount). If `d` has no stored record, a default one is generated. Its UUID starts with
- * `d->uuid`, so that the mount keeps its accessor, which is derived from the start of the UUID. */
+ * (core/mount). If `d` has no stored record, a default record is generated. A mount's accessor is
+ * derived from the start of its UUID, so the generated UUID starts with `d->uuid` to keep the
+ * accessor the same. */
 static void from_displaced(struct vault_work *w, const struct mount *d, struct vault_mount *m)
 {
     const char *name = mount_name(d, w->arena);
@@ -493,9 +494,9 @@ static bool path_is_free(struct vault_work *w, const char *path, enum vault_engi
            VAULT_BAD(w, "there are at most %d mounts", SECRET_NAMESPACES_MAX);
 }
 
-/* True if the storage name `store` is not available to a new mount at `path`. The storage name of
- * an active built-in mount is available, and the new mount takes over the data. That of a mount
- * which lost a conflict between regions is not. */
+/* True if a new mount at `path` cannot use the storage name `store`. A new mount can use the
+ * storage name of an active built-in mount, and then takes over that mount's data. It cannot use
+ * the storage name of a mount that lost a conflict between regions. */
 static bool store_is_taken(struct vault_work *w, const char *path, const char *store)
 {
     bool displaced = false, live = false;
@@ -590,8 +591,8 @@ static void remove_accessors(struct vault_work *w, const struct vault_mount *m)
 }
 
 /* Returns another auth method that stores its roles or users under the same key prefix as `m`, or
- * NULL. Conflicting writes in two regions can cause this. If `placed` is set, inactive methods
- * without a mount record are ignored. */
+ * NULL. Conflicting writes in two regions can cause such an overlap. If `placed` is set, only
+ * methods that are active or have a mount record are considered. */
 static const struct mount *sharing_roles(struct vault_work *w, const struct vault_mount *m,
                                          bool placed)
 {
@@ -618,7 +619,8 @@ static void remove_store(struct vault_work *w, const struct vault_mount *m)
 
 /* Disables a Vault mount and deletes its data. The mount's store keys are derived from its storage
  * name, `m->store`. After a conflict between regions, two mounts of different types can have the
- * same storage name. Keys that both of them use are kept until both are disabled. */
+ * same storage name. The store keys that the two mounts share are then kept until both are
+ * disabled. */
 static bool disable(struct vault_work *w, const struct vault_mount *m)
 {
     bool shared = mount_find_storage_conflict(all_mounts(w), m->type, m->store);
@@ -676,8 +678,8 @@ bool vault_handle_mount_request(struct vault_work *w)
         return VAULT_BAD(w, "auth methods are enabled and disabled at sys/auth");
     if (w->request.method == VAULT_POST)
         return enable(w, path);
-    /* A built-in auth method without roles is reported as missing, but must still be disabled. It
-     * may have issued tokens that must be revoked. */
+    /* Disable a built-in auth method even if it has no roles and is therefore reported as missing.
+     * It may have issued tokens that must be revoked. */
     if (w->request.method == VAULT_DEL)
         return !(auth ? found : there) || disable(w, &m);
     w->out.repeated = true;

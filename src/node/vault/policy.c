@@ -50,9 +50,11 @@ json_t *vault_get_policy(struct vault_work *w, const char *name)
     return rules_of(w, "policy", name, text_of(w, name));
 }
 
-/* Returns the text of a deleted policy, which is stored in the key that reserves its name. Earlier
- * releases left that value empty. The text is kept because a deleted policy must still restrict the
- * tokens that list it: by a "deny", by a more specific rule that grants less, or by constraints on
+/* Returns the text of a deleted policy. The text is the value of the key that reserves the policy's
+ * name; earlier releases left that value empty.
+ *
+ * The text is kept because a deleted policy must still restrict the tokens that list it. It can
+ * restrict them by a "deny", by a more specific rule that grants less, or by constraints on
  * parameters. */
 struct span vault_deleted_policy_text(struct vault_work *w, const char *name)
 {
@@ -73,8 +75,8 @@ size_t vault_policy_size(struct vault_work *w, const char *name)
     return text_of(w, name).len;
 }
 
-/* True if `name`, from the token's policy list, grants the confman role of that name. It does not
- * if:
+/* True if `name`, from the token's policy list, grants the confman role of that name. The role is
+ * granted except when:
  * - a Vault policy has that name;
  * - a deleted policy had that name, because deleting a policy must never add permissions;
  * - the role was created after the token. */

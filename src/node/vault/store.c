@@ -59,8 +59,9 @@ json_t *vault_parse_to_json_with_cache(struct vault_work *w, json_t *cache, stru
     return vault_autorelease(w, value);
 }
 
-/* Empties the caches, except for as many of the current pass's policies as fit. A token whose
- * policies exceed the cache then parses only the excess on its next request. */
+/* Empties the caches, but keeps as many as fit of the policies that the running handler uses. If a
+ * token's policies are too large for the cache, its next request then has to parse only those that
+ * did not fit. */
 static void trim_caches(struct vault_state *s)
 {
     const char *text;
@@ -71,7 +72,8 @@ static void trim_caches(struct vault_state *s)
     s->cached_bytes = 0;
     json_object_keylen_foreach_safe(s->policies, next, text, len, rules)
     {
-        bool in_use = rules->refcount > 1; /* The pass's pool holds the other references. */
+        /* The running handler's w->pool holds any further reference. */
+        bool in_use = rules->refcount > 1;
         if (in_use && s->cached_bytes + len <= VAULT_CACHE_BYTES_MAX)
             s->cached_bytes += len;
         else

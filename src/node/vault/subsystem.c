@@ -21,7 +21,8 @@ static bool open(struct node *n)
     struct vault_state *s = n->state.vault = mem_zero(&n->alloc, sizeof(*s));
     s->prng.state = loop_random();
     token_counts_open(&s->tokens, &n->alloc, loop_random());
-    /* Backups convert their keys one at a time, so that their writes rarely conflict. */
+    /* Key conversions get a single thread. Concurrent backups then finish one after another, so
+     * that their writes rarely conflict. */
     for (size_t lane = 0; lane < VAULT_LANES; lane++)
         s->lanes[lane] = thread_pool_open(&n->alloc, n->loop, "confman-vault", THREAD_NORMAL,
                                           lane == VAULT_LANE_CONVERT ? 1 : VAULT_LANE_THREADS);

@@ -37,9 +37,9 @@ static bool set_health_status(struct vault_work *w, const char *parameter, int s
     return true;
 }
 
-/* Every member serves all requests, so no member is a standby in Vault's sense. A member that is
- * not ready, or whose cluster is not an active region, responds like a Vault standby that cannot
- * reach the active node. */
+/* Handles sys/health. Every member serves all requests, so a healthy member never reports itself as
+ * a standby in Vault's sense. But a member that is not ready, or whose cluster is not an active
+ * region, responds like a Vault standby that cannot reach the active node. */
 bool vault_handle_health_request(struct vault_work *w)
 {
     struct secret_answer s;

@@ -50,9 +50,9 @@ bool vault_handle_userpass_user_request(struct vault_work *w)
         return VAULT_BAD(w, "username does not exist");
     if (!password.len && (is_new || w->route->op == VAULT_USERPASS_PASSWORD))
         return VAULT_BAD(w, "missing password");
-    /* This mount also logs in confman's own users. A userpass user with the same name as one of
-     * them would take over its logins. So only root may reuse a confman user's name, and nobody may
-     * reuse "root". */
+    /* This mount also handles the logins of confman's own users. A userpass user with the same name
+     * as a confman user would take over that user's logins. So only root may reuse a confman user's
+     * name, and nobody may reuse "root". */
     if (is_new && names_confman_user(w) &&
         (!vault_is_root(w, &w->caller.token) || strcmp(w->names.name, "root") == 0))
         return VAULT_BAD(w, "confman has a user of this name");

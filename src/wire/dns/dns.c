@@ -543,8 +543,8 @@ enum dns_reply dns_classify_reply(struct span query, struct span reply)
 }
 
 /* Copies the records of a recursor's reply into our response. Each record keeps its offset, so that
- * compression pointers stay valid. Copying stops at the recursor's OPT record, because skipping it
- * would shift the records after it. */
+ * compression pointers stay valid. The recursor's OPT record is not copied, and copying stops
+ * there, because leaving a gap would shift the records after it. */
 enum dns_code dns_copy_recursor_reply(struct dns_response *a, struct span reply)
 {
     struct record r = { .end = question_end(reply) };

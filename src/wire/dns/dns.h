@@ -116,7 +116,8 @@ struct dns_ref {
 };
 #define DNS_QUESTION_NAME ((struct dns_ref){ SPAN_NONE, DNS_QUESTION_AT })
 /* Returns a reference to a name (including its root) that is already written at offset `at`.
- * Compression pointers reach only the first 16 KiB, so a name beyond that is written again. */
+ * Compression pointers reach only the first 16 KiB of a message, so a name at a higher offset is
+ * written again in full. */
 static inline struct dns_ref dns_ref_to_name(size_t at, struct span name)
 {
     bool fits_pointer = at < 0x4000;

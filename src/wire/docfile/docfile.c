@@ -29,8 +29,8 @@ static bool is_fragile(struct span number)
 {
     if (memchr(number.data, 'e', number.len) || memchr(number.data, 'E', number.len))
         return true;
-    /* Numbers with an exponent were handled above, so jdoc_decimal cannot overflow on a huge
-     * one. */
+    /* jdoc_decimal could overflow on a huge exponent, but numbers with an exponent were handled
+     * above. */
     struct jdoc_decimal d = jdoc_decimal(number);
     if (memchr(number.data, '.', number.len))
         return number.data[number.len - 1] == '0' || d.count > 17;
@@ -151,8 +151,9 @@ struct env_file {
 };
 
 /* Adds a variable of a .env file. The dotenv parser escapes a literal "${", such as one in single
- * quotes, as "$${". But an export writes references to secrets as quoted literals, so this turns
- * "$${secret:" back into "${secret:". */
+ * quotes, as "$${". That would also escape the references to secrets in an exported file, because
+ * an export writes them as quoted literals. So this function turns "$${secret:" back into
+ * "${secret:". */
 static void add_variable(void *context, struct span name, struct span value)
 {
     struct env_file *f = context;

@@ -21,11 +21,11 @@ bool feed_sink_name_is_valid(struct span name);
 /* A position in the change history. */
 struct feed_cursor {
     int64_t revision;
-    /* A transaction can be read in several pages. This is the number of writes of `revision` that
-     * have been read, or 0 if all have. */
+    /* The number of writes of `revision` that have been read, or 0 if all have been. It is needed
+     * because one transaction can span several pages. */
     int64_t part;
-    /* The time at which `revision` was written, or 0 if unknown. If the store has another time for
-     * that revision, it was restored from a backup. */
+    /* The time at which `revision` was written, or 0 if unknown. If the store has a different time
+     * for that revision, the store was restored from a backup. */
     int64_t stamp;
 };
 /* Writes "revision.part.stamp". */

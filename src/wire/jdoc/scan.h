@@ -31,7 +31,7 @@ bool json_scan_begin(struct json_scan *s);
 bool json_scan_end(struct json_scan *s);
 /* Reads a string, number, boolean or null into *out, whose value must be zeroed. */
 bool json_scan_scalar(struct json_scan *s, struct jdoc *out);
-/* Reads a member's name, and advances to its value. */
+/* Reads the name of an object's field, and advances to its value. */
 bool json_scan_name(struct json_scan *s, struct span *name);
 
 /* These iterate over an array or object whose closing bracket is `end`. Call the first at the

@@ -57,8 +57,10 @@ struct access_request {
     /* Counts the attempts to apply the revocation. It is planned again if the role changes
      * concurrently. */
     unsigned attempts;
-    bool partial;    /* ?action=update: fields that the body omits are left unchanged */
-    bool must_exist; /* true for a partial update without "create": true in its body */
+    bool partial; /* ?action=update: fields that the body omits are left unchanged */
+    /* True if the user, role or service account must exist already. Set for a partial update,
+     * unless its body has "create": true. */
+    bool must_exist;
     /* Set by the node if the request grants a permission to a role that does not exist yet. */
     bool creates_role;
     /* The following fields are for service accounts. */
@@ -112,10 +114,11 @@ struct access_facts {
     struct span issuer; /* URL of the OpenID Connect (OIDC) provider; empty if none is configured */
     struct span client; /* this server's OIDC client id */
     struct span scopes; /* the OIDC scopes to request */
-    struct span login_url;   /* the provider's authorization endpoint; empty if not known yet */
-    struct span logout_url;  /* the OIDC provider's logout URL, for ACCESS_LOGOUT; may be empty */
-    const char *not_revoked; /* why a logout leaves the credential valid, or NULL */
-    bool device;             /* true if clients without a browser can log in with the device flow */
+    struct span login_url;  /* the provider's authorization endpoint; empty if not known yet */
+    struct span logout_url; /* the OIDC provider's logout URL, for ACCESS_LOGOUT; may be empty */
+    /* For a logout that cannot revoke the credential, the reason; otherwise NULL. */
+    const char *not_revoked;
+    bool device; /* true if clients without a browser can log in with the device flow */
 };
 
 /*

@@ -59,7 +59,9 @@ struct region_rest_request {
     struct span webhook;          /* conflict webhook URL; used by REGIONS_SHARE */
     struct span address, service; /* used by REGIONS_EXPLAIN */
     bool force, dry_run;
-    int64_t unchanged_since; /* for REGIONS_RESTORE, the HLC of an earlier restore, or 0 */
+    /* For REGIONS_RESTORE: the HLC time that an earlier restore returned, or 0. The restore is
+     * refused if the key has changed since then. */
+    int64_t unchanged_since;
     int64_t limit, wait_ms, drill_s;
     struct span after; /* when listing conflicts, the id at which the page starts */
     /* When listing conflicts, the resolution policy to preview. For POLICY_HOME, the `name` field
@@ -137,10 +139,11 @@ bool rest_is_raw_kv_request(const struct rest_call *c);
  * version includes a hash of the value, and the member checks it against its own state. So the
  * member must first catch up with the leader. */
 bool rest_conditional_write_needs_read_index(const struct rest_call *c);
-/* True if the request writes nothing but flags whose new definitions are switched off. */
+/* True if the request writes only flags, and every new definition switches its flag off. */
 bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *arena);
-/* True if a degraded region rejects this request to shed load. Config lists are not rejected,
- * because applications depend on them; their page size is reduced instead. */
+/* True if a degraded region rejects this request to shed load, as it does for exports and imports.
+ * Config lists are not rejected, because applications depend on them. This function reduces their
+ * page size instead. */
 bool rest_should_shed_request_in_degraded_region(struct rest_call *c);
 /* True if the request changes state. POSTs that only evaluate or validate do not. */
 bool rest_request_modifies_state(const struct rest_call *c, const struct http_request *http);

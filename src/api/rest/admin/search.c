@@ -48,7 +48,8 @@ static void narrow(struct search_query *q, enum search_kind first, enum search_k
     q->last = last < q->last ? last : q->last;
 }
 
-/* Returns why the filters are invalid, or NULL. */
+/* Determines from the query's filters which kinds of result to search for. Returns an error message
+ * if the filters are invalid, or NULL. */
 static const char *choose_kinds(const struct query_parser *p)
 {
     struct search_query *q = p->query;

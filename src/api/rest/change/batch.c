@@ -76,8 +76,8 @@ void rest_respond_batch_started(const struct batch *b, const struct change_set *
 {
     struct jsonw *w = http_begin_json_response(arena);
     write_batch_fields(w, b, kv, arena);
-    /* Warn that a rollout is still changing some of the batch's keys. Skip the warning with
-     * now=true, because a later step of the batch may still end that rollout. */
+    /* Warn if a rollout is still changing some of the batch's keys. Skip the warning if the request
+     * has now=true, because a later step of such a batch may still end that rollout. */
     if (!c->consent->now)
         change_write_rollout_warning(w, c, arena);
     http_finish_json_response(w, 202, arena, out);

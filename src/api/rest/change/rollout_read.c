@@ -89,7 +89,9 @@ static enum err read_start(struct request_parser *a, const struct jdoc *body, st
     if (e == ERR_OK && c->list && c->list->n > CHANGES_MAX)
         e = http_refuse(a->detail, ERR_CHANGES,
                         "a rollout can have at most 120 changes, or 60 with a change_log");
-    if (e == ERR_OK && c->list) /* The audit log needs the keys even if the request is refused. */
+    /* Parse the changes now, because the audit log needs their keys even if the request is
+     * refused. */
+    if (e == ERR_OK && c->list)
         change_set_parse_items(c, arena);
     return e;
 }

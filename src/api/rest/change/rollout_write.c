@@ -65,9 +65,9 @@ static void values_write(struct jsonw *w, const struct rollout *r, const struct 
         value_write(w, "to", kv_value(v), v->type);
 }
 
-/* Writes the field "inherited" for a config that the rollout creates. It is the value from a parent
- * environment that the new config overrides. For an ended rollout, it is read as of the rollout's
- * start. The field is omitted if the caller may not read the value. */
+/* Writes the field "inherited" for a config that the rollout creates. The field shows the parent
+ * environment's value, which the new config overrides. If the rollout has ended, the value is read
+ * as of the rollout's start. The field is omitted if the caller may not read the value. */
 static void inherited_write(struct jsonw *w, const struct rest_call *call, const struct rollout *r,
                             const struct rollout_change *c, const struct kv *kv,
                             struct arena *arena)

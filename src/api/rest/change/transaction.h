@@ -28,12 +28,14 @@ void rest_respond_unwritten_change(const struct rest_call *call, const struct ch
 
 /* The progress of listing drafts. It must start zeroed. */
 struct draft_listing {
-    int64_t before;      /* the next step begins below this ID; 0 for the start of the page */
-    int64_t count, last; /* the number of listed drafts, and the ID of the last readable one */
-    size_t bytes;        /* the size of the readable drafts */
-    bool final;          /* true if the next step builds the response */
-    int64_t lowest_examined;                   /* the lowest ID that any step has reached */
-    struct hidden_draft *hidden, *last_hidden; /* in descending order of ID */
+    int64_t before;          /* the next step begins below this ID; 0 for the start of the page */
+    int64_t count, last;     /* the number of listed drafts, and the ID of the last readable one */
+    size_t bytes;            /* the size of the readable drafts */
+    bool final;              /* true if the next step builds the response */
+    int64_t lowest_examined; /* the lowest ID that any step has reached */
+    /* The drafts that the list omits, because they are malformed or the caller may not read them.
+     * They are linked in descending order of ID. */
+    struct hidden_draft *hidden, *last_hidden;
 };
 /* Lists drafts, and returns true if *out is the response. Returns false after parsing many drafts
  * that the caller cannot read; call it again, with the same arena, once other requests have run.

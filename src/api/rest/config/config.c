@@ -113,8 +113,9 @@ static void item_answer(const struct rest_call *call, const struct kv *kv,
     http_answer_add_header(out, "etag", tag);
 }
 
-/* A value with resolved references depends on other configs, so the ETag is a hash of the response
- * instead of a version. A response that contains a secret has no ETag. */
+/* Responds with a config whose references are resolved. The value then depends on other configs, so
+ * the ETag is a hash of the response instead of a version. A response that contains a secret has no
+ * ETag. */
 static void resolved_answer(const struct rest_call *call, const struct kv *kv,
                             const struct rollout_view *view, const struct kv_version *v,
                             struct arena *arena, struct http_answer *out)

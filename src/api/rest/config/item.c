@@ -47,9 +47,9 @@ enum err config_item_resolve_references(struct resolve_context *r, struct config
     r->revealed = false;
     enum err e = resolve(r, item->mark.key, item->environment, item->value, item->type, &value);
     item->secret = r->revealed;
-    /* Compute the template hash, a hash of the config text before secrets are substituted, even if
-     * a secret could not be read. If the hash is unchanged, the client knows that the secret is
-     * unavailable but the configs are the same. */
+    /* Compute the template hash even if a secret could not be read. It is a hash of the config's
+     * text before secrets are substituted. If it is unchanged, the client knows that only a secret
+     * is unavailable, and that the configs are the same. */
     bool only_secret_failed = e != ERR_OK && r->needs_secret &&
                               resolve_complete_template_hash(r, item->mark.key, item->environment,
                                                              item->value, item->type);
@@ -185,8 +185,8 @@ static void detach(struct config_items *x, struct arena *arena)
     x->deferred.bytes = PAGE_BYTES + x->next_page_token.len;
     for (struct config_item *i = x->items; i < x->items + x->n; i++) {
         i->environment = environment;
-        /* Copy the key of a value that comes from a rollout, because it points into the rollout's
-         * plan instead of into the store. */
+        /* If the value comes from a rollout, its key points into the rollout's plan instead of into
+         * the store, so copy the key. */
         if (i->mark.staged)
             i->mark.key = arena_copy(arena, i->mark.key);
         x->deferred.bytes += max_encoded_size(i);

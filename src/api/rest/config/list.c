@@ -13,9 +13,9 @@ enum err rest_parse_configs_request(const struct http_request *http, struct aren
         e = rest_parse_client_labels(http, arena, c, detail);
     if (e != ERR_OK)
         return e;
-    /* Decide whether the list may omit configs that the caller cannot read. It must not if the
-     * request resolves references or comes from a client library. An application would otherwise
-     * run with an incomplete configuration without noticing. */
+    /* Decide whether the list may omit configs that the caller cannot read. It must not omit any if
+     * the request resolves references or comes from a client library, because an application would
+     * then run with an incomplete configuration without noticing. */
     if (c->route == ROUTE_CONFIG_LIST && !c->resolve)
         c->filterable = !rest_is_client_library_request(http);
     if (c->route == ROUTE_CONFIG_LIST)
@@ -116,8 +116,8 @@ void configs_merge_inherited(const struct kv_txn_result *t, size_t limit, struct
         out->more = out->more || t->ops[i].range.more;
 }
 
-/* Removes the configs that the caller may not read from `r`. This is needed for the new configs
- * that a rollout adds to the list. */
+/* Removes from `r` the configs that the caller may not read. Configs that a rollout creates need
+ * this check, because they are added to the list after it has been read. */
 static void drop_unreadable(const struct rest_call *call, const struct rollout_view *view,
                             struct kv_range_result *r)
 {
@@ -207,8 +207,9 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
     return revealed;
 }
 
-/* Removes inherited configs that are overridden in a child environment. They get onto the page when
- * the caller may read the inherited value but not the overriding one. */
+/* Removes an inherited config from the page if a child environment overrides it with a value that
+ * the caller may not read. The page was built only from readable keys, so it would otherwise show
+ * the inherited value, which is not in effect. */
 static void drop_overridden(const struct rest_call *call, const struct kv *kv,
                             const struct rollout_view *view, struct alloc *alloc,
                             struct config_items *page)

@@ -119,8 +119,8 @@ struct span config_list_format_etag(uint64_t etag, struct arena *arena)
     return span_text(arena_format(arena, "W/\"%016llx\"", (unsigned long long)etag));
 }
 
-/* Searches If-None-Match for the quoted ETag without its "W/" prefix, because the header may list
- * several ETags and uses weak comparison (RFC 9110 13.1.2). */
+/* The check is a substring search of If-None-Match for the quoted ETag without its "W/" prefix. The
+ * header may list several ETags, and its weak comparison ignores that prefix (RFC 9110 13.1.2). */
 bool config_list_respond_if_not_modified(const struct rest_call *call, uint64_t etag,
                                          struct arena *arena, struct http_answer *out)
 {

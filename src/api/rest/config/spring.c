@@ -44,7 +44,10 @@ struct spring_ask {
      * ancestors. owners[i] is the profile for which environments[i] is read. */
     struct span *environments, *owners;
     size_t n_environments;
-    size_t n_sources; /* the last environment may have fewer sources than there are applications */
+    /* Number of sources to read, normally one per application and environment. It is lower if
+     * "default" was added as the last environment and the caller may not read every application
+     * there. */
+    size_t n_sources;
     /* The sources from this index on are the defaults that are added for an undeclared profile. The
      * caller did not request them, so they are filtered by permission instead of failing. */
     size_t n_required_sources;
@@ -242,8 +245,10 @@ static void place_last(struct spring_ask *a, struct span environment, struct spa
 }
 
 /* Counts the requested applications that the caller may read in the environment "default", from the
- * highest precedence down. Stops at the first unreadable one, because its values could override
- * those of the rest. Lacking this permission is not an error, because a role may be limited to an
+ * highest precedence down. Stops at the first unreadable application, because its values could
+ * override those of the applications after it.
+ *
+ * An unreadable application is not an error, because the caller's role may be limited to an
  * environment that does not inherit from "default". */
 static size_t count_readable_default_sources(const struct rest_call *c, struct arena *arena)
 {
@@ -326,9 +331,10 @@ struct part {
         /* The properties of one YAML document that applies only to certain profiles (Spring's
          * on-profile condition). */
         PART_CONDITIONAL,
-        /* The default values of the properties that a profile-specific YAML document also sets.
-         * They are sent a second time, in file order, because in Spring a later YAML document
-         * overrides an earlier one. See "conditional documents" below. */
+        /* A copy of those properties of the environment "default" that a profile-specific YAML
+         * document also sets. The copy is sent at the position that their own document had in the
+         * file, because in Spring a later document overrides an earlier one. See "conditional
+         * documents" below. */
         PART_COPY,
     } kind;
     size_t source;
@@ -342,7 +348,7 @@ struct source_reader {
     struct resolve_context resolving;
     /* The configs read from the store: one range per application and environment. */
     struct kv_txn_result found;
-    VEC(struct part) parts;  /* highest precedence first */
+    VEC(struct part) parts; /* highest precedence first */
     /* Number of entries in `parts` that represent one document of a multi-document Spring file. */
     size_t n_documents;
     const struct part *part; /* the property source being read */
@@ -489,8 +495,8 @@ static struct spring_config *copy_config(struct source_reader *x, const struct k
     c->value = value.data == kv_value(v).data ? arena_copy(x->arena, value) : value;
     c->type = v->type;
     x->response->encoder.input_bytes += c->key.len + value.len;
-    /* Add the config's size to the response estimate. x->output and x->work share one limit, so
-     * skip what x->work already counts: the JSON object at the application's root key, in any
+    /* Add the config's size to x->output, unless is_in_part has already added it to x->work, which
+     * shares the same limit. It does so for the JSON object at the application's root key, in every
      * source but PART_MAIN. */
     if (c->key.len || x->part->kind == PART_MAIN || !is_object(v))
         x->output += c->key.len + value.len;
@@ -579,8 +585,8 @@ static struct span part_name(const struct spring_ask *a, const struct part *p, s
 {
     if (p->kind == PART_MAIN)
         return source_name(a, p->source, arena);
-    /* Replace hyphens with spaces. If the name contained "-PROFILE", Spring's client would give
-     * this source too high a precedence. */
+    /* Replace the hyphens in the environment's name with spaces. If the source's name contained
+     * "-PROFILE", Spring's client would give the source too high a precedence (see source_name). */
     char *profile = arena_text(arena, a->environments[level_of(a, p->source)]);
     for (char *at = profile; (at = strchr(at, '-')) != NULL;)
         *at = ' ';
@@ -656,11 +662,13 @@ static bool read_numbers(struct source_reader *x, size_t source, struct span jso
 }
 
 /* Adds a property source for each YAML document of an imported Spring file. The helper config
- * "@on-profile" lists those documents. `base` is the index of the first range of the environment
- * "default" in x->found.
+ * "@on-profile" lists those documents. `base` is the index in x->found of the first range that was
+ * read from the environment "default".
  *
- * An environment is skipped if it ranks below "default". It is also skipped if it has a parent
- * other than "default", because that parent's values would override the added sources. */
+ * Two kinds of environment are skipped:
+ * - those with a lower precedence than "default";
+ * - those with a parent other than "default", because that parent's values would override the added
+ *   sources. */
 static void add_documents(struct source_reader *x, size_t base)
 {
     const struct spring_ask *a = x->call->spring;

@@ -311,8 +311,8 @@ static size_t count_dots(struct span name)
     return n < NESTING_MAX ? n : NESTING_MAX;
 }
 
-/* Converts flat properties to a tree. Names with fewer dots are inserted first, so that an object
- * for "a.b" never takes the place of the value of "a". */
+/* Converts flat properties to a tree. Names with fewer dots are inserted first. If both "a" and
+ * "a.b" exist, the field "a" thus holds the value of "a", not an object created for "a.b". */
 static json_t *nest(struct merging *m, json_t *merged)
 {
     json_t *root = json_object(), *by_dots[NESTING_MAX + 1] = { 0 };

@@ -43,8 +43,8 @@ static void write_file(json_t *sources, enum spring_format format, struct arena 
     buf_open(&out, arena->alloc);
     enum err e = spring_render_merged_config_file(&file, &detail);
     CHECK(e == ERR_OK || detail);
-    /* Validate the JSON only if it is all ASCII. Two names with invalid UTF-8 may be encoded alike,
-     * which would give a duplicate field. */
+    /* Validate the JSON only if it is all ASCII. Two different names with invalid UTF-8 may be
+     * encoded as the same string, and the parser would reject the duplicate field. */
     bool ascii = true;
     for (size_t i = 0; i < out.len; i++)
         ascii = ascii && out.data[i] < 0x80;

@@ -30,11 +30,11 @@ enum { SPRING_BYTES_MAX = 64 << 20 };
 struct spring_filter {
     /* Maps each property name to the number of the document that set it; may be NULL. */
     json_t *numbers;
-    /* The set of property names that any profile-specific YAML document sets. It selects one of two
-     * modes:
-     * - If not NULL, the filter accepts the names in this set whose number in `numbers` is
-     *   `document`.
-     * - If NULL, the filter accepts the names that have no positive number in `numbers`. */
+    /* Selects one of two modes:
+     * - NULL: the filter accepts the properties that have no positive number in `numbers`.
+     * - Otherwise it is the set of property names that any profile-specific YAML document sets. The
+     *   filter accepts a property if it is in this set and its number in `numbers` equals
+     *   `document`. */
     json_t *contested;
     json_int_t document;
 };

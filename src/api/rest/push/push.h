@@ -31,8 +31,8 @@ struct push_message {
     bool has_id, has_revision, has_runs, own;
     uint8_t topic; /* enum push_topic */
     uint8_t kind;  /* enum delivery_kind */
-    /* True if a "deliveries" subscription is limited to the key or prefix in `text`. Such a
-     * subscription reports the revision that each client runs. */
+    /* True if the subscription is for the topic "deliveries", which reports the revision that each
+     * client runs, and is limited to the key or prefix in `text`. */
     bool has_text;
     int64_t id, revision, runs;
     struct span environment; /* the environment that a subscribe message names */
@@ -45,7 +45,9 @@ struct push_message {
      * decide which values a client gets during a rollout. With unchanged labels the client already
      * has the right values, so they are not sent again. */
     bool fresh;
-    bool has_reads; /* true if the subscribe message has the field "reads" */
+    /* True if the subscribe message has the field "reads", which is the prefix that the application
+     * really uses. */
+    bool has_reads;
     struct span reads;
     bool resolve; /* true if the client wants configs with their references resolved */
     bool secrets; /* true if the client wants to be notified of changed secrets */
@@ -129,7 +131,8 @@ struct push_view_reader {
     const struct rollout_view *rollouts;
     const struct delivery_scope *scope;
     uint64_t seed;
-    /* Reads one environment's configs, as kv_range does. It may leave out keys. */
+    /* Reads one environment's configs, as kv_range does. It may leave out the keys that the
+     * subscriber is not allowed to read. */
     enum err (*read_range)(void *context, const struct kv_range *range, struct arena *arena,
                            struct kv_range_result *out);
     /* Returns false to skip the named config. Its references are then not resolved, and it does not
@@ -171,8 +174,10 @@ struct subscriber_secret_usage {
     size_t n_levels;
     struct span text; /* the subscribed key prefix, or one key if `exact` is set */
     bool exact;
-    struct span named; /* encoded like push_message.named_secrets */
-    int64_t since;     /* report the secrets that changed after this revision; must be above 0 */
+    /* The secrets that the subscriber lists in "uses_secrets", as length-prefixed "NAMESPACE/PATH"
+     * strings. */
+    struct span named;
+    int64_t since; /* report the secrets that changed after this revision; must be above 0 */
     int64_t now_ms;
     /* Shared by all subscribers of one search. Its field secrets_since must equal `since`. */
     struct reference_filter *filter;

@@ -14,7 +14,8 @@ struct search {
     struct secret *record; /* scratch space */
     struct jsonw w;
     int64_t revision;
-    size_t next_secret; /* The first of the filter's changed secrets that may still be found. */
+    /* Index of the first secret in user->filter->secrets that has not been examined yet. */
+    size_t next_secret;
 };
 
 bool push_split_secret_name(struct span name, struct span *name_space, struct span *path)
@@ -47,7 +48,8 @@ static bool was_examined(const struct search *x, struct span key)
     return seen && span_equal(*seen, key);
 }
 
-/* True if further configs cannot add a changed secret to the result. */
+/* True if the search can stop, because it has examined every changed secret that any config refers
+ * to. */
 static bool is_complete(struct search *x)
 {
     const struct reference_filter *f = x->user->filter;
@@ -135,7 +137,9 @@ static void examine_environment(struct search *x, size_t level)
     if (kv_range(u->kv, &range, x->arena, &found) != ERR_OK)
         return;
     rollout_apply_client_view_to_range_result(u->view, &range, x->arena, &found);
-    bool checked = false; /* The filter can be built during the loop. */
+    /* The filter may get built partway through the loop. Keep checking the environments against it
+     * until one check has used the built filter. */
+    bool checked = false;
     for (size_t i = 0; i < found.n && !is_complete(x); i++) {
         if (!checked &&
             !reference_filter_passes_environments(u->filter, u->levels, u->n_levels, found.n))

@@ -66,7 +66,8 @@ static enum err record_secret(void *context, struct request *request)
     return ERR_OK;
 }
 
-/* Opens a filter for the rollout's change, or for the secrets. */
+/* Opens a filter for the configs that depend on the rollout's change or, if `for_rollout` is false,
+ * on a changed secret. */
 static void filter_open(struct fixture *f, struct reference_filter *filter, bool for_rollout)
 {
     reference_filter_open(filter, f->links, f->kv, &f->heap);
@@ -173,7 +174,8 @@ TEST(reference_filter_does_not_change_results)
             f.change.key = random_key(&f, &prng);
             store(&f, f.change.key, random_value(&f, &prng));
         }
-        /* Environments are only ruled out for a reader with enough configs. */
+        /* Add many configs without references. The filter tries to rule out a reader's environments
+         * only if that is cheaper than examining the reader's configs. */
         for (int i = 0; i < 200; i++)
             store(&f, TEXT(&f, "confman/config/e%d/k%d/%d", i % 4, i % 5, i), SPAN("plain"));
         f.change = (struct rollout_change){ .key = random_key(&f, &prng), .deletes = round % 2 };

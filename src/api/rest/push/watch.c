@@ -48,7 +48,8 @@ static struct span event_text(const char *type, int64_t revision, const struct k
     if (form == REST_SSE)
         buf_format(&b, "id: %lld\nevent: %s\ndata: ", (long long)revision, type);
     jsonw_open(&w, &b);
-    /* SSE sends an item without an enclosing object. */
+    /* In SSE, the data of a change event is the item itself. All other events are wrapped in an
+     * object with the field "revision". */
     bool is_enclosed = !v || form == REST_WEBSOCKET;
     if (is_enclosed) {
         jsonw_object(&w);
@@ -82,7 +83,9 @@ static struct span encode_change(const struct kv *kv, const struct kv_version *v
     const char *type = v->tombstone ? "delete" : "put";
     if (!cache || form == REST_REFETCH)
         return event_text(type, v->mod_revision, kv, v, form, arena);
-    uint64_t key = (uintptr_t)v + form; /* unique, because a version is larger than any form */
+    /* The sum is unique for each pair of version and form, because the addresses of two versions
+     * differ by more than the largest value of `form`. */
+    uint64_t key = (uintptr_t)v + form;
     struct span *text = map_get(cache, key);
     if (!text) {
         text = ARENA_NEW(arena, struct span);

@@ -54,8 +54,8 @@ struct response_writer {
 
 /* ---- filtering ---- */
 
-/* True if the instance matches the query. The entries for confman's own cluster members have no
- * registration record and appear only in the Consul API. */
+/* True if the instance matches the query. Instances without a registration record never match. They
+ * stand for confman's own cluster members, which only the Consul API lists. */
 static bool matches_query(const struct service_request *a, const struct catalog_instance *i)
 {
     bool yes = i->record && (a->any || a->verb != SERVICE_INSTANCES ||
@@ -510,11 +510,11 @@ static void copy_instances(struct response_writer *t, const struct catalog_servi
     }
 }
 
-/* True if the service lookup has so many instances that it should be encoded on a worker thread.
+/* True if the service has so many instances that the response should be encoded on a worker thread.
  *
  * The worker needs a copy of each registration record, which can be much larger than the instance's
- * JSON in the response. Large copies could get the request refused. So the result is false if they
- * would take more than half of the response size limit. */
+ * JSON in the response. Large copies could get the request refused. So a worker is not used if the
+ * copies would take more than half of the response size limit. */
 static bool is_large_lookup(const struct response_writer *t)
 {
     const struct catalog_service *s =

@@ -149,8 +149,8 @@ static void grant(struct request_parser *r, struct grant g, const char *verb, st
 
 /* Builds the role of a service that is admitted to the mesh. In the namespace "default", the
  * service "web" may read the configs and secrets under "web/", unless the request names other
- * prefixes. Other namespaces get no automatic prefix, because services with the same name would
- * share it. */
+ * prefixes. Services in other namespaces get no automatic prefix, because services named "web" in
+ * different namespaces would all share "web/". */
 static enum err plan_role(struct request_parser *r)
 {
     struct mesh_rest_request *a = r->request;

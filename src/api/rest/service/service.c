@@ -47,7 +47,8 @@ static bool parse_service(struct request_parser *r, const struct jdoc *v)
            v->text.len <= CATALOG_NAME_MAX;
 }
 
-/* Rejects values that are not a usable host, such as "http://10.0.0.5" or "10.0.0.5:80". */
+/* Parses the instance's host. Rejects anything that is not a usable host name or IP address, such
+ * as "http://10.0.0.5" or "10.0.0.5:80". */
 static bool parse_host(struct request_parser *r, const struct jdoc *v)
 {
     struct catalog_address a;
