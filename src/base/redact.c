@@ -4,8 +4,9 @@
 #include <string.h>
 #include <strings.h>
 
-/* In "a:b" without an "@", b is normally a port. If it is longer than this, it is assumed to be the
- * password of a URL that was cut off before the "@". */
+/* The longest text that is accepted as a URL's port. In "scheme://a:b" without an "@", b is
+ * normally the port. But the URL may have been cut off before the "@", so a longer b is treated as
+ * a password. */
 enum { PORT_TEXT_MAX = 16 };
 
 /* Returns the length of the "://" at the start of text, or 0. JSON may escape the slashes. */

@@ -18,13 +18,13 @@ uint8_t decoder_read_bounded_u8(struct decoder *f, uint8_t max_value);
 uint64_t decoder_read_u64(struct decoder *f);
 /* Reads a varint, which must be in its shortest form. */
 uint64_t decoder_read_varint(struct decoder *f);
-/* Reads a length-prefixed byte string of at most max bytes. */
+/* Reads a length-prefixed byte string of at most max_len bytes. */
 struct span decoder_read_length_prefixed(struct decoder *f, size_t max_len);
 /* Reads an item count. Fails if it exceeds max, or if the remaining input cannot hold that many
  * items of at least min_bytes_per_item bytes. */
 size_t decoder_read_item_count(struct decoder *f, size_t max, size_t min_bytes_per_item);
-bool decoder_consumed_all_input(
-    const struct decoder *f); /* True if all input was consumed without error. */
+/* True if all input was consumed without error. */
+bool decoder_consumed_all_input(const struct decoder *f);
 
 /* Writes a length-prefixed byte string, and asserts that it has at most max bytes. */
 void buf_put_length_prefixed(struct buf *out, struct span s, size_t max);

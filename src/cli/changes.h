@@ -42,7 +42,7 @@ void cli_warn_if_changed_flags_are_overridden(const struct options *o, const jso
  * warns about each written flag that a local override keeps switched off in this region. */
 void cli_print_change_result_warnings(const struct options *o, const json_t *result);
 
-/* Catches a mistyped --environment before a write creates it. If the name is new but resembles an
- * existing one, asks for confirmation on a terminal, and otherwise prints a warning. Returns
- * EXIT_USAGE if the user declines. */
+/* Catches a mistyped --environment before a write creates that environment. A name is suspect if it
+ * is new but resembles an existing one. On a terminal, the user is then asked to confirm it, and
+ * EXIT_USAGE is returned if the user declines. Without a terminal, only a warning is printed. */
 int cli_check_environment_typo(const struct options *o);

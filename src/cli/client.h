@@ -22,25 +22,29 @@ bool client_server_was_busy(const struct client *c);
 /* True if a long-running command should reconnect after its last gRPC call was refused: the server
  * was busy, or the token has expired and a new connection will log in again. */
 bool client_refusal_is_temporary(const struct client *c);
-/* Records the reason with which the server has cancelled a watch, for the two functions above. */
+/* Records why the server cancelled a watch. client_server_was_busy and client_refusal_is_temporary
+ * use this reason. */
 void client_record_watch_refusal(struct client *c, struct span reason, bool at_creation);
-/* Call this after a failed REST request. True if the server has refused the credential for good:
- * either the password, or a token that cannot be renewed.
+/* Call this after a failed REST request. True if the server has permanently refused the credential,
+ * which is either a password or a token that cannot be renewed.
  *
- * The refusal counts only if the member is ready, because a member that is starting may not know
- * the credential yet. For a token, the other members must be ready too, because one that is down
- * may still know it. */
+ * A refusal is permanent only if the member is ready, because a member that is starting may not
+ * know the credential yet. For a token, all other members must be ready too, because a member that
+ * is down might still know the token. */
 bool client_credential_is_invalid(const struct client *c);
 const char *client_endpoint(const struct client *c); /* the address that c is connected to */
 /* Logs in now instead of at the first call. Returns an exit status. */
 int client_log_in(struct client *c);
 
-/* Reconnects after a member has rejected the stored login token as unknown. A restarted member
- * forgets password logins, but the other members keep them. The request functions below call this
- * automatically.
+/* Reconnects after a member has rejected the stored login token as unknown. That happens after the
+ * member restarts, because it forgets password logins; the other members still know them. The
+ * request functions below call this automatically.
  *
- * It first tries the next endpoint for which the login is valid, unless the command is about one
- * specific member. It then tries to log in again at the same member, if the login can be renewed.
+ * This function tries two things, in order:
+ * 1. Switch to the next endpoint for which the login is valid. This is skipped if the command is
+ *    about one specific member.
+ * 2. Log in again at the same member, if the login can be renewed.
+ *
  * If both fail, it returns false and changes nothing. */
 bool client_try_next_member(struct client *c);
 /* Switches to the next member that does not report the error `reason` (ERR_NO_LEADER or

@@ -174,7 +174,7 @@ static int get(struct client *c, const char *path, bool follows, int (*take)(voi
     int status;
     do {
         status = begin_http(c, "GET", path, true);
-        /* Set this only after begin_http, because a login resets the field. */
+        /* Set `resumes` only after begin_http, which may log in and thereby reset the field. */
         c->resumes = follows;
         if (status == EXIT_DONE)
             status = download(c, follows ? FOLLOW_QUIET_S : DOWNLOAD_QUIET_S, take, context);

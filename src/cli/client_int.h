@@ -27,7 +27,7 @@ struct client {
     int code;          /* grpc-status; -1: none yet */
     bool over;         /* the call has ended */
     bool whole;        /* the server ended the response normally */
-    enum err expected; /* see client_expect */
+    enum err expected; /* The error whose message is suppressed (client_expect), or ERR_OK. */
     bool came;
     bool logging_in;
     bool resumes;        /* the caller can resume this stream at another member */

@@ -135,9 +135,9 @@ static int confirm_member(const struct options *o, struct context *c, struct are
                      o->endpoint, c->name, c->endpoint);
 }
 
-/* True if credentials from environment variables may be sent to the cluster of context `c`. False
- * if CONFMAN_ENDPOINT or CONFMAN_CONTEXT names another cluster, because the credentials are then
- * meant for that one. */
+/* True if credentials from environment variables may be sent to the cluster of context `c`. They
+ * may, except when CONFMAN_ENDPOINT or CONFMAN_CONTEXT names another cluster. The credentials are
+ * then meant for that other cluster. */
 static bool variables_apply_to(const struct context *c, struct arena *arena)
 {
     const char *endpoint = variable("CONFMAN_ENDPOINT"), *name = variable("CONFMAN_CONTEXT");
@@ -249,9 +249,9 @@ static void warn_of_unused_password(const struct options *o, struct typed_creden
     }
 }
 
-/* Warns if --cert will not identify the user: the key is missing, TLS is off, or a login is stored.
- * A stored login takes precedence, because the certificate may be meant only for the TLS
- * handshake. */
+/* Warns if --cert will not identify the user. That happens if --key is missing, if TLS is off, or
+ * if a login is stored. A stored login wins over the certificate, because the user may have given
+ * the certificate only to complete the TLS handshake. */
 static void warn_of_unused_certificate(const struct options *o, struct typed_credentials typed)
 {
     const char *dashes = o->is_source ? "--source-" : "--";
@@ -351,10 +351,11 @@ bool connection_forces_tls(const struct options *o)
     return o->cacert || o->insecure_skip_verify;
 }
 
-/* True if the loopback address `endpoint` is in the cluster's member list. That must be checked
- * even if the user connected through a loopback address. The user's address may lead to a tunnel or
- * a container's port, so it does not prove that the members run on this machine. The list is
- * cached, since a command may contact every member. */
+/* True if the loopback address `endpoint` is in the cluster's member list. The list is cached,
+ * since a command may contact every member.
+ *
+ * The check is needed even if the user connected through a loopback address. That address may lead
+ * to a tunnel or a container's port, so it does not prove that the members run on this machine. */
 static bool is_local_member(const struct options *o, const char *endpoint)
 {
     static char queried_endpoint[LOCAL_LIST_BYTES], members[LOCAL_LIST_BYTES];

@@ -26,9 +26,10 @@ static const char *next_step(const char *why)
     return strchr(why, ';') ? "" : "; correct the text at or before that place";
 }
 
-/* Chooses the format by the file's extension or, if that is not known, by its content. A file that
- * holds valid JSON is read as JSON even if its extension names another format, except when that
- * format is YAML. */
+/* Chooses the format by the file's extension, or by its content if the extension is unknown.
+ *
+ * Valid JSON is read as JSON, whatever the extension. The only exception is a YAML extension, which
+ * always means YAML. */
 static enum docfile_format choose_format(const char *path, struct span text, struct arena *arena)
 {
     struct docfile_options json = { .format = DOCFILE_JSON };

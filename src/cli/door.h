@@ -21,9 +21,10 @@ int door_ask(const struct options *o, const char *method, struct buf *path, stru
  * door_ask. If o->quiet is set, a JSON error response is returned in *out too. */
 int door_read(const struct options *o, const char *method, struct buf *path, struct span body,
               json_t **out);
-/* Like door_read, for the GET that a write is based on. It asks the home region, because this
- * member may lack the caller's earlier writes. If the home region does not answer quickly, it reads
- * this member's copy, so that a flag can still be switched off. */
+/* Like door_read, for a GET whose result will be used to build a write. It reads from the home
+ * region, because this member may lack the caller's earlier writes. If the home region does not
+ * answer quickly, it reads this member's copy instead. A user can thus switch a flag off even while
+ * the home region is down. */
 int door_read_latest(const struct options *o, struct buf *path, json_t **out);
 /* Sends a POST and parses the response into *out. If `print` is set, the response is printed under
  * --output json, as in door_ask. If the outcome of the write is unknown, this reports that and
@@ -44,8 +45,9 @@ json_t *door_try_latest(const struct options *o, struct buf *path);
 /* Sends one GET of a polling loop. Prints no error, and returns NULL on failure. Sets
  * *credential_is_invalid if the server has refused the password or token permanently. */
 json_t *door_poll(const struct options *o, struct buf *path, bool *credential_is_invalid);
-/* True if a GET request ends with status 404. If the home region is reachable, the 404 must persist
- * after this region has caught up with it. Prints nothing. */
+/* True if a GET request ends with status 404. This region may be behind the home region, so a 404
+ * is confirmed by catching up and repeating the request. If the home region is unreachable, the
+ * first 404 decides. Prints nothing. */
 bool door_is_missing(const struct options *o, struct buf *path);
 /* Warns if the named object does not exist, for writes in which the server would accept a mistyped
  * name. `collection` is its REST path up to the final slash. The warning suggests `confman KIND

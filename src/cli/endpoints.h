@@ -7,8 +7,8 @@
 bool endpoints_next(const char **list, char out[TCP_ADDRESS_MAX]);
 
 /* True if the list contains the address `endpoint`. Hosts are compared as text, and never resolved.
- * An https:// entry matches only a connection with TLS. `tls` means that the options turn on TLS
- * for every address. */
+ * An https:// entry in the list matches only if `endpoint` uses TLS too. Set `tls` if the options
+ * turn on TLS for every address, even one without https://. */
 bool endpoint_list_contains(const char *list, const char *endpoint, bool tls);
 /* True if the list contains every address in `others`. False if `others` is empty. */
 bool endpoints_include_all(const char *list, const char *others, bool tls);
@@ -16,8 +16,8 @@ bool endpoints_include_all(const char *list, const char *others, bool tls);
 bool endpoints_overlap(const char *list, const char *others);
 
 bool endpoints_use_tls(const char *list); /* some address is https:// or unixs: */
-/* True if every address refers to the local machine, and so names a different server on each
- * machine. */
+/* True if every address refers to the local machine. The same list would then reach different
+ * servers when it is used on another machine. */
 bool endpoints_are_local(const char *list);
 /* True if an endpoint in the list has an "@", other than in the path of a Unix socket. */
 bool endpoints_have_url_credentials(const char *list);

@@ -82,7 +82,8 @@ bool endpoint_is_in_expected_cluster(const struct options *o, const char *endpoi
         return true;
     read_within(o, endpoint, o->timeout_ms, page);
     struct span id = find_cluster_id(page);
-    /* Accept a member of an earlier release, which reports its leader but no cluster ID. */
+    /* A member that runs an older release reports no cluster ID. Accept such a member if its
+     * response has a "leader:" line. */
     if (!id.len) {
         snprintf(why, TCP_WHY_MAX, "it does not report which cluster it belongs to");
         return strstr(page, "\nleader: ") != NULL;
@@ -107,9 +108,11 @@ static bool is_not_ready(const char *page)
 enum probe_result { PROBE_PASSED, PROBE_NO_LEADER, PROBE_NOT_READY, PROBE_SILENT };
 
 /* Probes a member's readiness. The result is cached, because some commands reconnect for every
- * request. A success is cached for less time than the probe's timeout. If the member then leaves a
- * request hanging, the cached success has expired by the next connection, and the member is probed
- * again. */
+ * request.
+ *
+ * A member that hangs after a successful probe must be probed again. So a success is cached for
+ * less time than the probe's timeout: by the time a hanging request is given up, the cached success
+ * has expired. */
 static enum probe_result probe_member(const struct options *o, const char *endpoint)
 {
     static struct {

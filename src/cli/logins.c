@@ -35,9 +35,9 @@ static int read_sessions(struct user_file *f, bool to_change, struct arena *aren
     return status;
 }
 
-/* Returns the stored login token for a list of endpoints, or NULL. First finds the newest token of
- * each endpoint, and returns it if it is the same for all of them. Otherwise returns the token of
- * the line that has exactly this list of endpoints. */
+/* Returns the stored login token for a list of endpoints. If every endpoint has the same newest
+ * token, returns that token. Otherwise returns the token that was stored for exactly this list of
+ * endpoints, or NULL if there is none. */
 static const char *find_token(const struct session_line *lines, const char *endpoints, bool tls)
 {
     char one[TCP_ADDRESS_MAX];
@@ -120,9 +120,10 @@ static bool is_token_of(const struct session_line *lines, const char *endpoints,
     return false;
 }
 
-/* Stores a login in the sessions file, replacing the lines for the same addresses. A NULL token
- * logs out instead: it removes every line that holds the token of these addresses, including lines
- * for other addresses. */
+/* Stores a login in the sessions file, replacing the lines for the same addresses.
+ *
+ * If `token` is NULL, logs out instead. It finds the tokens stored for `endpoints`, and removes
+ * every line with one of those tokens, even a line for other addresses. */
 static int store_in_sessions(const char *endpoints, const char *token, const char *members,
                              struct arena *arena)
 {

@@ -13,7 +13,8 @@
 bool cli_config_or_flag_has_no_history(const struct options *o, const char *environment,
                                        const char *name);
 bool cli_prefix_has_no_keys(const struct options *o, const char *environment, const char *prefix);
-/* Prints that the name has no history, as a warning if status is EXIT_DONE. Returns status. */
+/* Prints that the name has no history, as a warning if exit_status is EXIT_DONE. Returns
+ * exit_status. */
 int cli_print_no_history_message(const struct options *o, int exit_status, const char *name);
 
 /* Prints a note and returns true if there is no such environment. */

@@ -26,8 +26,8 @@ struct options {
     char **command; /* the NULL-terminated arguments after "--", or NULL */
     struct option_value values[VERB_OPTIONS_MAX]; /* in the order of verb->options */
 
-    /* The global options. The parser sets what was typed, and connection_resolve_options the
-     * rest. */
+    /* The global options. The parser sets those given on the command line, and
+     * connection_resolve_options fills in the rest. */
     const char *endpoint, *cacert, *cert, *key;
     const char *user, *password_file, *token;
     const char *session, *consistency;
@@ -37,8 +37,8 @@ struct options {
     bool insecure_given, timeout_given;
     const char *context_name;      /* the value of --context */
     const struct context *context; /* NULL if none applies */
-    /* For the hint after a TLS failure: the name of a context whose TLS settings were not used. Set
-     * if the current context was ignored because it does not list the endpoint. */
+    /* The name of the current context, if its CA was not used because the context does not list the
+     * endpoint. After a TLS failure, a hint tells the user so. */
     const char *unused_context;
     /* The endpoint that the user chose, which is also the address under which the stored login is
      * looked up. When copying the options to contact another member of the same cluster, leave this
@@ -67,8 +67,8 @@ extern const struct cli_verb cli_globals;
 int options_parse(const struct cli_command *c, int argc, char **argv, struct options *out);
 /* The number of words at the start that are global options or their values. */
 int argv_count_leading_global_options(int argc, char **argv);
-/* Moves the command's name in front of the `n_global_option_words` words of global options that
- * precede it. */
+/* Moves the command's name to the front of argv, ahead of any global options.
+ * `n_global_option_words` is the number of words that those options occupy. */
 void argv_move_command_to_front(char **argv, int n_global_option_words);
 /* The name of the option that a word such as --limit=3 or -e stands for, or NULL. The result is
  * valid until the next call. */

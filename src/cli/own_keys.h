@@ -1,4 +1,5 @@
-/* own_keys: protects secrets, encryption keys and CAs from commands that replace a range. */
+/* own_keys: keeps commands that overwrite a key range from overwriting the server's secrets,
+ * encryption keys and CAs. */
 #pragma once
 #include "cli/client.h"
 

@@ -21,8 +21,9 @@ bool cli_suppress_http_errors_containing(const char *text)
  * region, or got no response in time. Otherwise returns EXIT_REFUSED. */
 static int exit_status_for(const struct options *o, int http_status, enum err e)
 {
-    /* These two errors count as refusals, although a region may be unreachable. `confman region`
-     * deliberately refuses or postpones a change until that region is back. */
+    /* These two errors can be caused by an unreachable region, but still get EXIT_REFUSED. They
+     * mean that `confman region` has deliberately refused or postponed a change until that region
+     * is back. */
     if (e == ERR_REGION_WAITING ||
         (e == ERR_REGION_UNREACHABLE && o->of && strcmp(o->of->name, "region") == 0))
         return EXIT_REFUSED;

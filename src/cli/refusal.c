@@ -96,9 +96,10 @@ static int public_length(const struct options *o, const char *argument)
     return n < ARGUMENT_SHOWN_MAX ? (int)n : ARGUMENT_SHOWN_MAX;
 }
 
-/* True if `argument` is a user name that error messages will truncate. They hide all text after a
- * colon in case it is a password, so "service:ci" is shown as "service". Returns false if this
- * command accepts NAME:PASSWORD, because the hidden text then really is a password. */
+/* True if error messages would cut off part of the user name `argument`. Messages hide everything
+ * after a colon, because it could be a password. So the name "service:ci" is shown as "service".
+ * Returns false if this command accepts NAME:PASSWORD, because the hidden text is then a password
+ * and not part of the name. */
 static bool is_cut_name(const struct options *o, const char *argument)
 {
     return strcmp(o->of->name, "user") == 0 && strchr(argument, ':') &&
@@ -196,8 +197,9 @@ static enum err find_error(const char *code, const char *text)
     return code ? err_from_code(code) : err_from_text(text);
 }
 
-/* True if the error may come from an application's own ${...} placeholder being read as a
- * reference, and the command offers --references-as-text to prevent that. */
+/* True if --references-as-text might fix the error, and the command has that option but was run
+ * without it. An application's own ${...} placeholder causes such errors when the server reads it
+ * as a reference. */
 static bool may_be_placeholder(const struct options *o, enum err e)
 {
     return (e == ERR_REFERENCE_INVALID || e == ERR_REFERENCE_UNKNOWN || e == ERR_CYCLE) &&

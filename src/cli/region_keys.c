@@ -11,8 +11,9 @@
 
 enum {
     SESSION_BYTES_MAX = 16 << 10,
-    /* The most keys to delete per request. This is half of a transaction's limit, because other
-     * clients may add keys to the range after we have read it. */
+    /* The most keys to delete per request. We read this many keys and then delete their range.
+     * Other clients may add keys to the range in between, so the number is only half of what one
+     * transaction may delete. */
     DELETE_STEP_KEYS = 5000,
     /* The fewest keys to read per request: one to delete, and one that marks where the next request
      * starts. */

@@ -19,8 +19,8 @@ enum column_kind {
 
 struct column {
     const char *heading; /* NULL if the column is printed only to a pipe */
-    /* The format for output to a pipe: text around one %s, %9s or %-9s. NULL if the column is
-     * printed only on a terminal. */
+    /* The printf format of a cell when output goes to a pipe. It has exactly one %s, %9s or %-9s,
+     * and may have other text around that. NULL if the column is printed only on a terminal. */
     const char *pipe;
     /* The field of the row's JSON object to print. If NULL, table_add_cell supplies the cell. */
     const char *field;
@@ -42,8 +42,8 @@ struct table;
 /* Starts a table. `columns` ends with an empty entry. Output to a pipe begins with the line
  * header_if_piped, unless that is NULL. */
 struct table *table_open(const struct column *columns, const char *header_if_piped);
-/* Each of these functions fills the row's next column whose `field` is NULL. Cells that are not
- * filled stay empty. */
+/* The table_add_* functions fill the columns that have no `field`, one column per call and in
+ * order. Cells that are not filled stay empty. */
 void table_add_cell(struct table *t, const char *format, ...) __attribute__((format(printf, 2, 3)));
 void table_add_bytes_cell(struct table *t, struct span bytes);
 void table_add_list_cell(struct table *t, const json_t *strings); /* an array, joined by spaces */

@@ -185,9 +185,9 @@ static void send_lease_request(struct lease_holder *t)
         t->pending_rpc = new_call(t, "/etcdserverpb.Lease/LeaseRevoke", timeout_ms, on_revoked);
         pb_lease_revoke_request_encode(&revoke, &t->pending_rpc->body);
     } else if (t->lease) {
-        /* Time out a renewal after at most a third of the TTL. The client counts the renewed TTL
-         * from the time it first sent the request, so little of the TTL would be left after a
-         * slower response. */
+        /* A renewal times out after at most a third of the TTL. A later response would be of little
+         * use: the client counts the renewed TTL from when it first sent the request, so much of
+         * the TTL would already be over. */
         t->pending_rpc = new_call(
             t, "/etcdserverpb.Lease/LeaseKeepAlive",
             t->ttl_s * 1000 / 3 < timeout_ms ? t->ttl_s * 1000 / 3 : timeout_ms, on_renewed);

@@ -118,9 +118,10 @@ struct agent_registration *agent_registration_put(struct agent *a,
     e->sent_ms = e->critical_ms = loop_now_ms(a->loop);
     inherit_results(e, old);
     e->status_unsent = old && d->kind == CONSUL_IS_CHECK;
-    /* If the service is renamed, queue its checks and maintenance mode to be sent again. Members of
-     * earlier releases drop both on a rename. For a rename in a definition file, queue only the
-     * checks; the next sync with the catalog resends the maintenance mode. */
+    /* If the service is renamed, queue its checks and maintenance mode to be sent again, because
+     * members of earlier releases drop both on a rename. If the rename comes from a definition
+     * file, queue only the checks. In that case the next sync with the catalog resends the
+     * maintenance mode. */
     bool renamed = old && !span_equal(old->is.service.name, e->is.service.name);
     for (size_t i = 0; renamed && i < a->entries.n; i++)
         if (agent_registration_belongs_to_service(a->entries.items[i], e->is.id) &&

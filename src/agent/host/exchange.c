@@ -75,9 +75,9 @@ static void attempt(struct upstream_request *x);
 static void on_timeout(void *context);
 
 /* Stops using a member that has failed, and closes the idle connections to it. If a heartbeat
- * detected the failure, the retryable requests in progress at that member are also moved to another
- * member. A blocking query would not detect the failure by itself, because a long wait is normal
- * for it. */
+ * detected the failure, also moves the member's retryable requests in progress to another member.
+ * Otherwise a blocking query would keep waiting at the failed member, because it cannot tell a
+ * failure from a normal long wait. */
 static void abandon_server(struct agent *a, size_t server, bool by_heartbeat)
 {
     agent_fail_over_from_server(&a->servers, server);
@@ -138,10 +138,11 @@ static void move_to_current(void *context)
 }
 
 /* Moves pending reads and session renewals to the member `server_index`, which has just reported a
- * quorum. Only this member gets heartbeats from now on. If the requests stayed at another member,
- * the agent would not notice when that member lost contact with the cluster.
+ * quorum. From now on the agent sends heartbeats only to this member, so it would not notice if
+ * another member lost contact with the cluster. Requests must therefore not stay at another member.
  *
- * No other write is moved, because resent writes could be applied out of order. */
+ * Writes other than session renewals are not moved, because resent writes could be applied out of
+ * order. */
 void agent_move_reads_to_member_with_quorum(struct agent *a, size_t server_index)
 {
     char name[TCP_ADDRESS_MAX];

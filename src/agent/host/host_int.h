@@ -20,8 +20,8 @@ enum {
     AGENT_RESPONSE_BYTES_MAX = 256 << 20,
     AGENT_FILE_BYTES_MAX = 8 << 20,
     AGENT_CONNECT_MS = 2000,
-    /* Timeout of a request to a member. It is longer than a member takes to report that it has no
-     * quorum. */
+    /* Timeout of a request to a member. It is long enough for a member without a quorum to respond
+     * with its own error first. */
     AGENT_REQUEST_MS = 15000,
     AGENT_RETRY_MS = 2000,
     AGENT_SEEN_MARKS_MAX = 1024,
@@ -170,7 +170,8 @@ void agent_respond_unreachable(struct agent_client *c, const struct upstream_req
 void agent_evict_cache_if_token_invalid(struct agent *a, struct span credential,
                                         const struct http1_response *r);
 void agent_dns_on_udp_readable(void *agent, int fd, int events);
-/* Prefers the DNS server on the host of this member, which has a quorum. */
+/* Makes the agent prefer the DNS server on the host of the member at `server_index`. Call it for a
+ * member that is known to have a quorum. */
 void agent_dns_prefer_server(struct agent *a, size_t server_index);
 void agent_dns_close(struct agent *a);
 
@@ -225,9 +226,9 @@ struct agent_registration {
     /* The service's tags as overridden in the catalog, in JSON. The agent keeps them when it
      * registers the service again to repair a difference. */
     struct buf kept_tags;
-    /* Says which extra read of this service is due. If the catalog did not list a service, it may
-     * just be hidden from the agent's ACL token. The agent then uses the service's own token to
-     * read first the service and then its checks. */
+    /* Says what the agent must still read with this service's own ACL token. A service that is
+     * missing from the catalog's list may only be hidden from the agent's token. To find out, the
+     * agent uses the service's token to read the service, and then its checks. */
     enum { LIST_NOTHING, LIST_SERVICE, LIST_CHECKS } list_due;
     bool seen;
     /* For a maintenance entry: true if the catalog did not show this maintenance mode when the
@@ -333,11 +334,12 @@ void maintenance_mode_record_disabled_without_quorum(struct agent *a, struct spa
  * freed. */
 bool maintenance_mode_on_retry_response(struct agent_registration *mark,
                                         const struct http1_response *r);
-/* Call before registering a service again to correct its name in the catalog. The rename can turn
- * maintenance mode back on after a client has turned it off. This call lets the agent undo that. */
+/* Call this if the catalog has a service under the wrong name, before registering the service again
+ * to rename it. As a side effect, the rename can turn maintenance mode back on although a client
+ * has turned it off. This call lets the agent turn it off again. */
 void maintenance_mode_on_service_reregistration(struct agent *a, struct span service_id);
 
-/* ---- drift.c: comparing with the catalog; `listed` is NULL if the catalog lacks the entry ---- */
+/* ---- drift.c: comparing with the catalog; `catalog_copy` is NULL if it lacks the entry ---- */
 
 /* Queues the service for sending if `catalog_copy`, the catalog's copy, differs from its
  * definition. */
@@ -394,10 +396,10 @@ struct late_write {
     int64_t until_ms;
     bool on;
     bool reversed; /* A later write through this agent has made the opposite change. */
-    /* True if this record applies only once the service is renamed. Such a record is made when
-     * maintenance mode is turned off without a quorum. If the service is renamed before that change
-     * commits, the rename turns maintenance back on. The agent must then turn it off a second
-     * time. */
+    /* True if this record applies only once the service is renamed. It covers this sequence:
+     * 1. Maintenance mode is turned off without a quorum.
+     * 2. The service is renamed before that change commits, which turns maintenance back on.
+     * 3. The agent must turn maintenance off a second time. */
     bool only_if_renamed;
 };
 
@@ -414,8 +416,11 @@ struct agent_sync {
      * which needs a quorum. */
     bool record_unsent;
     /* A hash of this node's address in the catalog, saved whenever the catalog shows the node as
-     * dead. If the node later shows as alive with that same address, the address is a leftover that
-     * the agent may overwrite. It does not mean that another host uses this node name. */
+     * dead.
+     *
+     * A live node with our name but another address usually means that another host uses the name.
+     * But a registration without a quorum revives our node without updating its address. So if the
+     * address still matches this hash, it is just a leftover, and the agent may overwrite it. */
     uint64_t old_address;
     /* Index of the member that gets the next heartbeat while the agent searches for a member with a
      * quorum. */
@@ -530,8 +535,8 @@ struct agent {
     struct file *folder_lock;
 
     struct agent_servers servers, dns_servers;
-    /* Index in `servers` of the member whose host is preferred for DNS queries, because it has a
-     * quorum; see agent_dns_prefer_server. */
+    /* The member whose host DNS queries should go to, as an index in `servers`. It was chosen
+     * because it has a quorum; see agent_dns_prefer_server. */
     size_t dns_followed;
     /* After a DNS failover, the earliest time at which queries may return to the preferred
      * member. */
@@ -540,7 +545,8 @@ struct agent {
     struct worker *lookups[2];
     struct member_connection *connections;
     bool reachable; /* Cleared when no member answers a request; set again at the next response. */
-    /* Set when a member reports that it has no quorum; cleared when any member reports one. */
+    /* Set when a member reports that it has no quorum. Cleared when any member reports that it has
+     * a quorum. */
     bool no_quorum;
     bool joined; /* the cluster has accepted this host's registration under its node name */
     bool serving, ready, stopping;

@@ -1,10 +1,10 @@
-/* Answers reads of this host's services and checks from the agent's entries, which are newer than
- * the catalog.
+/* Answers reads of this host's services and checks from the agent's own entries, which are newer
+ * than the catalog.
  *
  * Only a member can evaluate permissions, so the same request is also sent to a member. The
- * member's response shows which entries the caller may see, including those that the catalog lacks.
- * The response also supplies the state that an operator can set in the cluster: maintenance mode
- * and overridden tags. */
+ * member's response says which of the agent's entries the caller may see, even for entries that are
+ * not in the catalog yet. The response also supplies the state that an operator can set in the
+ * cluster: maintenance mode and overridden tags. */
 #include "agent/host/host_int.h"
 #include "base/format.h"
 #include "wire/jdoc/jdoc.h"
@@ -49,9 +49,10 @@ static struct span item_of(const struct agent_registration *service, struct aren
     return arena_take(arena, &b);
 }
 
-/* Returns a service's priority in the header CONSUL_READABLE_HEADER, which asks a member what the
- * caller may read. The header may not have space for all services. The service that the request
- * names goes first (0), followed by those that may be missing from the catalog. */
+/* Returns a service's position in the header CONSUL_READABLE_HEADER, in which the agent asks a
+ * member which services the caller may read. Not all services may fit, so lower ranks go first.
+ * Rank 0 is the service that the request names. Next come services that may be missing from the
+ * catalog. */
 static int rank_of(const struct agent_registration *e, const struct consul_call *c)
 {
     if (span_equal(c->name, e->is.id) || span_equal(c->name, e->is.service.name))
@@ -122,9 +123,9 @@ static struct consul_host_item *find(struct local_read *l, enum consul_definitio
 /* ---- merging in the member's response ---- */
 
 /* Handles `listed`, the JSON of one service in a member's response. The member lists only what the
- * caller may read, so the agent's copy of that service is marked as visible. With
- * EnableTagOverride, the copy also takes the listed tags. Returns the copy, or NULL if the agent
- * has no such service. */
+ * caller may read. So the caller may also see the agent's own copy of this service, and the copy is
+ * marked as visible. With EnableTagOverride, the copy also gets the tags from `listed`. Returns the
+ * copy, or NULL if the agent has no such service. */
 static struct consul_host_item *take_service(struct local_read *l, const struct jdoc *listed,
                                              const char *id_field, const char *tags_field)
 {
@@ -194,8 +195,8 @@ static void take_answer(struct local_read *l, enum consul_op op, struct span bod
 
 /* ---- building the response for the client ---- */
 
-/* Makes each check visible to the caller if its service or node is visible, even if the cluster
- * does not have the check. */
+/* Lets the caller see each check whose service or node it may see. This includes checks that exist
+ * only on this agent, and not in the cluster's catalog. */
 static void reveal_checks(struct local_read *l)
 {
     for (size_t i = 0; i < l->items.n; i++) {

@@ -139,12 +139,12 @@ void maintenance_mode_on_service_reregistration(struct agent *a, struct span ser
             a->sync.late_writes[i].only_if_renamed = false;
 }
 
-/* True if a maintenance change in the catalog matches an earlier request that timed out, and must
- * be undone. For example: "enable" times out, the client sends "disable", and then the cluster
- * applies "enable".
+/* True if a maintenance change in the catalog must be undone, because it looks like the late effect
+ * of a request that timed out. For example: "enable" times out, the client sends "disable", and
+ * then the cluster applies "enable".
  *
- * The matching request is then forgotten. An operator may have made the same change on purpose, and
- * the agent must not undo it again and again. */
+ * Each timed-out request matches only once. The change may really be an operator's, and if the
+ * operator repeats it, the agent must not undo it again. */
 static bool take_late_write(struct agent *a, struct span service_id, bool on, struct span reason,
                             bool renamed)
 {
@@ -164,11 +164,13 @@ static bool take_late_write(struct agent *a, struct span service_id, bool on, st
     return false;
 }
 
-/* Called when maintenance mode is on at the agent but off in the cluster. Normally the maintenance
- * has ended, and `mark`, the agent's record of it, is freed. There are two exceptions:
- * - The last change was accepted without a quorum. `mark` is kept until the agent has read from a
- *   member that has a quorum.
- * - An old "disable" request timed out and was applied late. The agent sends "enable" again. */
+/* Called when the agent has a record (`mark`) that maintenance mode is on, but the cluster shows it
+ * as off. Normally this means that the maintenance has ended, and `mark` is freed. It is kept in
+ * two cases:
+ * - The last change was accepted without a quorum. `mark` is then kept until the agent has read
+ *   from a member that has a quorum.
+ * - The cause is an old "disable" request that timed out and was applied late. The agent then sends
+ *   "enable" again. */
 static void free_or_resend(struct agent_registration *mark)
 {
     if (mark->is.provisional && mark->agent->sync.unconfirmed)
@@ -193,11 +195,12 @@ static bool remember_mark(struct agent_sync *s, uint64_t hash)
     return false;
 }
 
-/* True if `check`, a maintenance check in the catalog, is an outdated one that a restore from a
- * backup has brought back. The agent then turns the maintenance off again, or resends its newer
- * reason.
+/* Detects a maintenance that a restore from a backup has brought back. True if `check`, a
+ * maintenance check in the catalog, is such an outdated one. The agent then turns the maintenance
+ * off again, or resends the newer reason for it.
  *
- * Each call records a hash of `check`, so that the check is recognized after a later restore. */
+ * Each call also records a hash of `check`, so that the check can be recognized after a later
+ * restore. */
 static bool replace_restored_mark(struct agent *a, const struct jdoc *check, struct span token)
 {
     struct span id = jdoc_get_text(check, "CheckID"), reason = jdoc_get_text(check, "Notes");
@@ -326,9 +329,9 @@ static bool advance_history(struct agent *a, const struct http1_response *r)
     if (!a->sync.history.cluster_id)
         load_history(a);
     bool restored = agent_detect_cluster_restored_from_backup(a, r);
-    /* Clear `unconfirmed` if this member has a quorum. A nonzero revision proves that, because a
-     * member reports one only after a read index. Members of earlier releases report no cluster ID
-     * or revision, so rely on `lacks_quorum` for them. */
+    /* Clear `unconfirmed` if the responding member has a quorum. A member reports a revision only
+     * after it has obtained a read index, so a nonzero revision proves a quorum. Members of earlier
+     * releases report neither a cluster ID nor a revision. For them, use `lacks_quorum` instead. */
     if (now.revision || (!now.cluster_id && !a->sync.lacks_quorum))
         a->sync.unconfirmed = false;
     if (restored || now.revision || !a->sync.history.cluster_id)
@@ -336,8 +339,10 @@ static bool advance_history(struct agent *a, const struct http1_response *r)
     return restored;
 }
 
-/* True if maintenance mode may still be out of sync with the cluster. Either a change has yet to be
- * sent, or the cluster was restored from a backup and a service has yet to be read back. */
+/* True if the agent's maintenance state may still differ from the cluster's. There are two cases:
+ * - The agent has a maintenance change that it has not sent yet.
+ * - The cluster was restored from a backup, and the agent has not yet read all of its services from
+ *   the catalog again. */
 static bool has_pending_marks(const struct agent *a)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
@@ -368,18 +373,19 @@ static void save_history(struct agent *a)
         AGENT_LOG("cannot write %s: %s", path, strerror(errno));
 }
 
-/* Handles two kinds of maintenance entry that the catalog no longer lists:
+/* Frees the agent's entries for maintenance modes that have ended, which shows in the catalog no
+ * longer listing them. Only two kinds of entry are considered:
  * - the node's own maintenance, if the agent has already sent it;
  * - any maintenance that the agent was about to turn off.
  *
- * Such an entry is freed, unless a provisional or delayed write may explain its absence. */
+ * An entry is kept if a provisional or delayed write may explain why the catalog lacks it. */
 static void free_ended_marks(struct agent *a)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];
         /* If a service's maintenance mode was last changed without a quorum, keep the agent's
-         * record of it. Its absence from the catalog's response proves nothing, because the agent's
-         * ACL token might be unable to read the service. */
+         * record of the change, even if the catalog's response does not list it. The response may
+         * omit it only because the agent's ACL token is not allowed to read the service. */
         if (e->is.provisional && agent_registration_get(a, CONSUL_IS_SERVICE, e->is.service_id))
             continue;
         if (e->unlisted && (e->gone || (!e->is.service_id.len && !e->unsent)))

@@ -157,9 +157,9 @@ static bool is_transient_failure(const struct http1_response *r)
 
 /* ---- heartbeats ---- */
 
-/* Schedules a second comparison of the agent's services and checks with the catalog, after the
- * cluster has regained its quorum. The first comparison may have seen writes that a member had
- * accepted without a quorum, and that were later dropped instead of committed. */
+/* Runs a while after the cluster has regained its quorum, and schedules a second comparison of the
+ * agent's services and checks with the catalog. The first comparison may have been misled by
+ * provisional writes that were later dropped instead of committed. */
 static void compare_after_merge(void *context)
 {
     struct agent *a = context;
@@ -298,9 +298,10 @@ static const char *read_self(struct agent *a, const struct jdoc *self)
         a->sync.record_unsent = true;
     if (same || !alive)
         return NULL;
-    /* The catalog has a live node with our name but not our address. Usually that is another host.
-     * However, a registration without a quorum cannot store an address. So the node is ours if it
-     * has no address, or still has the address from before our registration. */
+    /* The catalog has a live node with our name, but not with our address. Usually that is another
+     * host. But it can also be our own node, because a registration that is accepted without a
+     * quorum cannot store an address. So treat the node as ours if it has no address, or still has
+     * the address that it had before we registered. */
     if (!address.len || (a->sync.record_unsent && a->sync.old_address == hash_bytes(address, 0))) {
         a->sync.record_unsent = true;
         return NULL;
@@ -462,9 +463,10 @@ static enum sync_step step_after(struct agent_sync *s)
 }
 
 /* True if the agent may keep sending changes although its comparison with the catalog has failed.
- * That is allowed if a routine comparison failed because of a rate limit. Check results must not
- * wait for the next comparison, which needs several requests in a row and may be rate-limited
- * too. */
+ * That is allowed if a routine comparison was refused by a rate limit.
+ *
+ * A comparison needs several requests in a row, so the next one may be refused too. Health check
+ * results must not be held back until one succeeds. */
 static bool may_send_without_comparison(const struct agent *a, const struct http1_response *r)
 {
     const struct agent_sync *s = &a->sync;
@@ -651,9 +653,9 @@ static void on_checks_listed(struct upstream_request *x, const struct http1_resp
     struct agent_registration *e = agent_registration_get(a, CONSUL_IS_SERVICE, a->sync.id);
     const struct jdoc *list = read_body(a, r, false);
     if (a->sync.leaving && is_transient_failure(r)) {
-        /* The service's checks could not be read, so it may be in maintenance mode. Deregistering
-         * it would end that maintenance, so finish the shutdown without deregistering anything
-         * more. */
+        /* Without the service's checks, the agent cannot tell whether the service is in maintenance
+         * mode. Deregistering the service would end any maintenance, so finish the shutdown without
+         * further deregistrations. */
         on_left(x, r);
         a->sync.left = true;
         return;
@@ -760,9 +762,14 @@ void agent_sync_send_registration(struct agent_registration *e)
                                       body, on_entry_sent);
 }
 
-/* The order in which the agent sends changes to the cluster: the node's checks and maintenance,
- * services, their maintenance (RANK_MARK), their checks, and the rest. Whatever can make a service
- * unhealthy goes as early as possible, so that the service does not briefly look healthy. */
+/* The order in which the agent sends changes to the cluster:
+ * 1. The node's checks and maintenance mode.
+ * 2. Services.
+ * 3. The services' maintenance mode (RANK_MARK).
+ * 4. The services' checks.
+ * 5. Everything else.
+ * Anything that can make a service unhealthy is sent as early as possible, so that an unhealthy
+ * service does not briefly look healthy. */
 enum send_rank { RANK_NODE, RANK_SERVICE, RANK_MARK, RANK_CHECK, RANK_RESULT_OR_REMOVAL };
 
 static enum send_rank rank_of(const struct agent_registration *e)
@@ -850,14 +857,14 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
 }
 
 /* Returns the next registration that needs a request during shutdown, or NULL. The order is:
- * - Services that must still be read from the cluster. Each read saves the agent's registrations to
- *   disk, so it must happen before any of them is removed.
+ * - Services that must still be read from the cluster. These come first because each read saves the
+ *   agent's registrations to disk, which must happen before any registration is removed.
  * - Provisional maintenance changes that must be sent again.
  * - Services to deregister, except those in maintenance mode.
  *
- * If `node_stays` is false, the node's deregistration removes its services, so they are skipped
- * here. A service with its own ACL token is never skipped, because the agent's token may not be
- * allowed to remove it. */
+ * If `node_stays` is false, the whole node will be deregistered, which removes its services too.
+ * The last step then covers only the services that have their own ACL token, because the agent's
+ * token may not be allowed to remove those. */
 static struct agent_registration *next_to_leave(const struct agent *a, bool node_stays)
 {
     for (size_t i = 0; i < a->entries.n; i++)
@@ -908,9 +915,10 @@ static void leave(struct agent *a)
     }
 }
 
-/* Chooses the next request to send: true for a client's write, false for one of the agent's own
- * sync requests. Normally the two alternate. If s->holds_writes is set, clients wait until the
- * catalog is repaired. `next` is the next registration to sync, or NULL. */
+/* Decides whose request is sent next. Returns true for a client's write, and false for one of the
+ * agent's own sync requests. Normally the two alternate. But if s->holds_writes is set, client
+ * writes wait until the agent has brought the catalog in line with its registrations. `next` is the
+ * next registration to sync, or NULL. */
 static bool take_clients_turn(struct agent_sync *s, const struct agent_registration *next)
 {
     bool compares = s->step != STEP_NONE;

@@ -116,9 +116,10 @@ static void apply_maintenance(struct client_write *w, bool provisional)
 {
     struct consul_definition d;
     consul_build_maintenance_definition(w->call.name, w->call.reason, w->token, &w->arena, &d);
-    /* Cached responses now show an outdated maintenance mode. Incrementing marks_version makes
-     * reads take the maintenance mode of all services from the agent's own record instead. That
-     * record may be stale for services other than this one, so sync with the cluster at once. */
+    /* Cached responses still show this service's old maintenance mode. Incrementing marks_version
+     * makes reads take the maintenance mode from the agent's own registrations instead. That
+     * affects all services, and the agent's view of the other services may be stale, so sync with
+     * the cluster at once. */
     w->agent->sync.marks_version++;
     agent_schedule_anti_entropy(w->agent, 0);
     if (!w->call.enable && !provisional) {
@@ -239,9 +240,9 @@ bool agent_is_not_found_response(const struct http1_response *r)
 /* Stops trusting this write's ACL token. Called when a member has refused a check update with 403
  * or "unknown check", which suggests that the token has lost its permission.
  *
- * If the token stayed trusted (`reporter`), it could keep updating the check. The agent accepts
- * updates from a trusted token without asking a member, and later sends them with the check's own
- * token. */
+ * The agent accepts check updates from the trusted token (`reporter`) without asking a member. It
+ * later sends those updates with the check's own token. So a token that stayed trusted could keep
+ * updating the check without permission. */
 static void forget_reporter(const struct client_write *w)
 {
     struct agent_registration *e = target_of(w);
@@ -387,9 +388,9 @@ static int refusal_of(struct client_write *w, struct span *why)
     return (w->defined.n || w->call.enable) && n >= CONSUL_DEFINITIONS_MAX ? 400 : 0;
 }
 
-/* If a client registers an ID whose deregistration is still queued, sends the deregistration first
- * and returns true. Otherwise the new registration would inherit the old checks and maintenance
- * state. This is tried only once for each write. */
+/* Handles a client that registers an ID while the deregistration of that ID is still queued. Sends
+ * the deregistration first and returns true, so that the new registration does not inherit the old
+ * checks and maintenance state. This is tried only once for each write. */
 static bool send_removal_first(struct client_write *w)
 {
     if (!is_registration(w->call.op) || w->retried || !w->agent->joined)

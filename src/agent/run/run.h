@@ -100,7 +100,8 @@ void service_registration_set_ready_callback(struct service_registration *s, ser
 /* True if the health check has passed before and fails now. Failures within the program's normal
  * startup time do not count. */
 bool service_registration_is_check_failing(const struct service_registration *s);
-/* Reports the exit of a child other than the program, which may be a health check. */
+/* Call when a child process other than the program exits. That child may have been a health
+ * check. */
 void service_registration_on_child_exit(struct service_registration *s, int pid, int status);
 /* Deregisters the instance, before the program is stopped or after it has exited. Returns true if
  * it was registered. */

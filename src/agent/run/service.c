@@ -12,8 +12,8 @@ enum {
     UNHEALTHY_INTERVAL_MS = 200, /* probe interval while the process is unhealthy */
     HEALTHY_INTERVAL_MS = 2000,  /* probe interval while the process is healthy */
     FAILURES_MAX = 3,            /* consecutive failed probes before the instance is critical */
-    /* A restarted process has failed to start if it is still unhealthy after START_TIMEOUT_MS + 2 *
-     * its slowest startup so far. */
+    /* A restarted process has failed to start if it does not become healthy in time. It is allowed
+     * twice its slowest startup time so far, plus START_TIMEOUT_MS. */
     START_TIMEOUT_MS = 30000,
     /* A process is expected to fail its probes while it starts. Its failures are therefore not
      * reported until it has run for twice its slowest startup time so far, plus this margin. */
@@ -76,7 +76,7 @@ static void register_instance(struct service_registration *s)
         cli_error(EXIT_REFUSED, "run: the instance is not registered: %s", e.text);
 }
 
-/* The library retries a registration silently. Warns once if it is refused or takes long. */
+/* Warns once if the registration is refused or takes long. The library itself retries silently. */
 static void warn_if_unregistered(struct service_registration *s)
 {
     struct confman_error e;

@@ -61,7 +61,8 @@ static unsigned as_service_if_valid(const struct cert_renewer *k)
     return cert_renewer_has_valid_cert(k) ? AS_SERVICE : 0;
 }
 
-/* Sets the options for the next request. Closes the connection if it has other credentials. */
+/* Sets the options, including the credentials, for the next request. Closes the current connection
+ * if it was opened with different credentials. */
 static void select_credentials(struct cert_renewer *k, unsigned flags)
 {
     bool as_service = flags & AS_SERVICE;
@@ -89,8 +90,9 @@ static int request_member(struct cert_renewer *k, unsigned flags, const char *pa
     char why[JSONR_WHY_MAX];
     struct span text = SPAN_NONE;
     select_credentials(k, flags);
-    /* Suppress error messages if the outage was already reported (`away`). Suppress them on a
-     * reused connection too, where an error may only mean that the member has closed it. */
+    /* Suppress error messages in two cases: the outage was already reported (`away`), or an
+     * existing connection is reused. In the second case, an error may only mean that the member has
+     * closed the connection. */
     cli_mute_errors(k->away || k->client);
     if (!k->client)
         k->client = client_open(&k->request_options);

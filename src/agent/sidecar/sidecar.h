@@ -64,7 +64,8 @@ struct cert_renewer {
     struct client *client;
     /* True if the connection in `client` authenticates with the service's certificate. */
     bool as_service;
-    bool skipped_login; /* True if that connection was opened without the user's password. */
+    /* True if the connection in `client` was opened without the user's password. */
+    bool skipped_login;
     bool away;     /* no member responded to the last request */
     bool busy;     /* the last request was refused because of a rate limit or overload */
     char why[400]; /* the last error message */

@@ -1,6 +1,8 @@
-/* The Kafka sink target. Each batch is one transaction, which also writes the change feed position
- * to the topic TOPIC.position. The broker rejects earlier producers with the same transactional ID,
- * so the stored position need not be compared before a write. */
+/* The Kafka sink target. Each batch is one Kafka transaction, which also writes the change feed
+ * position to the topic TOPIC.position.
+ *
+ * A write need not check whether another process has changed the stored position. Once a producer
+ * starts, the broker rejects all earlier producers with the same transactional ID. */
 #include "agent/sink/sink.h"
 #include "cli/output.h"
 
@@ -31,9 +33,10 @@ static void on_position_record(void *context, const struct kafka_record *record)
     s->reached = s->reached || span_equal(value, s->barrier);
 }
 
-/* Searches the whole position topic if its last records did not contain the sink's feed position.
- * An idle sink's position can lie far back, because the sink appends a marker record (a barrier)
- * each time it compares Kafka with the cluster. */
+/* Searches the whole position topic, unless the sink's feed position was already found among the
+ * topic's last records. The position of an idle sink can lie far back. The sink writes no new
+ * position, but it still appends a marker record (a barrier) each time it compares Kafka with the
+ * cluster. */
 static bool search_whole_topic(struct sink_target *t, struct position_search *s)
 {
     return t->position[0] ||
@@ -166,8 +169,8 @@ static void on_data_record(void *context, const struct kafka_record *record)
 /* Reads all records of the data topic into t->content.
  *
  * Unless the target is read-only, it first waits until the sink's last write is visible in all
- * partitions. Rereading the feed position has that effect: it starts a transaction, which Kafka
- * delays until the previous transaction is visible. */
+ * partitions. It waits by rereading the feed position. That read starts a transaction, and Kafka
+ * delays a new transaction until the previous one is visible. */
 static bool list_kafka(struct sink_target *t)
 {
     char expected[POSITION_MAX];

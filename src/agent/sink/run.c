@@ -203,8 +203,9 @@ static void set_state(struct runner *r, const char *state, const char *error)
 
 /* Writes the sink's status key. Only the first of several consecutive failures is logged.
  *
- * The sink keeps running if the write fails, because the store may be full. Automatic compaction
- * cannot free space until lagging sinks have caught up, so stopping would keep the store full. */
+ * The sink keeps running if the write fails. The cause may be a full store, and automatic
+ * compaction cannot free space until lagging sinks have caught up. If the sink stopped, the store
+ * would stay full. */
 static void report(struct runner *r, bool now)
 {
     if (!r->session.holds || !r->unreported ||
@@ -230,8 +231,9 @@ static bool is_interrupted(const struct runner *r)
     return r->stop_ms || !r->session.holds;
 }
 
-/* Writes the current batch. If the target asks for a pause, waits and sends the batch again.
- * Reconnecting would restart a snapshot, which might then never finish under a rate limit. */
+/* Writes the current batch. If the target asks for a pause, waits and sends the batch again without
+ * reconnecting. A reconnect would restart a running snapshot from the beginning, so a rate-limited
+ * target might never receive the whole snapshot. */
 static int write_with_pauses(struct runner *r)
 {
     for (int pauses = 0; run_target_op(r, r->ops->write) != EXIT_DONE; pauses++) {
@@ -403,9 +405,10 @@ static int open_target(struct runner *r)
 
 /* ---- snapshots ---- */
 
-/* Returns the next time at which the sink rewrites the target's keys to renew their TTL. If no TTL
- * is configured, returns INT64_MAX. The keys are then rewritten only once after connecting, to
- * remove any TTL left from earlier settings. */
+/* Returns when the sink must next rewrite the target's keys to renew their TTL.
+ *
+ * Returns INT64_MAX if no TTL is configured. In that case the sink rewrites the keys just once,
+ * after it connects, to remove any TTL that earlier settings left on them. */
 static int64_t next_refresh_ms(const struct runner *r)
 {
     int64_t ttl_s = r->target.settings->ttl_s;
@@ -435,10 +438,10 @@ static int snapshot_page(struct runner *r, struct feed_page *page)
     return status;
 }
 
-/* Compares the target with the cluster at r->cursor's revision (0 means the newest). Each of the
- * target's configs and flags that matches the cluster's is marked `verified`. With `any_version`,
- * only the name must match. Sets *gaps if the target lacks one of the cluster's configs or
- * flags. */
+/* Compares the target with the cluster's state at the revision of r->cursor (0 means the newest).
+ * - Sets `verified` on each config or flag at the target that matches the cluster's copy. With
+ *   `any_version`, it is enough that the cluster has one of the same name.
+ * - Sets *gaps if the cluster has a config or flag that the target lacks. */
 static int compare(struct runner *r, bool any_version, bool *gaps)
 {
     const struct sink_entries *content = &r->target.content;
@@ -465,13 +468,13 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
 }
 
 /* Finds the target's configs and flags that the cluster has deleted since `position`, and marks
- * them `verified`. That allows a snapshot to delete them, just as the sink would have done by
+ * them `verified`. A snapshot may delete marked entries, just as the sink would have done by
  * following the feed.
  *
  * The cluster may be unable to list its deletions, for example after a disk rollback. The sink then
- * assumes that it wrote every entry that has a version and is not newer than `position`, and marks
- * those. It does not assume this if the last comparison found entries unknown to the cluster,
- * because another application may own them. */
+ * marks every entry that has a version and is not newer than `position`, on the assumption that it
+ * wrote them itself. The exception is if the last comparison found entries that the cluster does
+ * not know, because another application may own those. */
 static int mark_deleted(struct runner *r, const struct feed_cursor *position)
 {
     struct feed_page page = { .more = true };
@@ -558,9 +561,10 @@ static int start_copying(struct runner *r)
 
 /* Starts a snapshot (a full copy) of the cluster's data.
  *
- * An empty snapshot makes a webhook receiver delete all of its data. So none is sent in two cases:
- * - The sink is new, and the receiver stores no feed position, so it may hold another cluster's
- *   data. Setting `overwrite` or --resync sends the snapshot anyway.
+ * An empty snapshot makes a webhook receiver delete all of its data. To prevent accidents, an empty
+ * snapshot is not sent in two cases:
+ * - The sink is new, and its receiver does not store a feed position. We then cannot tell whether
+ *   the receiver holds another cluster's data. `overwrite` or --resync sends the snapshot anyway.
  * - The sink's scope was changed to one that matches nothing. This is an error unless `overwrite`
  *   is set. */
 static int begin_snapshot(struct runner *r)
@@ -662,9 +666,9 @@ static int delete_orphans(struct runner *r)
 
 /* ---- comparing the target with the cluster ---- */
 
-/* True if it is time to compare the target with the cluster. A target that is too large, or
- * otherwise `incomparable`, is not compared unless a repair was interrupted. That repair must still
- * be finished, because its own writes may have pushed the target over the size limit. */
+/* True if it is time to compare the target with the cluster. A target that is too large or is
+ * marked `incomparable` is normally never compared. The exception is an interrupted repair, which
+ * must be finished: the target may be too large only because of that repair's own writes. */
 static bool comparison_due(const struct runner *r)
 {
     return r->ops->list && (!r->target.incomparable || r->session.report.repairing) &&

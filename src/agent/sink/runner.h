@@ -10,8 +10,9 @@ enum stage { CLOSED, REPAIRS, SNAPSHOT_BEGINS, SNAPSHOT_COPIES, SNAPSHOT_DELETES
  * with other settings. The code compares these values with < and >=, so their order matters. */
 enum origin { NO_POSITION, OTHER_CLUSTER, OTHER_SCOPE, THIS_SINK };
 
-/* Stored in the sink's status key instead of a feed position if the target's data came from an
- * earlier cluster with the same cluster ID. Recreating a cluster can reuse its ID. */
+/* A special value for the feed position in the sink's status key. It means that the target's data
+ * came from an earlier cluster with the same cluster ID. That is possible because a recreated
+ * cluster can get the same ID. */
 #define POSITION_DISOWNED "disowned"
 
 struct runner {
@@ -32,8 +33,8 @@ struct runner {
     struct arena ahead_arena;
     bool has_ahead, reads_ahead;
     struct feed_cursor cursor;
-    /* Number of changes after `cursor` that the target already has, when one transaction is split
-     * over several writes. */
+    /* A large transaction is split over several writes to the target. This is the number of changes
+     * after `cursor` that have been written so far. */
     int64_t written;
     struct buf from; /* Page token for the next page of a snapshot or TTL refresh. */
     /* A snapshot ends by deleting the target's entries that the cluster does not have. This is the
@@ -48,8 +49,8 @@ struct runner {
     /* True during the read-only comparison that checks whether a repair of the target has
      * worked. */
     bool confirming;
-    /* An SQL trigger can alter the sink's writes, so the sink reads them back. `unconfirmed` is
-     * true until it has done so. `finishing` is true if the sink will then exit
+    /* The sink reads its writes back, because an SQL trigger could have altered them. `unconfirmed`
+     * is true until they have been read back. `finishing` is true if the sink will exit after that
      * (--until-caught-up). */
     bool unconfirmed, finishing;
     /* The error message if the target still differed from the cluster after a repair. */

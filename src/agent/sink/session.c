@@ -227,11 +227,12 @@ static void load_report(struct sink_session *s, struct span text)
         for (size_t i = 0; i < NUMBERS; i++)
             *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
     }
-    /* Keep a webhook sink's saved feed position if it has another cluster's ID. That old ID is the
-     * only way for the sink to detect that the cluster was restored from a backup. Keep it even if
-     * the webhook's URL has changed, because the receiver may be the same.
+    /* If a webhook sink's saved feed position has another cluster's ID, keep that position. The old
+     * ID is the only way for the sink to detect that the cluster was restored from a backup. Keep
+     * it even if the webhook's URL has changed, because the receiver may be the same.
      *
-     * A sink that never sent anything has no saved position; `prefix` then holds the cluster ID. */
+     * A sink that has never sent anything has no saved position. The old cluster ID is then taken
+     * from `prefix`. */
     const char *origin = position[0] ? position : prefix;
     if (s->settings->type == SINK_WEBHOOK && strchr(origin, ':') &&
         !span_starts(span_text(origin), span_text(position_prefix(s))))

@@ -179,7 +179,7 @@ struct sink_session {
     int64_t lease, renewed_ms;
     /* True while this process holds the lease that makes it the sink's only active runner. */
     bool holds;
-    bool was_failing; /* the status report that was last read has an error */
+    bool was_failing; /* true if the most recently read status report contains an error */
     struct sink_report report;
     /* If set, is called instead of sleeping before a retry, to renew the lease and to receive
      * signals. Returns false to abandon the request. */

@@ -297,9 +297,9 @@ static void translate_keys(struct consul_acl *a)
     grant_regions(&out);
 }
 
-/* Translates the ACL rules for events or for prepared queries. Below `root`, their store keys start
- * with "NAME/". An event rule whose name contains a slash is skipped, because no event can have
- * such a name. */
+/* Translates the ACL rules for events or for prepared queries. The store keys of an event or query
+ * start with the prefix `root`, followed by its name and a slash. An event rule whose name contains
+ * a slash is skipped, because no event can have such a name. */
 static void translate_names(struct consul_acl *a, enum acl_kind kind, enum keys_prefix_id root)
 {
     struct regions out = { .acl = a };
@@ -362,9 +362,9 @@ static void add_nodes(struct regions *out)
 /* Translates a Consul service rule into permissions.
  *
  * In Consul, a token with service:write but without node:read can register the service but not look
- * it up. To reproduce this, such a token gets access to all keys with the prefix "NAME/" except the
- * key "NAME/" itself. Registering works, because no instance uses that key. A lookup is denied,
- * because it needs permission on the whole prefix. */
+ * it up. To reproduce this, the token is allowed all keys with the prefix "NAME/", but denied the
+ * single key "NAME/". Registering works, because no instance is stored under that exact key. A
+ * lookup is denied, because it needs permission on every key with the prefix. */
 static void add_service_rule(struct regions *out, const struct acl_rule *r, bool reads_nodes)
 {
     struct consul_acl *a = out->acl;

@@ -837,12 +837,13 @@ uint64_t consul_compute_response_index(const struct consul_call *c, const struct
     return catalog_blocking_query_index(catalog, c->name_space, service ? c->name : SPAN_NONE, r);
 }
 
-/* Keeps X-Consul-Index from going backward, because some clients ignore a response whose index has
- * not risen. A client's ?index can be ahead of this member's index after a restore, or if the
- * client's previous member had newer or provisional writes.
+/* A client's ?index can be ahead of this member's index, after a restore or if the client's
+ * previous member had newer or provisional writes. Some clients ignore a response whose
+ * X-Consul-Index has not risen.
  *
- * The member then adds a multiple of INDEX_STEP to the index that it reports. It needs no state per
- * client, because the real index is the reported one modulo INDEX_STEP. */
+ * To keep the index from going backward, the member then adds a multiple of INDEX_STEP to the index
+ * that it reports. It needs no state per client, because the real index is the reported one modulo
+ * INDEX_STEP. */
 #define INDEX_STEP UINT64_C(1000000000000)
 
 uint64_t consul_keep_index_monotonic(uint64_t member_index, uint64_t client_index)

@@ -85,8 +85,8 @@ struct consul_entry {
  * - The response lists the pairs that the caller may read, registered or not, or "*" for all. */
 #define CONSUL_READABLE_HEADER "x-confman-readable"
 enum { CONSUL_READABLE_BYTES_MAX = 3000 };
-/* The node check that the heartbeats of `confman agent` keep passing. On a host without an agent it
- * always passes. */
+/* The ID of the node check that shows whether `confman agent` is alive. The agent's heartbeats keep
+ * its status at "passing". On a host without an agent, the check always passes. */
 #define CONSUL_HOST_CHECK "serfHealth"
 /* True if the name is a valid node name, which can be part of a store key without escaping. */
 bool consul_is_valid_node_name(struct span name);
@@ -194,9 +194,10 @@ struct consul_view {
 
 /* Returns the X-Consul-Index of a response. It changes whenever the response may have changed. */
 uint64_t consul_compute_response_index(const struct consul_call *c, const struct catalog *catalog);
-/* Returns the X-Consul-Index to send, so that a client never sees the index go backward. Starting
- * from this member's index, it adds 10^12 until the result is at least `client_index`, the
- * request's ?index. If the data is unchanged, the result equals `client_index`. */
+/* Returns the X-Consul-Index to send, so that a client never sees the index go backward.
+ * `client_index` is the request's ?index. If `member_index` is lower, the smallest multiple of
+ * 10^12 that makes up the difference is added to it. If the data is unchanged, the result equals
+ * `client_index`. */
 uint64_t consul_keep_index_monotonic(uint64_t member_index, uint64_t client_index);
 /* True if the client has already seen newer data than this member has. `client_index` is the
  * request's ?index, and `response_index` must come from consul_keep_index_monotonic. */

@@ -177,9 +177,9 @@ static bool is_users_file(const struct source *s)
 static bool is_replaced(const struct jdoc *field, const struct extra *extras, size_t n)
 {
     /* Decide whether to drop this field from the definition:
-     * - "Token" is always dropped, because its type is never validated.
-     * - A field that `extras` replaces is dropped only if it is a string or null. A value of any
-     *   other type must stay, so that the decoder rejects it. */
+     * - "Token" is dropped whatever its type, because that type is never validated.
+     * - A field that is also in `extras` is dropped if it is a string or null. Any other type is
+     *   invalid, and the field is then kept so that the decoder reports the error. */
     if (is_named(field, "Token", NULL))
         return true;
     for (size_t i = 0; i < n; i++)
@@ -213,9 +213,11 @@ static void add_default_weights(struct jdoc *weights, struct arena *arena)
 
 /* Decodes the JSON object `v` as a service or check definition, and appends it to s->out.
  *
- * It decodes a modified copy of `v`. The `n` fields in `extras` are added. A service's "Check" and
- * "Checks" are removed, because they become separate definitions. The copy has no index of field
- * names, so jdoc_get does not work on it. */
+ * It decodes a copy of `v` with two changes:
+ * - The `n` fields in `extras` are added.
+ * - A service's "Check" and "Checks" are removed, because they become separate definitions.
+ *
+ * The copy has no index of field names, so jdoc_get does not work on it. */
 static bool add(struct source *s, enum consul_definition_kind kind, const struct jdoc *v,
                 const struct extra *extras, size_t n)
 {

@@ -50,9 +50,9 @@ static const struct catalog_record *node_record(struct consul_response_writer *t
     if (t->node == a)
         return &t->node_record;
     size_t stored = a->itself ? stored_bytes(a->itself) : 0;
-    /* Each record that is read normally increases the CPU budget for ?filter=. Make an exception
-     * for nodes in /v1/catalog/services. That route rereads a node for each of its services, which
-     * would inflate the budget. */
+    /* Normally, reading a record increases the CPU budget for ?filter=. In /v1/catalog/services,
+     * reading a node's record does not. That route rereads the node for each of its services, so
+     * the budget would grow too much. */
     bool repeats = t->call->op == CONSUL_CATALOG_SERVICES;
     grant_steps(t, repeats ? 0 : stored);
     (void)consul_filter_consume_cpu_budget(&t->run, stored);

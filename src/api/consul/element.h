@@ -121,7 +121,8 @@ void consul_write_node_checks_json(struct consul_response_writer *t, const struc
 /* Writes the field "Checks" with the host's and the instance's checks. */
 void consul_write_checks_field_of_instance_json(struct consul_response_writer *t,
                                                 const struct consul_parsed_instance *s);
-/* Returns the check that an agent's heartbeats keep passing, or NULL if the node has none. */
+/* Returns the node's liveness check, or NULL if it has none. That check passes as long as the
+ * node's agent sends heartbeats. */
 const struct catalog_check *consul_find_agent_liveness_check(const struct catalog_record *node);
 
 /* ---- responses that a member and an agent both give (answer.c) ---- */
@@ -144,13 +145,15 @@ void consul_write_service_or_node_response_json(struct consul_response_writer *t
 /* Returns the node whose services or checks the request lists, or NULL. For the routes below
  * agent/, that is the caller's host. */
 const struct catalog_agent *consul_find_requested_node(const struct consul_response_writer *t);
-/* True if the requested list of a node's services or checks includes this instance of the node. */
+/* For a request that lists a node's services or checks: true if the response includes `i`, one of
+ * that node's instances. */
 bool consul_node_response_includes_instance(const struct consul_response_writer *t,
                                             const struct catalog_instance *i);
 bool consul_may_read_node_record(const struct consul_response_writer *t,
                                  const struct catalog_agent *a);
-/* True if the caller may read the node, and the node has a record of its own or an instance that is
- * not hidden. */
+/* True if both of these hold:
+ * - The caller may read the node.
+ * - The node has a record of its own, or at least one instance that is not hidden. */
 bool consul_node_is_visible_to_caller(const struct consul_response_writer *t,
                                       const struct catalog_agent *a);
 /* Writes the checks of the node, and of those of its instances that the caller may read. */

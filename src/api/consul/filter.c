@@ -26,8 +26,8 @@ struct filter {
     /* The length of the selector's path up to and including a map key, such as 2 for Meta.version.
      * It is 0 if the path goes through no map. */
     size_t through_key;
-    /* The length of the selector's path up to and including a list of objects, such as 1 for
-     * Checks.Status. It is 0 if the path goes through no such list. */
+    /* If the selector's path goes through a list of objects, this is the number of path components
+     * up to and including the list. For example, it is 1 for Checks.Status. Otherwise it is 0. */
     size_t through_list;
     struct span value;
     int64_t number; /* the parsed value for a NUMBER field */
@@ -582,11 +582,12 @@ static bool may_be_supplementary(struct span s)
     return s.data[0] >= 0xf0 || span_starts(s, SPAN("\\o{")) || span_starts(s, SPAN("\\N{"));
 }
 
-/* Estimates the worst-case cost of a regular expression's non-ASCII ("wide") characters. The cost
- * of matching goes into f->class_weight.
- *
- * Returns false if compiling the filter's patterns could take too long. To compile a
- * case-insensitive range, PCRE2 visits every character in it, and a non-ASCII range can be huge. */
+/* Estimates the worst-case cost of the non-ASCII ("wide") characters in a regular expression. They
+ * make both matching and compiling slower:
+ * - The estimate for matching is stored in f->class_weight.
+ * - If compiling the filter's patterns could take too long, the result is false. To compile a
+ *   case-insensitive range, PCRE2 visits every character in it, and a non-ASCII range can be
+ *   huge. */
 static bool charge_wide_characters(struct type_checker *m, struct filter *f)
 {
     enum { WIDE_RANGES_MAX = 16, WIDE_PER_STEP = 8 };

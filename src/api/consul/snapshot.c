@@ -249,9 +249,9 @@ struct snapshot_writer {
     bool may_read_node;
 };
 
-/* Permission callback for encoding a catalog snapshot. Every service is allowed, because the
- * snapshot holds only readable ones. An empty `service` asks about the node itself, and gets the
- * answer that was saved with the snapshot. */
+/* Permission callback for encoding a catalog snapshot. It allows every service, because the
+ * snapshot holds only services that the caller may read. An empty `service` stands for the node
+ * itself. Whether the caller may read the node was saved with the snapshot, in may_read_node. */
 static bool may_read(void *context, struct span ns, struct span service)
 {
     const struct snapshot_writer *w = context;

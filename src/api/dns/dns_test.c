@@ -214,8 +214,9 @@ TEST(zone_uses_the_node_for_an_address_that_is_the_queried_name)
         { DNS_AAAA, "v.svc", "0 aa; an on.v.svc AAAA fd00::7; an v.svc CNAME on.v.svc" },
         { DNS_A, "far.svc", "0 aa; an far.svc CNAME host.example.org" },
         { DNS_A, "long.svc", "0 aa; an long.svc CNAME long.svc.example.org" },
-        /* Here the node's address is the queried name too, so using it does not break the CNAME
-         * loop. The lookup stops after following ZONE_CNAMES_MAX CNAMEs. */
+        /* An instance whose address is the queried name would cause a CNAME loop, so its node's
+         * address is used instead. Here the node's address is the queried name too, so the loop
+         * remains. The lookup stops after following ZONE_CNAMES_MAX CNAMEs. */
         { DNS_A, "o.svc",
           "0 aa; an o.svc CNAME o.svc; an o.svc CNAME o.svc; "
           "an o.svc CNAME o.svc; an o.svc CNAME o.svc" },

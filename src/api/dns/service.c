@@ -9,8 +9,11 @@
 enum { ADDRESS_RECORD = 12 };
 
 /* An iterator that visits each instance of a list once, in a random order. It uses a random start
- * and a stride that is coprime to the list's length. With a fixed stride of 1, the instance after
- * an unhealthy one would come first twice as often, and get twice the load. */
+ * and a stride that is coprime to the list's length.
+ *
+ * A fixed stride of 1 would be unfair, because unhealthy instances are skipped. The instance after
+ * an unhealthy one would come first both when the walk starts at it and when it starts at its
+ * neighbor, and so would get twice the load. */
 struct walk {
     const struct catalog_list *list;
     struct span tag; /* only instances with this tag are visited; empty for all */
@@ -20,7 +23,7 @@ struct walk {
         *query; /* visit only the instances that this prepared query selects; may be NULL */
     struct arena *scratch;                /* for evaluating the prepared query */
     struct map nodes;                     /* see prepared_query_matches_instance */
-    const struct catalog_tags *last_miss; /* see matches_tag */
+    const struct catalog_tags *last_miss; /* the last tag set that lacked the wanted tag */
 };
 
 /* True if `tag` is empty or the instance has it. *last_miss remembers the last tag set that lacked
@@ -170,9 +173,9 @@ static bool put_new_address(struct dns_lookup *l, uint32_t slots, const struct c
     return *place != 0;
 }
 
-/* True if the node's record must be searched for tagged addresses. A large record is searched only
- * once, and is then added to `searched`. Small records are searched every time, so that ordinary
- * queries allocate nothing. */
+/* True if the node's record must be searched for tagged addresses. A large record is added to
+ * `searched`, so that it is searched only once. A small record is not added, and is searched every
+ * time. That keeps ordinary queries from allocating memory for the map. */
 static bool must_search_node(struct map *searched, const struct catalog_instance *node)
 {
     enum { LARGE_RECORD_BYTES = 2048 };
@@ -334,9 +337,11 @@ static void put_txt_records(struct dns_lookup *l, struct walk *w)
 
 /* ---- names ---- */
 
-/* True if one of the service's tags ends in a dot followed by `tag`. To resolve "v1.2.web.service",
- * a resolver with QNAME minimization first queries "2.web.service". It would give up if that name
- * got NXDOMAIN. */
+/* True if one of the service's tags ends in a dot followed by `tag`, as the tag "v1.2" ends in
+ * ".2".
+ *
+ * Such a partial tag must not get NXDOMAIN. To resolve "v1.2.web.service", a resolver with QNAME
+ * minimization first queries "2.web.service", and it would give up after NXDOMAIN. */
 static bool is_tag_suffix(const struct catalog_service *s, struct span tag)
 {
     const struct catalog_tags *tags = NULL;

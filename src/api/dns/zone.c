@@ -122,8 +122,8 @@ static enum dns_code lookup_node(struct dns_lookup *l, size_t n)
     char text[DNS_NAME_MAX];
     const struct catalog_agent *a = catalog_find_node_ignoring_case(
         l->catalog, SPAN(CATALOG_NS), dns_zone_format_query_name_prefix(l, n, text));
-    /* For an unknown node of another region, answer SERVFAIL instead of NXDOMAIN, because the local
-     * copy of that region's catalog lacks some nodes. */
+    /* Our copy of another region's catalog lacks some of its nodes, so an unknown node there may
+     * still exist. Answer SERVFAIL for it instead of NXDOMAIN. */
     bool remote = l->catalog != l->view->catalog;
     if (!a || !dns_zone_client_may_see_host_address(l, a) || (remote && !a->itself))
         return remote ? DNS_SERVFAIL : DNS_NXDOMAIN;
@@ -174,9 +174,11 @@ static bool is_other_region(const struct dns_zone_view *v, struct span name)
     return v->is_other_region && v->is_other_region(v->context, name);
 }
 
-/* True if DNS label `i` could name a region whose catalog this member does not have. A keyword such
- * as "service" is normally not taken as a region name. The exception is `alias`, which means that
- * the local datacenter is configured with the label as its name. */
+/* True if, assuming that DNS label `i` names another region, this member lacks that region's
+ * catalog. `is_mirrored` is true if the member has a catalog under that name.
+ *
+ * A keyword such as "service" is normally not taken as a region name. It is taken as one if `alias`
+ * is set, which means that the label is also the configured name of the local datacenter. */
 static bool lacks_catalog(const struct dns_lookup *l, size_t i, bool is_mirrored, bool alias)
 {
     return l->view->regions_loading || (!is_mirrored && (alias || !kind_of(l, i)));
@@ -192,8 +194,8 @@ static enum dns_code below(struct dns_lookup *l, size_t n, bool needs_datacenter
     bool alias = span_equal(last, l->zone->datacenter);
     l->pinned = other || alias || span_equal(last, v->datacenter);
     /* Answer SERVFAIL if the query names another region whose catalog this member does not have
-     * yet. If the local datacenter is configured with the same name as that region, the name still
-     * means the other region. */
+     * yet. This applies even if the local datacenter is configured with that region's name, because
+     * the region takes precedence. */
     if (lacks_catalog(l, n - 1, other, alias) && is_other_region(v, last))
         return DNS_SERVFAIL;
     l->catalog = other ? other->catalog : v->catalog;
@@ -321,8 +323,8 @@ size_t dns_zone_merge_recursor_reply(const struct dns_zone_settings *settings, s
     dns_begin_response(&a, &q, buffer, udp && q.offered < most ? q.offered : most);
     a.recursion = true;
     a.authoritative = reply.len && f->cnames;
-    /* Answer SERVFAIL if no recursor replied. Do so even if a CNAME is already known, because a
-     * CNAME without addresses would tell clients that there are none. */
+    /* Answer SERVFAIL if no recursor replied, even if we already have a CNAME record for the
+     * answer. Sending the CNAME alone would tell clients that its target has no addresses. */
     if (!reply.len)
         return finish(&a, DNS_SERVFAIL, udp, outcome);
     if (!f->cnames)

@@ -20,8 +20,9 @@ struct vip_owner {
  * eureka_remainder. */
 struct eureka_listed_instance {
     struct eureka_instance_snapshot copy;
-    /* Two strings: the instance's vipAddress and secureVipAddress, without the addresses that it is
-     * not allowed to use. If NULL, the registered values are used. */
+    /* An array of two strings: the instance's vipAddress and secureVipAddress. Addresses that the
+     * instance is not allowed to use have been removed from them. If NULL, the registered values
+     * are used. */
     const struct span *vips;
     bool deleted;
     bool begins_app; /* true for the first instance of an application element */
@@ -306,9 +307,12 @@ static void find_owners(struct response_writer *t)
 /* True if the VIP address belongs to another service, and the user who registered instance `i` is
  * not allowed to register that service.
  *
- * The address "pay" belongs to the service "pay", and to any service that lists it with permission
- * (struct vip_owner). Finding the second kind of owner requires reading every registration, so a
- * request for a single application checks only the first kind. */
+ * An address such as "pay" has two kinds of owner:
+ * - the service named "pay"
+ * - any service that lists the address and has permission to do so (struct vip_owner)
+ *
+ * Finding the second kind requires reading every registration, so a request for a single
+ * application checks only the first. */
 static bool is_foreign_vip(struct response_writer *t, const struct catalog_instance *i,
                            struct span vip)
 {
@@ -367,9 +371,9 @@ static struct span without_foreign_vips(struct response_writer *t, const struct 
     return list;
 }
 
-/* True if a JSON field lists only VIP addresses that instance `i` may use. `text` is raw JSON
- * without escapes, and starts at the colon after the field's name. If anything but a string
- * directly follows the colon, the field is not examined and the result is false. */
+/* True if the value of a JSON field is a string that lists only VIP addresses which instance `i`
+ * may use. `text` is raw JSON without escapes, and starts at the colon after the field's name. The
+ * string's opening quote must directly follow the colon, or else the result is false. */
 static bool field_has_allowed_vips(struct response_writer *t, const struct catalog_instance *i,
                                    struct span text)
 {
@@ -642,8 +646,8 @@ static void visit_tombstone(void *context, const struct catalog_key_parts *p,
 }
 
 /* Notes that an instance has a recent provisional write. If the instance no longer exists, adds it
- * to the delta as deleted. A deregistration carries no record, so the instance is then described by
- * its committed record. */
+ * to the delta response as deleted. That needs the instance's details. A provisional deregistration
+ * has none, so they are then read from the committed record. */
 static void visit_provisional(void *context, const struct catalog_key_parts *p,
                               const struct kv_version *record)
 {

@@ -60,8 +60,8 @@ static bool route_matches(const char *pattern, const struct span *segments, size
     return i == n;
 }
 
-/* Returns the matching route, or EUREKA_OPS. In that case *allow lists the methods that the path
- * supports, if any. */
+/* Returns the matching route. If there is none, returns EUREKA_OPS, and *allow lists any methods
+ * that the path does support. */
 static enum eureka_op route_of(struct span method, const struct span *segments, size_t n,
                                struct buf *allow)
 {

@@ -129,9 +129,9 @@ struct span eureka_instance_id(const struct eureka_info *info);
 /* Returns the status that the instance's client reported, ignoring overrides and checks. */
 enum eureka_status eureka_status_reported_by_instance(const struct catalog_instance *i,
                                                       struct arena *arena);
-/* True if the instance's registration record says that its Eureka status was overridden to UP. The
- * effective status can still differ: an override to any other status is stored as maintenance mode,
- * which takes precedence. */
+/* True if the instance's registration record has a Eureka status override of UP. That does not
+ * guarantee that the effective status is UP. An override to any other status is stored separately,
+ * as maintenance mode, and takes precedence. */
 bool eureka_stored_status_override_is_up(const struct catalog_instance *i, struct arena *arena);
 /* Computes the instance's effective status. Returns false if Eureka clients should no longer see
  * it, as after an eviction. */
@@ -155,11 +155,12 @@ const char *eureka_merge_request_metadata_into_record(const struct catalog_insta
  * heartbeat check of an instance "web:2", which may run on the same host (`agent`). */
 void eureka_rename_status_check_if_taken(const struct catalog *c, struct span agent, struct span id,
                                          struct catalog_record *r, struct arena *arena);
-/* Returns an error message if registering `r` would replace another Eureka instance that is not
- * evicted, or would take a check from another Eureka instance. Otherwise returns NULL.
+/* Different Eureka instances on one host can map to the same catalog ID or check ID. Returns an
+ * error message if registering `r` would therefore do one of the following, and otherwise NULL:
+ * - replace another Eureka instance, unless that one is evicted;
+ * - take a check away from another Eureka instance.
  *
- * Such conflicts arise because different Eureka instances of one host can map to the same catalog
- * ID or check ID. `id` is the catalog ID of `r`, and `agent` is its host. */
+ * `id` is the catalog ID of `r`, and `agent` is its host. */
 const char *eureka_find_id_conflict(const struct catalog *c, struct span agent, struct span id,
                                     const struct catalog_record *r, struct arena *arena);
 /* Finds an instance, even a hidden one, by its Eureka ID and sets *record. The instances of the
@@ -197,9 +198,9 @@ struct eureka_view {
     /* True if the caller is allowed to read the service. `service` is the escaped name that is used
      * in store keys. If the callback is NULL, everything is allowed. */
     bool (*may_read)(void *context, struct span ns, struct span service);
-    /* Authorizes an instance to use another service's name as a VIP address. True if the user who
-     * registered instance `i` may also register `service`, an escaped name from a store key. If the
-     * callback is NULL, all VIP addresses are allowed. */
+    /* Decides whether instance `i` may use the name of another service as its VIP address. That is
+     * allowed if the user who registered `i` also has permission to register `service`. `service`
+     * is escaped as in store keys. If the callback is NULL, all VIP addresses are allowed. */
     bool (*may_join)(void *context, const struct catalog_instance *i, struct span service);
     /* Called with the size of the response as it grows. Returning false leaves the response
      * incomplete. May be NULL. */
@@ -229,8 +230,8 @@ enum { EUREKA_VIP_SET_MAX = 2 * EUREKA_VIPS_MAX };
 struct eureka_vip_set {
     struct span names[EUREKA_VIP_SET_MAX], lower_case[EUREKA_VIP_SET_MAX];
     size_t n;
-    /* A hash index: by_hash[b] is the mask of the names whose lower-case form has a hash with the
-     * low byte b. */
+    /* A hash index of the names. Each name is hashed in lower case, and the hash's low byte selects
+     * an element. That element has the name's bit set. */
     uint64_t by_hash[256];
 };
 void eureka_vip_set_add(struct eureka_vip_set *set, struct span vip, struct arena *arena);

@@ -516,9 +516,9 @@ const char *eureka_find_id_conflict(const struct catalog *c, struct span agent, 
     const struct catalog_instance *i = catalog_find_instance(a, id);
     struct span taken =
         is_other_eureka_instance(i, id, r, arena) && !is_evicted(i) ? id : SPAN_NONE;
-    /* A check ID is taken even if its instance is evicted. The instance is evicted because its
-     * heartbeat check has failed, so taking that check away would make the instance look alive
-     * again. */
+    /* Unlike an instance ID, a check ID stays in use while its instance is evicted. The failed
+     * heartbeat check is what marks that instance as evicted. If the new instance took over the
+     * check, the evicted one would look alive again. */
     for (size_t k = 0, at; k < r->n_checks && !taken.len; k++) {
         i = catalog_find_instance_by_check_id(c, a, r->checks[k].id, &at, arena);
         if (i && !span_equal(catalog_instance_id(i), id) &&

@@ -336,7 +336,10 @@ static bool handle_message(struct message *m, const struct jdoc *root,
 }
 
 /* Handles a JSON-RPC batch. Only its first tool call is run, because one HTTP request can run only
- * one REST request. Without the version header, the oldest MCP revision is assumed. */
+ * one REST request.
+ *
+ * Only the oldest MCP revision has batches. A request without the version header is assumed to use
+ * that revision. */
 static bool handle_batch(const struct message *m, const struct jdoc *root,
                          struct http_request *rest_request)
 {

@@ -75,9 +75,9 @@ static enum err draft_by_edit(const struct draft_request *d, const struct kv *kv
     return ERR_OK;
 }
 
-/* Converts a rollback's target revision to a time at which the rollback's keys had the same values
- * as at that revision. Unlike a revision, a time is valid in every region. Returns 0 if the history
- * yields no such time. */
+/* A revision is valid only in its own region, but a time is valid in all. So this converts a
+ * rollback's target revision to a time. At that time, all keys of the rollback had the same values
+ * as at the revision. Returns 0 if the history yields no such time. */
 static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
 {
     enum { VERSIONS_MAX = 100 }; /* maximum number of versions examined per key */
@@ -100,9 +100,9 @@ static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
 /* Replaces a rollback's target revision with a time, before the request is forwarded to the home
  * region. Each region numbers its revisions independently, but a time is valid in all of them.
  *
- * Fails unless the request has ?consistency=local, which declares that the revision is this
- * region's. That cannot be assumed: reads return this region's revisions, but forwarded writes
- * return the home region's. */
+ * The client may have got the revision from a read, which returns this region's revisions, or from
+ * a forwarded write, which returns the home region's. So this fails unless the request has
+ * ?consistency=local, which declares that the revision is this region's. */
 static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
                                  struct arena *arena, struct http_request *http,
                                  const char **detail)

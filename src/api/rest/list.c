@@ -179,9 +179,9 @@ static bool follows_token(const struct rest_page *page, struct span key)
     return !page->has_after || span_compare(key, page->after) > 0;
 }
 
-/* Inserts an item into the sorted array `items`, which keeps the first page->size + 1 items after
- * the page token. The extra one shows that another page follows. Returns the inserted item, or NULL
- * if it is not among those. */
+/* Inserts an item into the sorted array `items`. Of the items that sort after the page token, the
+ * array keeps the first page->size + 1. The extra one shows that another page follows. Returns the
+ * inserted item, or NULL if the item is not kept. */
 static struct item *insert_item(const struct rest_page *page, struct item *items, size_t *n,
                                 struct item item)
 {

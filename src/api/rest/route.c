@@ -99,9 +99,10 @@ static enum err reject_preconditions(const struct http_request *http, const char
     return http_header_find(http, "if-none-match", &value) ? ERR_BAD_REQUEST : ERR_OK;
 }
 
-/* Rejects "dry_run" as a field of the body, because it works only as a query parameter. Some routes
- * ignore unknown fields or the whole body, and would perform the write. A body that holds the
- * user's own data, such as a config value, is not checked. */
+/* Rejects a body that has a "dry_run" field. A dry run can be requested only with the query
+ * parameter. Some routes ignore unknown fields or the whole body, so without this check they would
+ * really perform the write. A body that holds the user's own data, such as a config value, is not
+ * checked. */
 static enum err check_body_dry_run(const struct http_request *http, const struct rest_call *c,
                                    struct arena *arena, const char **detail)
 {
@@ -127,8 +128,9 @@ static enum err check_header_dry_run(const struct http_request *http, const stru
                        "dry_run is not a header; a route that supports it takes ?dry_run=true");
 }
 
-/* Rejects JSON fields in a request that takes no body. Ignoring {"environment": "dev"} or
- * {"if_version": 3} would delete something that the caller did not mean. */
+/* Rejects JSON fields in a request that takes no body. A caller may have sent {"environment":
+ * "dev"} or {"if_version": 3} to limit a deletion. If the body were ignored, the request would
+ * delete something that the caller did not mean to delete. */
 static enum err check_unused_body(const struct http_request *http, const struct rest_call *c,
                                   struct arena *arena, const char **detail)
 {
@@ -252,8 +254,8 @@ void query_remove_all(struct span *query, struct span name, struct arena *arena)
     *query = span_of(kept, len);
 }
 
-/* Parses ?consistency= and removes it from the query. If the parameter is repeated, a later value
- * cannot lower a level that needs a read index. */
+/* Parses ?consistency= and removes it from the query. The parameter may be repeated. Once a value
+ * has selected a level that needs a read index, later values cannot change the level. */
 static enum err extract_consistency(struct span *query, struct arena *arena, struct rest_call *c,
                                     const char **detail)
 {
@@ -324,8 +326,8 @@ static enum err check_staleness(struct rest_call *c, bool reads, const char **de
     return ERR_OK;
 }
 
-/* True if the request may write configs in the environment "default". In a list of changes, a
- * change that has its own "environment" field is ignored. */
+/* True if the request may write configs in the environment "default". In a list of changes, only
+ * the changes without their own "environment" field are considered. */
 static bool writes_default(const struct rest_call *c)
 {
     if (c->route == ROUTE_CONFIG)

@@ -215,9 +215,9 @@ static json_t *read_value(struct field_parser *r, const struct field *f, json_t 
 /* Stores a request parameter in `out` under the field's current name, even if `name` is a
  * deprecated alias. If the request uses both names, a non-empty value wins.
  *
- * For a role's token_* fields the current name wins even if its value is empty, as in Vault. A
- * client can thus read a role, clear token_policies, and write the role back with the alias still
- * set. */
+ * A role's token_* fields are an exception, as in Vault: the current name wins even if its value is
+ * empty. This lets a client read a role, clear token_policies and write the role back, although the
+ * alias in its copy still holds the old value. */
 static void set_field(json_t *out, const struct field *f, const char *name, json_t *value,
                       json_t *parameters)
 {
@@ -248,9 +248,11 @@ json_t *vault_normalize_params(const char *fields, json_t *parameters, struct ar
     {
         struct field f;
         bool known = find_field(fields, span_text(name), &f);
-        /* Ignore an unknown field if its value is empty. An unknown field with the value {"cas": 0}
-         * is rejected instead, because it is a write condition under a misspelled "options". A
-         * top-level "cas": 0 must still be ignored, because Terraform sends it with every write. */
+        /* Ignore an unknown field if its value is empty.
+         *
+         * The exception is an unknown field with the value {"cas": 0}. That is a misspelled
+         * "options", and ignoring it would drop the write's condition. A top-level "cas": 0 is
+         * still ignored, because Terraform sends it with every write. */
         if (!known && vault_is_empty_value(given) && !vault_has_field(given, "cas"))
             continue;
         json_t *value = known ? read_value(&r, &f, given) : NULL;

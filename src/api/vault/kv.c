@@ -19,9 +19,9 @@ static const char *parse_versions(json_t *list, struct secret_ask *a)
     return NULL;
 }
 
-/* True if an unknown option has the value 0. An unknown field with that value normally counts as
- * empty and is ignored. Here it must not be, because it may be a misspelling of "cas": 0, which
- * means "create only". Ignoring it would overwrite an existing secret. */
+/* True if `options` has an unknown field whose value is 0. Elsewhere, such a field counts as empty
+ * and is ignored. Here it may be a misspelling of "cas": 0, which means "create only", so ignoring
+ * it could overwrite an existing secret. */
 static bool has_unknown_zero_option(json_t *options)
 {
     const char *name;

@@ -130,7 +130,7 @@ static struct span app_cluster(struct xds_builder *m)
                http_options(a, t->protocol, true));
 }
 
-/* Builds the cluster that forwards calls to hosts outside the mesh. Those also pass through Envoy
+/* Builds the Envoy cluster that forwards calls to hosts outside the mesh. Envoy receives such calls
  * if the application sets http_proxy. */
 static struct span outside_cluster(struct arena *a)
 {

@@ -122,8 +122,9 @@ static struct span endpoint(struct arena *a, const struct selection *c,
                WRAPPED(load_balancing_weight, 4, weight_of(c, i)));
 }
 
-/* Groups the endpoints into localities by zone and by weight. Each weight needs its own locality,
- * because gRPC balances only by the weights of localities, while Envoy uses those of endpoints. */
+/* Groups the endpoints into localities, one for each combination of zone and weight. Envoy uses the
+ * weights of endpoints, but gRPC ignores them and uses only the weights of localities. So endpoints
+ * with different weights must be in different localities. */
 static struct span localities(struct arena *a, const struct selection *c)
 {
     struct xds_list all = { 0 };

@@ -59,8 +59,9 @@ static struct span file_log(struct arena *a, bool tcp, struct span path, struct 
                    BYTES(path, 1, path), MSG(log_format, 5, format)));
 }
 
-/* Builds the settings for Envoy's two logs: the user's access log and, on inbound listeners, a log
- * of each caller's identity. The sidecar reads the second log to report who calls the service. */
+/* Builds the settings for Envoy's logs. One is the user's access log. Inbound listeners also have a
+ * second log, which records each caller's identity. The sidecar reads that log to report who calls
+ * the service. */
 static struct span logs(struct xds_builder *m, bool tcp, bool inbound)
 {
     struct arena *a = m->arena;
@@ -89,8 +90,8 @@ static struct span tracing(struct xds_builder *m)
 
 /* ---- filters ---- */
 
-/* Builds an HttpConnectionManager. `more` holds the filters that precede the router, and further
- * settings. */
+/* Builds an HttpConnectionManager. `more` holds extra encoded fields of that message: any other
+ * settings, and the HTTP filters that run before Envoy's router filter. */
 static struct span manager(struct arena *a, struct span routes, struct span more)
 {
     return ALL(BYTES(stat_prefix, 2, routes),
@@ -139,8 +140,9 @@ static struct span tcp_filter(struct xds_builder *m, struct span name, struct sp
                    BYTES(stat_prefix, 1, name), to, logs(m, true, span_is(name, XDS_INBOUND))));
 }
 
-/* Configures Envoy's own error responses. A 403 states the caller, method and path, and a failed
- * connection to the application gets the header XDS_UNREACHED. */
+/* Configures the error responses that Envoy generates itself. The body of a 403 names the caller,
+ * method and path. If Envoy cannot connect to the application, its response has the header
+ * XDS_UNREACHED. */
 static struct span local_replies(struct arena *a)
 {
     struct span is_403 =
@@ -243,9 +245,9 @@ static struct span listener(struct arena *a, struct span name, struct span at, u
                     INT(traffic_direction, 16, direction), WRAPPED(enable_reuse_port, 29, false)));
 }
 
-/* Builds the Listener resource that a gRPC client or server has requested by name. It is built even
- * for a service without instances. If it were missing, calls would hang for 15 s, and some clients
- * would never recover. */
+/* Builds the Listener resource that a gRPC client or server has requested by name. The Listener is
+ * built even if the service has no instances. Without it, gRPC calls would hang for 15 s, and some
+ * clients would never recover. */
 static struct span grpc_listener(struct xds_builder *m, struct span name)
 {
     struct arena *a = m->arena;

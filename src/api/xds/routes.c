@@ -80,7 +80,8 @@ static struct span action(struct xds_builder *m, const struct xds_service *v,
     if (t->pick == MESH_PICK_HASH)
         xds_list_append(
             a, &more, MSG(hash_policy, 15, MSG(header, 1, BYTES(header_name, 1, t->hash_header))));
-    /* Always send the timeout to Envoy, because a value of 0 disables its default of 15 s. */
+    /* Send the timeout to Envoy even if it is 0, which means no timeout. Without the field, Envoy
+     * would use its default of 15 s. */
     if (!m->client->grpc)
         xds_list_append(a, &more, DURATION(timeout, 8, route->timeout_ms));
     else if (route->timeout_ms)
@@ -105,9 +106,10 @@ static struct span action(struct xds_builder *m, const struct xds_service *v,
 /* Builds a service's virtual host. `more` holds its encoded domains, and any extra routes to match
  * first.
  *
- * The virtual host strips the response header XDS_UNREACHED, which tells Envoy that a retry is
- * safe. If an application received that header, it could copy it into its own response. Its callers
- * would then retry a request that it has already processed. */
+ * The response header XDS_UNREACHED tells Envoy that a request is safe to retry. The virtual host
+ * strips it before the response reaches the calling application. Otherwise that application could
+ * copy the header into its own response, and its callers would retry a request that it has already
+ * processed. */
 static struct span virtual_host(struct xds_builder *m, struct mesh_name name, struct span more)
 {
     struct arena *a = m->arena;

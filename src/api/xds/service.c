@@ -222,8 +222,9 @@ static void collect_instances(struct xds *x, struct xds_service *v, const struct
     arena_close(&parsed);
 }
 
-/* Returns the service from the nearest region that has a healthy instance or, if there is none,
- * from the nearest that has an instance outside maintenance. The local region comes first. */
+/* Looks up the service in the nearest region that has a healthy instance of it. If no region has
+ * one, uses the nearest region with an instance that is not in maintenance. The local region counts
+ * as the nearest. */
 static const struct catalog_service *find_service(const struct xds_view *view,
                                                   struct mesh_name name)
 {

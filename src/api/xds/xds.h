@@ -30,8 +30,8 @@ struct xds_source {
     /* The config's value, pointing into the store; empty if no version is valid. */
     struct span text;
 };
-/* Loads the service's effective traffic config. If the stored config bypassed validation and is
- * invalid, its last valid version is used, or else the defaults. */
+/* Loads the service's effective traffic config. The stored config can be invalid if it was written
+ * without validation. Its last valid version is then used, or the defaults if there is none. */
 void xds_load_traffic_config(const struct kv *kv, struct mesh_name service, struct arena *arena,
                              struct mesh_traffic *out, struct xds_source *source);
 /* Loads the service's effective caller rules. If the stored config is invalid, its last valid
@@ -119,8 +119,8 @@ struct xds_fact {
     struct mesh_name service;
     /* For XDS_REJECTED: the config that the rejected resource was built from. */
     struct xds_source source;
-    /* The client's error message for XDS_REJECTED, or one line of its caller report for
-     * XDS_CALLED. */
+    /* For XDS_REJECTED: the client's error message. For XDS_CALLED: one line of the sidecar's
+     * report of who calls its service. */
     struct span text;
 };
 typedef void xds_visit(void *context, const struct xds_client *client, const struct xds_fact *fact);

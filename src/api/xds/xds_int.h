@@ -118,7 +118,8 @@ struct xds_session {
     struct xds *xds;
     const struct xds_session_ops *ops;
     void *context;
-    /* lingering is true while the client has obsolete clusters that its routes may still use. */
+    /* `lingering` is true while obsolete clusters are kept for the client, because its routes may
+     * still use them. */
     bool delta, known, lingering;
     bool over_limit; /* The client needs more than the limits allow, and gets nothing more. */
     uint64_t nonce, touches, epoch;

@@ -163,8 +163,8 @@ static void warn_of_misspelled_variables(void)
 }
 
 /* Warns about environment variables that the SDKs read but this command ignores. These variables
- * are often set for an application. A script that inherits them could otherwise send its writes to
- * the wrong place.
+ * are often set for an application. A script that inherits them may expect this command to obey
+ * them, and so write to the wrong place.
  *
  * For `confman agent`, this also warns about the connection variables. The agent ignores them
  * because it uses a different API. */
@@ -199,8 +199,9 @@ static void warn_of_sdk_variables(const struct options *o)
     }
 }
 
-/* True if CONFMAN_DRY_RUN is set for a writing verb, but --dry-run is not given. confman does not
- * support that variable, but a user who sets it expects that nothing is written. */
+/* True if the user has set CONFMAN_DRY_RUN for a verb that writes, but has not given --dry-run.
+ * That variable has no effect in confman, so the verb would write although the user expects a dry
+ * run. */
 static bool dry_run_is_only_in_variable(const struct options *o)
 {
     const char *value = getenv("CONFMAN_DRY_RUN");

@@ -11,8 +11,9 @@ json_t *health_fetch_report(struct client *c);
  * report again. This handles a member that was just partitioned, and was chosen because it still
  * reported a leader. */
 bool health_reconnect_to_other_member_if_no_quorum(struct client *c, json_t **report);
-/* Asks /health why writes fail, and returns NULL if it names no reason. It sends no credentials,
- * because a password cannot be verified without a quorum. */
+/* Requests /health and returns the reason why writes fail, or NULL if the response gives none. The
+ * request has no credentials, because the cluster may have lost its quorum, and then cannot verify
+ * a password. */
 const char *health_fetch_write_failure_reason(const struct options *o, struct arena *arena);
 
 /* Returns the state to display for a member in the health report. A member that is up but stalled

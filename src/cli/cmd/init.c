@@ -299,10 +299,11 @@ static void relay_warnings(const struct init *x)
     }
 }
 
-/* Restores the backup. First runs `snapshot verify` to check that the backup can be unsealed,
- * because the member must decrypt the CA key to get its certificate. If the user gave unseal key
- * shares, the verification is skipped, and the server checks the shares later. A few damaged
- * records do not stop the restore. */
+/* Restores the backup. A few damaged records do not stop the restore.
+ *
+ * The member will have to decrypt the CA key to get its certificate. So this first runs `snapshot
+ * verify`, to check that the backup can be unsealed. It skips that step if the user gave unseal key
+ * shares, which the server checks later. */
 static int restore_backup(const struct init *x)
 {
     const struct setup *s = &x->setup;
@@ -328,9 +329,9 @@ static int restore_backup(const struct init *x)
     if (verified != EXIT_DONE && verified != EXIT_REFUSED)
         return report_log(x, "the backup cannot be opened with this seal. If the key was replaced "
                              "since, add --set seal-key-file-previous=OLD_FILE");
-    /* Save the log of `snapshot verify` in memory, and delete the file before `snapshot restore`
-     * writes to it. Both commands report the same problems, which would otherwise be printed
-     * twice. */
+    /* `snapshot verify` and `snapshot restore` write to the same log file, and report the same
+     * problems. To avoid printing each problem twice, read the first command's log into memory and
+     * delete the file before the second command runs. */
     const char *log = setup_file_path(s, "setup.log");
     struct buf verify_log;
     buf_open(&verify_log, &cli_heap);
@@ -463,9 +464,9 @@ static int import_seal(struct init *x, struct span config)
 }
 
 /* Creates the data directory for the first member of a new region. The cluster should stay empty
- * for now, because existing keys could prevent it from being added as a region. So the user root
- * gets a random password that is never shown, and nobody can write keys. Once the cluster is added,
- * it uses the root user of the existing regions. */
+ * until it is added as a region, because existing keys could prevent that. To keep anyone from
+ * writing keys, the user root gets a random password that is never shown. Once the cluster is
+ * added, it uses the root user of the existing regions. */
 int setup_init_data_dir_for_new_region(const struct setup *s, struct span seal_config)
 {
     struct init x = { .setup = *s,

@@ -52,8 +52,8 @@ static int renew_over_one_connection(struct lease_renewal *renewal)
         status = renew_once(c, renewal, &ttl_s);
         if (status != EXIT_DONE || !renewal->on_renewed(renewal, ttl_s))
             break;
-        /* Print no error if the token is rejected later, because the next connection logs in
-         * again. */
+        /* The login token may be rejected at a later renewal. Print no error for that, because we
+         * then reconnect and log in again. */
         client_expect(c, ERR_AUTH_TOKEN);
         nanosleep(&(struct timespec){ ttl_s / 3 > 0 ? ttl_s / 3 : 1, 0 }, NULL);
     }

@@ -372,8 +372,8 @@ static int run_share(const struct options *o, struct arena *arena)
     return run_region(o, arena);
 }
 
-/* Runs `region rejoin`. It asks for confirmation without first sending the usual dry run, because
- * older servers reject that dry run after a split between regions. */
+/* Runs `region rejoin`. A command usually sends a dry run before it asks for confirmation. This one
+ * does not, because older servers reject the dry run of a rejoin after a split between regions. */
 static int run_rejoin(const struct options *o, struct arena *arena)
 {
     const char *from = option_text(o, "from");

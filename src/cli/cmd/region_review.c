@@ -1,6 +1,6 @@
-/* `confman region restore-all` and `discard-all`: resolve the writes of one region that were set
- * aside for manual review, because that region had been expelled or was no longer the home region
- * of their keys. Also lists the conflicts for `what-if-lost`. */
+/* `confman region restore-all` and `discard-all`. A region's writes are set aside as conflicts if
+ * it has been expelled, or is no longer the home region of their keys. These commands resolve all
+ * such conflicts of one region. This file also lists the conflicts for `what-if-lost`. */
 #include <string.h>
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
@@ -73,9 +73,9 @@ void region_warn_about_unreachable_regions(const json_t *answer)
 }
 
 /* Fetches conflicts and appends them to the array `found`, oldest first and without their values.
- * Only those are kept for which `matches` returns true, given the region named on the command line.
- * `scope` is "*" to ask all regions, or NULL for only the connected region. Sets *incomplete if
- * some region did not answer. */
+ * `matches` filters them; it receives a conflict and the region named on the command line. `scope`
+ * is "*" to query all regions, or NULL for only the connected region. Sets *incomplete if some
+ * region did not answer. */
 static int fetch_conflicts(const struct options *o, const char *scope,
                            bool (*matches)(const json_t *, const char *), json_t *found,
                            bool *incomplete)
@@ -173,9 +173,10 @@ static bool discard_write(const struct options *o, const json_t *c, bool *incomp
 
 /* Restores the losing write of the conflict `c`. Returns true on success.
  *
- * One key can have several conflicts. `outcomes` therefore maps each key to the response to its
- * last restore, or to false if that restore failed. If it succeeded, `c` may overwrite the value
- * that it restored, but not a later write. If it failed, `c` is skipped. */
+ * One key can have several conflicts, so this command may have tried to restore the key already.
+ * `outcomes` maps each such key to the response to its last restore, or to false if that restore
+ * failed. After a failed restore, `c` is skipped. After a successful one, `c` may overwrite the
+ * restored value, but not a value that someone has written since. */
 static bool restore_write(const struct options *o, const json_t *c, json_t *outcomes,
                           bool *incomplete)
 {
@@ -217,9 +218,10 @@ static bool is_same_write(const json_t *a, const json_t *b)
     return end && strncmp(id, jsonr_get_string(b, "id"), (size_t)(end - id) + 1) == 0;
 }
 
-/* Among the conflicts from one write, moves key deletions to the end. Deleting a CRDT set records
- * the removal of its elements as well as the deletion of its key. Restoring an element's removal
- * after the key's deletion would create the key again. */
+/* Reorders the conflicts from each write so that key deletions come last. This matters for a
+ * deleted CRDT set, which has conflicts for the removal of its elements and for the deletion of its
+ * key. If the key's deletion were restored first, restoring an element's removal would create the
+ * key again. */
 static void order_deletions_last(json_t *conflicts)
 {
     json_t *ordered = json_array(), *deletions = json_array();
@@ -274,10 +276,12 @@ static void move_to_front(json_t *conflicts, const char *prefix, bool exact)
     }
 }
 
-/* Fetches the conflicts of the region that the command is connected to, and adds those that `found`
- * lacks. `found` comes from a query of all regions, and that query omits a conflict while the key's
- * current value is the one that lost. Such a conflict must still be resolved, or it would reappear
- * when the key changes. */
+/* Adds the conflicts that are missing from `found`, by fetching them from the region that the
+ * command is connected to.
+ *
+ * `found` comes from a query of all regions. That query hides a conflict as long as the key's
+ * current value equals the losing value. A hidden conflict must still be resolved, or it would
+ * reappear when the key changes. */
 static int add_hidden_conflicts(const struct options *o, json_t *found, bool *incomplete)
 {
     json_t *local = json_array(), *ids = json_object();

@@ -233,8 +233,8 @@ static void print_new_events(const json_t *r, json_t **last)
 }
 
 /* Polls a rollout until it ends. Returns EXIT_REFUSED if it was rolled back. Failed polls are
- * retried. If the very first poll fails, it is retried only if `exists` is set, which means that
- * the rollout is known to exist. */
+ * retried once the rollout is known to exist. Set `exists` if that is known already; otherwise the
+ * first poll must succeed. */
 static int wait_for_rollout(const struct options *o, long long id, bool exists, struct buf *path)
 {
     json_t *r = NULL, *last = NULL;

@@ -101,8 +101,8 @@ static int handle_line(struct watch_state *w, struct span line)
         struct span type = span_from(line, event.len);
         w->services = span_is(type, "services");
         w->failed = span_is(type, "denied") || span_is(type, "error");
-        /* A denial is final only if it comes before any instances were delivered. Later it may only
-         * mean that the token has expired, which a reconnect with a new login fixes. */
+        /* A denial is final only if no instances have been delivered yet. A later denial may just
+         * mean that the token has expired, and reconnecting with a new login fixes that. */
         w->final = span_is(type, "denied") && !w->running;
         w->running |= w->services;
     } else if (w->failed && span_starts(line, data)) {

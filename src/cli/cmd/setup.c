@@ -521,9 +521,8 @@ static struct span read_certificates(const struct setup *s, const char *name)
     return found;
 }
 
-/* True if the CAs in `cas` vouch for no certificate in `chain`. They vouch for a certificate that
- * one of them has signed, or that is itself one of them. Returns false if `chain` or `cas` is
- * empty. */
+/* True if `chain` has no trusted certificate. A certificate is trusted if it is one of the CAs in
+ * `cas`, or was signed by one of them. Returns false if `chain` or `cas` is empty. */
 static bool is_untrusted(struct span chain, struct span cas, struct arena *arena)
 {
     struct x509_cert_info info;
@@ -662,9 +661,12 @@ static void note_entry(void *context, const char *name)
 }
 
 /* Fails if the directory is not empty, except when it holds the files of an interrupted setup. Such
- * a setup is recognized by two files: the marker file "unfinished", and the pending settings file,
- * which is written first and removed last. The marker alone is not enough evidence, because a
- * failed join removes its other files but keeps the marker. */
+ * a setup leaves both of these files:
+ * - the marker file "unfinished"
+ * - the pending settings file, which is written first and removed last
+ *
+ * The marker alone is not enough evidence, because a failed join removes its other files but keeps
+ * the marker. */
 static int check_unused(const struct setup *s)
 {
     struct contents c = { 0 };
@@ -768,9 +770,9 @@ int setup_validate_options_and_lock_dir(struct setup *s, const struct options *o
     return status;
 }
 
-/* Warns if a setting names a missing input file inside the member's directory; check_value skips
- * those files. This is not an error, because the user can add files to that directory only after
- * the setup. */
+/* Warns if a setting names a missing input file inside the member's directory. check_value does not
+ * check files there. A missing file is not an error, because the user cannot put files into that
+ * directory until the setup has finished. */
 static void warn_of_missing_inputs(const struct setup *s)
 {
     for (const struct setting *one = s->settings; one < s->settings + s->n_settings; one++)

@@ -55,8 +55,8 @@ int setup_validate_settings(const struct setup *s, struct span seal_config);
 int setup_validate_peer_certs(const struct setup *s, struct span cluster_cas);
 /* Writes the settings file, which completes the setup. */
 int setup_write_settings_file(struct setup *s);
-/* Unlocks the member's directory. Unless status is EXIT_DONE, removes the files that were written.
- * The marker file "unfinished" is kept if `resumable` is set. */
+/* Unlocks the member's directory. Unless exit_status is EXIT_DONE, removes the files that were
+ * written. The marker file "unfinished" is kept if `resumable` is set. */
 void setup_unlock_dir_and_clean_up_on_error(struct setup *s, int exit_status, bool resumable);
 /* Stores a context for the user root. A failure only prints a warning. */
 void setup_store_cli_context(struct setup *s, const char *members, const char *cluster,

@@ -9,9 +9,10 @@
 #include "cli/options.h"
 #include "cli/output.h"
 
-/* Gets the new password from the argument NAME:PASSWORD, from a file, or from the terminal. The
- * first form works as in etcdctl, but other users of the machine can see it. A name may itself
- * contain colons, so the search for the separator skips the first `known` bytes of the argument. */
+/* Gets the new password from the argument NAME:PASSWORD, from a file, or from the terminal.
+ * NAME:PASSWORD works as in etcdctl, but other users of the machine can see the password. A name
+ * may itself contain colons. The first `known` bytes of the argument are known to belong to the
+ * name, so the search for the separator skips them. */
 static int new_password(struct auth_rpc *c, size_t known, struct span *password)
 {
     char prompt[300];

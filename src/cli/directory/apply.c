@@ -67,10 +67,10 @@ static enum outcome_of_write write_object(struct directory_command *r, struct pl
         cli_error(EXIT_REFUSED, "%s was changed by someone else", label_of(r, c));
         return WRITE_REFUSED;
     }
-    /* To undo the creation of a Vault policy, delete its store key directly instead of through
-     * Vault's API. That API also saves the deleted policy's ACL restrictions, so that they stay in
-     * force. Doing so here would overwrite the restrictions that were saved when an older policy of
-     * the same name was deleted. */
+    /* To undo the creation of a Vault policy, delete its store key directly. Vault's API is not
+     * used, because it also saves the deleted policy's ACL restrictions, to keep them in force. An
+     * older policy of the same name may have been deleted earlier, and its saved restrictions would
+     * then be overwritten. */
     if (undo && c->kind == KIND(POLICY) && !to.len) {
         int deleted = directory_delete_raw_key(r, c->kind, c->name);
         c->written = deleted != EXIT_DONE;
@@ -123,9 +123,9 @@ static void report_conflicts(struct directory_command *r, struct plan_step step,
                           label_of(r, step.changes[i]));
 }
 
-/* True if the server's last error code has already occurred while undoing a failed apply. Otherwise
- * remembers the code. Each code is printed only once; the final summary names the affected
- * objects. */
+/* While a failed apply is being undone, each error code is printed only once, and the final summary
+ * names the affected objects. Returns true if the server's last error code has occurred before.
+ * Otherwise remembers the code and returns false. */
 static bool repeats_refusal(struct directory_command *r)
 {
     for (size_t i = 0; i < r->undo_refusals.n; i++)
@@ -268,9 +268,10 @@ static bool undo_step(struct directory_command *r, struct plan_step step)
     }
     if (outcome != WRITE_REFUSED || step.n == 1)
         return outcome != WRITE_UNKNOWN;
-    /* The server refused to undo the step, so undo each half separately. Repeated halving finds the
-     * refused change in a few requests. It also fixes an undo that is too large. An undo can be
-     * larger than its step, because deleting a config reads more keys than creating it. */
+    /* The server refused to undo the step, so undo each half separately. If one change is the
+     * cause, repeated halving isolates it in a few requests. Halving also helps if the undo is too
+     * large for one transaction. That can happen even though the step itself fit, because deleting
+     * a config reads more keys than creating it. */
     size_t cut = directory_find_where_to_split_large_txn(step), half = cut ? cut : step.n / 2;
     return undo_step(r, (struct plan_step){ step.changes + half, step.n - half }) &&
            undo_step(r, (struct plan_step){ step.changes, half });

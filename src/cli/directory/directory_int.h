@@ -190,8 +190,9 @@ struct directory_command {
         schemas; /* All of the cluster's schemas; read only if the apply has several steps. */
     /* The objects that an active rollout is changing, if the directory owns or defines them. */
     VEC(struct object_in_rollout) rolling;
-    /* The path of a file, field or folder in the directory that is empty, or NULL. It may be empty
-     * by accident, so a plan with deletions is then refused. */
+    /* The path of an empty file, field or folder in the directory, or NULL if there is none. If it
+     * is set, a plan with deletions is refused, because the content may have been removed by
+     * accident. */
     const char *empty_path;
 
     struct client *client;
@@ -283,9 +284,12 @@ int directory_exit_status_for_errors(const struct directory_command *r);
 
 /* ---- cluster.c ---- */
 
-/* Sends a REST request. *out is the parsed response, even for an error status, or NULL. It is in
- * r->scratch, which this call resets; `path` and `body` may still point into that arena. An error
- * is not printed until directory_print_server_error is called. */
+/* Sends a REST request. Sets *out to the parsed response, even for an error status, or to NULL if
+ * there is none.
+ *
+ * This call resets the arena r->scratch, and allocates *out there. It is nevertheless safe to pass
+ * a `path` or `body` from that arena. An error is not printed until directory_print_server_error is
+ * called. */
 int directory_send_request(struct directory_command *r, const char *method, const char *path,
                            struct span body, const struct jdoc **out);
 /* Prints the server's error response if the last request was refused. Returns `status`
@@ -363,7 +367,8 @@ void directory_warn_if_configs_violate_schema(struct directory_command *r,
 
 /* ---- limits.c ---- */
 
-/* Reports a change that exceeds a limit on the number of objects, or on the nesting of quotas. */
+/* Reports a change that would create too many environments, schemas, guards or quotas, or would
+ * nest prefix quotas too deeply. */
 void directory_check_object_count_and_quota_nesting(struct directory_command *r);
 
 /* ---- permissions.c ---- */

@@ -12,7 +12,7 @@ struct view {
     struct arena *arena;
     bool after;
     bool uncertain; /* the last search needed an object that could not be read */
-    int steps;      /* steps that the search for a cycle of prerequisites may still take */
+    int steps;      /* remaining step budget of the search for a prerequisite cycle */
 };
 
 /* What a flag depends on: a shared rule, or a variant of a prerequisite flag. */
@@ -85,9 +85,10 @@ static bool has_target(struct view *v, struct span at, struct target t)
 }
 
 /* True if a flag in the environment `at` can find its dependency `t`, a shared rule or a
- * prerequisite flag. `t` must exist either in `at` or in every child environment of `at`. The
- * second case is enough because a child that inherits the flag looks up `t` among its own rules and
- * flags. */
+ * prerequisite flag.
+ *
+ * `t` need not exist in `at` itself, if `at` has child environments and all of them have `t`. That
+ * is because a child that inherits the flag looks up `t` among its own rules and flags. */
 static bool is_provided(struct view *v, struct span at, struct target t, int depth)
 {
     const struct directory_objects *lists[] = { &v->run->desired, &v->run->environments };

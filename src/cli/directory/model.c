@@ -50,10 +50,12 @@ static bool defines_objects_in(const struct directory_command *r, struct span na
 }
 
 /* Warns if an environment's parent is not declared, because the name may be a typo. There is no
- * warning for "default" or for a parent that has configs, which are often undeclared.
+ * warning if the parent is "default" or has configs, because such environments are often left
+ * undeclared.
  *
- * Without a server connection, it warns only if confman.yaml lists the parent under "owns". An
- * apply would try to delete that parent, because the directory owns it but does not declare it. */
+ * Without a server connection, the only warning is for an undeclared parent that confman.yaml lists
+ * under "owns". An apply would try to delete that parent, as it does with anything that is owned
+ * but not declared. */
 static void check_parent(struct model *m, const struct managed_object *x, struct span parent)
 {
     struct directory_command *r = m->run;

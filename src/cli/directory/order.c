@@ -56,9 +56,9 @@ struct watch {
     struct watch *next_of_change, *next_of_value;
 };
 
-/* Which validation errors a value may have between two steps of an apply, from strict to lax.
- * Ordering starts with TOLERATE_NOTHING. It relaxes the tolerance by one level only if no remaining
- * change can be scheduled. */
+/* The validation errors that a value is allowed to have between two steps of an apply, from strict
+ * to lax. The changes are first ordered with TOLERATE_NOTHING. If none of the remaining changes can
+ * be scheduled, the next level is tried. */
 enum tolerance { TOLERATE_NOTHING, TOLERATE_VARIANTS, TOLERATE_ABSENCE, TOLERATE_ALL };
 
 struct orderer {
@@ -104,9 +104,9 @@ static struct simulation_result evaluate(struct orderer *o, struct tracked *t,
     return e;
 }
 
-/* Returns the strictest tolerance level that accepts the validation errors `e` of the config or
- * flag `t`. If the current transaction writes `t`, all its errors count. Otherwise the errors that
- * `t` had before this transaction are ignored. */
+/* Returns the lowest tolerance level at which the validation errors `e` of the config or flag `t`
+ * are acceptable. If the current transaction writes `t`, all of its errors are considered.
+ * Otherwise only the errors that this transaction introduces are considered. */
 static enum tolerance tolerance_for(const struct tracked *t, struct simulation_result e)
 {
     bool written = e.source && e.source->after && e.source->simulated && !e.source->ordered;

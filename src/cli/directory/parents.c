@@ -1,6 +1,6 @@
 /* Checks that no environment is deleted while it is a parent, and that configs still resolve after
- * an environment's parent changes. The server accepts a new parent even if references break, but
- * its dry run lists the affected configs. */
+ * an environment's parent changes. The server itself does not refuse a new parent that breaks
+ * references. It only lists the affected configs in a dry run. */
 #include "cli/directory/state.h"
 #include "core/config/config.h"
 

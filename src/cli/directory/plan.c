@@ -306,10 +306,11 @@ static bool may_need_earlier_steps(const struct directory_command *r)
 
 /* Retries a failed dry run of `step` with fewer changes. The dry run may have failed only because
  * the plan's earlier steps are not applied yet. So this sends only the config changes that need no
- * earlier step. `strictly` also omits changes that affect the same value as another change.
+ * earlier step. If `strictly` is set, it also omits changes that affect the same value as another
+ * change.
  *
- * Deletions are sent with force=true. Otherwise a reference to a deleted config would fail the
- * request before the server checks the guards. */
+ * Deletions are sent with force=true. Without it, the server would refuse to delete a config that
+ * is still referenced, and would never get as far as checking the guards. */
 static int dry_run_independent(const struct checker *k, struct plan_step step, bool strictly,
                                const struct jdoc **answer)
 {
@@ -622,9 +623,9 @@ static bool lacks_approvals(struct directory_command *r)
     return status == EXIT_REFUSED && span_is(r->error_code, "guard_approvals");
 }
 
-/* Sets r->advice. Fails if a guard requires a draft and the changes cannot form one, because they
- * can then never be applied. A required rollout does not cause a failure, because --now bypasses
- * it. */
+/* Sets r->advice. Fails if a guard requires a draft, but the changes cannot be made into one draft.
+ * Such changes could never be applied. If a guard requires a rollout instead, this does not fail,
+ * because the user can bypass the rollout with --now. */
 static int advise(struct directory_command *r)
 {
     const struct checker plain = { .run = r };

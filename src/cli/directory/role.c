@@ -1,7 +1,9 @@
-/* Converts a role to a normal form, so that two roles can be compared. Comparing their grants would
- * not work: the server stores only permissions on key ranges, and different grants can produce the
- * same permissions. So the role is first expanded to permissions. The normal form lists the grants
- * that these permissions add up to, followed by any permissions left over. */
+/* Converts a role to a normal form, so that two roles can be compared.
+ *
+ * The roles' grants cannot be compared directly. The server stores only permissions on key ranges,
+ * and different grants can produce the same permissions. So a role is first expanded to its
+ * permissions, which are then grouped back into grants. The normal form lists those grants,
+ * followed by the permissions that fit no grant. */
 #include <stdlib.h>
 #include "api/rest/access/access.h"
 #include "base/text.h"
@@ -50,11 +52,12 @@ static ptrdiff_t find_including(const struct permissions *all, const struct auth
     return has && (has->right == p->right || has->right == AUTH_READ_WRITE) ? has - all->items : -1;
 }
 
-/* Decides whether to list `grant` in a role's normal form. `all` holds the role's permissions.
- * Returns true if both conditions hold:
+/* Decides whether to list `grant` when a role is written in its normal form. A grant is a shorthand
+ * for one or more permissions, and `all` holds the role's actual permissions. Returns true if both
+ * conditions hold:
  * - The role has every permission that the grant gives.
- * - The grant exactly matches a permission that no earlier grant has matched.
- * Marks the matched permissions in all->granted. */
+ * - At least one of them equals a permission of the role that no earlier grant accounts for.
+ * Marks those equal permissions in all->granted. */
 static bool use_grant(struct permissions *all, struct span grant)
 {
     struct directory_error defect = { 0 };

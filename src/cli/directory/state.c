@@ -313,8 +313,9 @@ void plan_simulation_set_change_applied(struct plan_simulation *s, struct planne
 
 /* ---- finding the values that could be invalid between two steps ---- */
 
-/* True if the object might be invalid between two steps of an apply. That is so if it has
- * references or prerequisites, or if it is a config in the cluster that violates a new schema. */
+/* True if the object might be invalid between two steps of an apply. There are two cases:
+ * - It depends on other objects, through references or prerequisites.
+ * - It is a config that is already in the cluster, and it violates a new schema. */
 static bool may_be_invalid(struct plan_simulation *s, const struct managed_object *x,
                            struct span key)
 {

@@ -20,8 +20,9 @@ struct environment_node {
     struct environment_node *parents[2]; /* the parent before and after `change` is applied */
     bool described;  /* the directory owns or defines objects in this environment */
     bool reparented; /* true if applying the plan changes this environment's ancestors */
-    /* This environment and its descendants, before or after the apply. A descendant is listed only
-     * if the directory owns or defines objects in it. */
+    /* This environment, plus every environment that is its descendant either before or after the
+     * plan is applied. Descendants in which the directory neither owns nor defines any object are
+     * left out. */
     VEC(struct environment_node *) heirs;
 };
 

@@ -1,6 +1,8 @@
-/* Plans a service account for each of Consul's tokens, and a role for each set of policies. A
- * role's name ends with a hash of its permissions. Importing a changed policy, or one with the same
- * name from another Consul cluster, therefore never alters the roles of tokens imported earlier. */
+/* Plans a service account for each of Consul's tokens, and a role for each set of policies.
+ *
+ * A role's name ends with a hash of its permissions, so different permissions always give a
+ * different role. A later import therefore never alters the roles of tokens imported earlier, even
+ * if a policy has changed, or another Consul cluster has a policy of the same name. */
 #include "cli/import/consul_int.h"
 #include <time.h>
 #include "api/consul/acl.h"
@@ -197,9 +199,10 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
     return span_text(name);
 }
 
-/* Reports a Consul rule `node "NAME" write` as skipped if confman maps NAME to an IP address, as it
- * does for a member's name. Such a rule would match nothing, because confman never stores that node
- * under NAME. It stores it under its address, or as NAME-agent if the node runs an agent. */
+/* Reports the Consul rules of the form `node "NAME" write` that would match nothing in confman, and
+ * so are skipped. That happens if confman maps NAME to an IP address, as it does for a member's
+ * name. The node is then never stored as NAME. It is stored under its address, or as NAME-agent if
+ * it runs an agent. */
 static void omit_rules_on_addresses(struct migration *m, const struct consul_acl *a)
 {
     struct catalog_address ip;

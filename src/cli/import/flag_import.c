@@ -67,9 +67,9 @@ static size_t remove_named_flags(const json_t *problem, json_t *flags, json_t *g
     return n;
 }
 
-/* Finds the flags that the server would reject, with a dry run, and moves them from the JSON object
- * `flags` to `gone`. One response names only some of them, so the dry run is repeated until it
- * names none. Other errors are left for the real write to report. */
+/* Uses a dry run to find the flags that the server would reject, and moves them from the JSON
+ * object `flags` to `gone`. A response may name only some of the rejected flags, so the dry run is
+ * repeated until none is named. Other errors are left for the real write to report. */
 static void drop_rejected_flags(const struct options *o, struct arena *arena, json_t *flags,
                                 const json_t *shared, json_t *gone)
 {

@@ -157,9 +157,9 @@ static bool reads_everything(const struct jdoc *holder)
     return false;
 }
 
-/* Returns a warning if the token's policies do not let it read everything, because Consul silently
- * omits what a token may not read. Otherwise returns NULL. If Consul's ACLs are off, the lookup of
- * the token fails with 401, and the result is NULL too. */
+/* Consul silently omits the data that a token may not read. Returns a warning about that, or NULL
+ * if the token's policies let it read everything. Also returns NULL if Consul's ACLs are off, which
+ * shows as a 401 response to the lookup of the token. */
 const char *import_get_warning_if_consul_acls_hide_data(struct import_session *h)
 {
     struct http_source s = consul_source(h);

@@ -63,8 +63,8 @@ void import_read_apollo(struct import_session *h);
 void import_read_nacos(struct import_session *h);
 void import_read_spring_cloud_config(struct import_session *h);
 
-/* Reads a JSON value of the given type from Consul. Returns JSON null after an error, or for a
- * prefix without keys. */
+/* Reads a JSON value of the given type from Consul. Returns JSON null after an error, and also if
+ * `path` requests a key prefix under which Consul has no keys. */
 const struct jdoc *import_get_from_consul(struct import_session *h, const char *path,
                                           enum jdoc_type type);
 /* Reads a JSON object from Consul. An HTTP error status gives JSON null, and does not fail the

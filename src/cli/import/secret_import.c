@@ -668,9 +668,9 @@ static void catch_up_with_home_region(struct import *im)
     json_decref(request_confman(im, "sys/import/secret/", body));
     json_decref(body);
     int http = client_http_status(im->client);
-    /* Ignore the error "Vault is sealed". The server checks its seal only after it has caught up,
-     * so the wait has succeeded. The import can also go on, because only some items need the
-     * seal. */
+    /* Ignore the error "Vault is sealed". The server catches up before it checks the seal, so this
+     * error shows that it has caught up. The import can continue too, because only some items need
+     * an unsealed server. */
     if (im->status == EXIT_DONE && http > 404 && strcmp(im->why, "Vault is sealed") != 0)
         im->status = client_report_refusal(im->client);
 }

@@ -214,9 +214,10 @@ static int by_rank(const void *a, const void *b)
  * - an application's own configs for a profile;
  * - the configs that all applications share for that profile;
  * - configs without a profile.
- * Spring's own order can differ. To get Spring's result, the importer adds documents from lowest to
- * highest precedence. Each document removes the earlier values that /spring would wrongly
- * prefer. */
+ *
+ * Spring can rank the same documents differently. To reproduce Spring's result, the importer adds
+ * the documents in Spring's order, from lowest to highest precedence. If /spring would rank a value
+ * that was added earlier above the new value, the importer removes the earlier one. */
 
 /* Returns the length of a property name before its first list index: 5 for both "hosts[0].port" and
  * "hosts". */
@@ -260,9 +261,9 @@ static void remove_overridden(json_t *properties, json_t *indexed, const char *n
         json_object_clear(indexed);
 }
 
-/* Call this when the property `name` is set for all applications of a Spring profile. The new value
- * takes precedence over earlier ones, so this removes the values that it overrides from every
- * application. */
+/* Removes from every application of a Spring profile the values that a new value of the property
+ * `name` overrides. Call this when the property is set for all applications of the profile, because
+ * that value takes precedence over the earlier ones. */
 static void remove_from_all(json_t *applications, json_t *holders, const char *name)
 {
     const char *application;
@@ -534,9 +535,10 @@ static void import_file(struct repository *r, const struct source_file *f)
 
 /* ---- converting properties to configs ---- */
 
-/* Prints a note if a property has several spellings, such as max-size and maxSize. Spring uses the
- * spelling from the file with the highest precedence, but the import merges the files and loses
- * that order. All spellings are imported, because they may be distinct keys of a map. */
+/* Prints a note if a property has several spellings, such as max-size and maxSize. Spring would use
+ * the one from the file with the highest precedence. After the import merges the files, that
+ * precedence is lost. All spellings are still imported, because they may be distinct keys of a
+ * map. */
 static void note_spellings(struct import_session *h, json_t *own)
 {
     const char *name;

@@ -305,8 +305,8 @@ static int read_source(struct import_state *m)
 }
 
 /* Refuses the import if the source has probably lost its data: all previously imported values are
- * gone, and there are few new ones. Testing only for an empty source would not be enough, because
- * one value written after the loss would hide it. */
+ * gone, and there are few new ones. The source need not be completely empty, because someone may
+ * have written a few values to it after the loss. */
 static int check_deletions(const struct import_state *m)
 {
     int64_t kept = -m->added;

@@ -67,8 +67,9 @@ size_t ca_signer_count(const struct ca_state *a);
 const struct ca_signer *ca_active_signer(const struct ca_state *a);
 struct ca_trust_bundle {
     struct span roots, revocations, issuers;
-    /* The intermediate CAs, in PEM, whose certificates a service may present to get a renewal.
-     * Unlike `issuers`, this includes the CA that a rotation has retired. */
+    /* The intermediate CAs, in PEM, that are trusted for renewals: a service may renew a
+     * certificate that one of them issued. Unlike `issuers`, this includes the CA that a rotation
+     * has retired. */
     struct span renewers;
     int64_t version; /* increases whenever the roots, revocation lists or issuers change */
 };
@@ -83,8 +84,10 @@ enum ca_rotation_task {
 };
 enum ca_rotation_task ca_next_rotation_task(const struct ca_state *a, int64_t now_s);
 /* Moves the CA to the next rotation step. To start a rotation from AUTHORITY_STEADY, the caller
- * must first put the new signer in signers[1]. Set `forced` if the old issuer may be compromised.
- * Its certificates then cannot be renewed after it is removed. */
+ * must first put the new signer in signers[1].
+ *
+ * The last step removes the old issuer, but its certificates can normally still be renewed. Set
+ * `forced` to forbid that, if the old issuer may be compromised. */
 void ca_advance_rotation(struct ca_state *a, int64_t now_s, bool forced);
 
 bool ca_is_serial_revoked(const struct ca_state *a, struct span serial);
@@ -107,24 +110,26 @@ void ca_encode_join_token(const struct ca_join_token *j, struct buf *out);
 /* ---- regions ---- */
 
 /* All regions share the issuers (intermediate CAs) in struct ca_state. For each shared issuer, a
- * region also has its own issuer under the same root. The regional issuer is trusted and removed
- * together with the shared one, so one rotation replaces all of them. Envoy rejects the
- * certificates of an issuer whose revocation list it lacks. A new regional issuer therefore signs
- * only after every region has distributed that issuer's revocation list for one certificate
- * lifetime. Until then the shared issuer signs. */
+ * region also has a regional issuer under the same root. A regional issuer becomes trusted, and is
+ * later removed, together with its shared issuer. One rotation therefore replaces all of them.
+ *
+ * Envoy rejects a certificate if it lacks the issuer's revocation list. So a new regional issuer
+ * does not sign at first, and the shared issuer signs instead. The regional issuer takes over once
+ * every region has distributed its revocation list for one certificate lifetime. */
 
 enum {
-    /* The most intermediate CAs (issuers) that one region has of its own. A region has one for each
-     * issuer that all regions share. Up to three shared issuers exist at once: the old and the new
-     * one of a running rotation, and the one that the previous rotation retired. */
+    /* Maximum number of regional issuers (a region's own intermediate CAs) in one region. There is
+     * one for each shared issuer. Up to three shared issuers exist at once: the old and the new
+     * issuer of a running rotation, and the issuer that the previous rotation retired. */
     AUTHORITY_ISSUERS_MAX = 3,
     AUTHORITY_KNOWN_MAX = 64,
     AUTHORITY_REGION_REVOKED_MAX = 100,
 };
 
 struct ca_regional_issuer {
-    /* The certificate hash of the shared issuer for which this regional issuer was created. A CA
-     * rotation starts and stops trusting the two issuers together. */
+    /* Each regional issuer is created for one shared issuer; this is the hash of that issuer's
+     * certificate. During a CA rotation, both issuers become trusted at the same time, and stop
+     * being trusted at the same time. */
     int64_t parent;
     struct span certificate, key, revocations;
     /* The time from which this issuer may sign. It is 0 until all regions distribute this issuer's
@@ -141,14 +146,15 @@ struct ca_region_record {
     int64_t version; /* increases when the revocation lists that this region distributes change */
     int64_t lists_mark;   /* hash of all the revocation lists that this region distributes */
     int64_t serials_mark; /* hash of the serial numbers on this region's own revocation lists */
-    /* epoch is the latest CA rotation step that this region has seen. epoch_until_s is when the
-     * certificates that it issued in earlier steps expire. */
+    /* epoch is the latest CA rotation step that this region has seen. By the time epoch_until_s,
+     * all certificates that the region issued before that step have expired. */
     int64_t epoch, epoch_until_s;
     int64_t done_epoch; /* the latest rotation step that all sidecars of the region have received */
     struct ca_regional_issuer issuers[AUTHORITY_ISSUERS_MAX];
     /* Hashes of the issuers whose revocation lists this region distributes. */
     int64_t known[AUTHORITY_KNOWN_MAX];
-    /* Serials revoked here that the home region has not stored yet. */
+    /* Serial numbers of the certificates that this region has revoked, until the home region has
+     * stored these revocations. */
     struct span revoked[AUTHORITY_REGION_REVOKED_MAX];
     size_t n_issuers, n_known, n_revoked;
 };

@@ -207,8 +207,8 @@ static void note_issuers(const struct ca_state *a, struct ca_region_records *all
             mark ^= hash_of(one->revocations);
         }
     /* Raise the version if the revocation lists have changed. The new version is at least the
-     * current Unix time, so that it exceeds all earlier ones even if the region has lost its
-     * record. */
+     * current Unix time. That keeps it above all earlier versions, even if the region has lost the
+     * record that stored the last one. */
     if (mark != own->lists_mark)
         own->version = own->version < now_s ? now_s : own->version + 1;
     own->lists_mark = mark;

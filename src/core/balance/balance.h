@@ -37,11 +37,11 @@ enum {
 
 struct balance_target {
     /* The next four fields are updated by any thread that sends a call to this target. */
-    _Atomic int32_t calls;     /* number of calls in flight to this target */
+    _Atomic int32_t calls; /* number of calls in flight to this target */
     /* The number of consecutive failed calls. balance_eject_and_restore_targets uses it to decide
      * whether to eject the target. */
     _Atomic uint32_t failures;
-    _Atomic uint32_t mean_us;  /* mean latency; 0 if unknown */
+    _Atomic uint32_t mean_us;          /* mean latency; 0 if unknown */
     _Atomic uint32_t last_response_ms; /* time of the last response; wraps around */
     /* The remaining fields are written only by the thread that builds the load-balancing tables. */
     uint64_t name;      /* hash of the target's identity, the same in every process */
@@ -78,8 +78,9 @@ struct balance_table;
 struct balance_table *balance_build_table(struct balance_target *const *targets, size_t n,
                                           size_t local_zone_size, enum balance_policy policy,
                                           struct alloc *alloc);
-/* Builds a table that first picks one of several tables by their shares, and takes ownership of
- * them. Tables without targets are dropped. Returns NULL if none remains. */
+/* Builds a table that splits traffic between the tables in `parts`, in proportion to `shares`. It
+ * takes ownership of those tables, and drops any that have no targets. Returns NULL if none
+ * remains. */
 struct balance_table *balance_build_traffic_split_table(struct balance_table *const *parts,
                                                         const uint32_t *shares, size_t n,
                                                         struct alloc *alloc);

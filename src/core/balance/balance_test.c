@@ -249,7 +249,7 @@ TEST(balance_ejects)
     fail(&targets[1], 5);
     EXPECT(balance_eject_and_restore_targets(all, 3, &usual, 112000, &next_ms) &&
            next_ms == 112000 + 30000);
-    /* An ejected target is restored if it is the only one. */
+    /* An ejected target is restored early if there is no other target. */
     EXPECT(balance_eject_and_restore_targets(&all[1], 1, &usual, 113000, &next_ms) &&
            !targets[1].out);
     fail(&targets[1], 50);

@@ -14,9 +14,11 @@ static uint32_t pick_by_weight(const struct balance_table *t, uint64_t random)
     return (uint32_t)random < t->slots[at].threshold ? at : t->slots[at].other;
 }
 
-/* True if target `b` should get the call instead of `a`. Compares their calls in flight per unit of
- * weight, with the new call added to `b`. If both are idle, `a` wins, so idle targets are picked
- * exactly by weight. */
+/* True if target `b` should get the call instead of `a`. That is so if `b`, even with the new call,
+ * has no more calls in flight per unit of weight than `a`.
+ *
+ * If both are idle, `a` wins. The caller picked `a` at random by weight, so idle targets get calls
+ * exactly in proportion to their weights. */
 static bool is_less_loaded(const struct balance_slot *b, const struct balance_slot *a)
 {
     return (uint64_t)(calls_of(b) + 1) * a->share <= (uint64_t)calls_of(a) * b->share;

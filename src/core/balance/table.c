@@ -38,8 +38,9 @@ static struct zones zone_multipliers(struct balance_target *const *targets, size
     if (part >= SHARE_ONE)
         return (struct zones){ SHARE_ONE, 0 };
     /* Compute weight multipliers that send the fraction `part` of all calls to the caller's zone.
-     * That zone has the total weight `home`, and gets part / home. The other zones have the total
-     * weight `away`, and get (1 - part) / away. Both are scaled so that the larger is 1. */
+     * `home` is the total weight of that zone, and `away` that of all other zones. The multipliers
+     * are part / home for the caller's zone and (1 - part) / away for the others. Both are then
+     * scaled so that the larger is 1. */
     double h = (double)part * (double)away, a = (double)(SHARE_ONE - part) * (double)home;
     uint64_t less = (uint64_t)((h < a ? h / a : a / h) * SHARE_ONE);
     less = less ? less : 1;
@@ -119,7 +120,8 @@ static uint64_t gcd(uint64_t a, uint64_t b)
  * - Hash ring: the number depends only on the target's own `share` of the calls, so adding a target
  *   does not move the others.
  * - Round robin: the shares are reduced to lowest terms, so 200:100 gives 2 and 1 positions.
- * `sum` is the total for all targets. If it exceeds POINTS_MAX, the result is scaled down. */
+ * `sum` is the number of positions of all targets together. If it exceeds POINTS_MAX, the result is
+ * scaled down. */
 static uint64_t points_of(const struct balance_table *t, uint32_t share, uint64_t unit,
                           uint64_t sum)
 {

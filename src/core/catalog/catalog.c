@@ -225,11 +225,11 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     free_instance(c, i);
 }
 
-/* True if the name and the Eureka VIP addresses in the registration `r` all equal the name of the
- * service `s`, ignoring case.
+/* True if the registration `r` uses no name other than that of the service `s`. That is, its name
+ * and its Eureka VIP addresses all equal the service's name, ignoring case.
  *
- * Returns false if the service's name contains a byte that needs escaping. That byte could be a
- * comma or a space, which has a special meaning in a list of VIP addresses. */
+ * The result is always false if the service's name contains a byte that needs escaping. That byte
+ * could be a comma or a space, which has a special meaning in a list of VIP addresses. */
 static bool has_only_service_name(const struct catalog_service *s, const struct catalog_record *r)
 {
     if (catalog_compare_ignoring_case(r->name, s->key) != 0)
@@ -344,8 +344,9 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
     i->has_only_service_name = has_only_service_name(s, r);
     bool was_hidden = !fresh && i->hidden;
     place_instance(c, i, s, fresh, h.hidden);
-    /* Invalidate the service's part of the service list hash only if its tags or its visibility may
-     * have changed. Recomputing that part is costly, because it visits every instance. */
+    /* Each service contributes a part to the service list hash. Recomputing a part is costly,
+     * because it visits every instance. So invalidate this service's part only if its tags or its
+     * visibility may have changed. */
     if (fresh ? h.hidden || !catalog_list_neighbor_has_same_tags(i)
               : !had_record || !same_tags || h.hidden != was_hidden)
         catalog_invalidate_service_list_hash(c, s);

@@ -121,7 +121,8 @@ struct catalog_check {
     enum catalog_status status;
     struct span output;
     int64_t since_ms; /* Unix time of the last status change; 0 if unchanged since registration */
-    uint16_t failed, passed; /* consecutive results that have not changed the status yet */
+    /* Consecutive failures and successes that are still too few to change the status. */
+    uint16_t failed, passed;
     enum catalog_status_delay_reason held;
     int64_t held_ms; /* Unix time since which a change of status has been held back */
     /* If held is CATALOG_UNCONFIRMED, the ID of the member that must confirm the failure. */
@@ -194,14 +195,14 @@ struct catalog_instance {
     uint8_t own;
     uint8_t n_checks;
     bool hidden;
-    /* Why a check's status change is being delayed (enum catalog_status_delay_reason); the highest
-     * value among the checks. */
+    /* Why a check's status change is being delayed (enum catalog_status_delay_reason). If the
+     * checks have different reasons, this is the one with the highest value. */
     uint8_t held;
     /* True if the instance has exactly one check, with the ID "service:<instance ID>". */
     bool plain;
-    /* True if the instance's registered name and its Eureka VIP addresses (alternative lookup
-     * names) are all known to equal its service's name. Eureka lookups can then match the instance
-     * without parsing its registration. */
+    /* True if the instance is known to have no other name than its service's name. That covers both
+     * the name that it registered and its Eureka VIP addresses (alternative lookup names). Eureka
+     * lookups can then match the instance without parsing its registration. */
     bool has_only_service_name;
     struct catalog_check_timer *ttl; /* linked list of the timers of its checks */
     /* passing and warning are the load-balancing weights for those two statuses. */
@@ -249,7 +250,8 @@ struct catalog_service {
 
 struct catalog_agent {
     struct tree_node node;
-    /* Node in the namespace's case-insensitive index of node names; used if `named` is set. */
+    /* Links the agent into the namespace's case-insensitive index of Consul node names. Used only
+     * if `named` is set. */
     struct tree_node spelling;
     struct catalog_ns *ns;
     struct span text; /* the IP address or, if `named` is set, the node name that a client chose */
@@ -257,7 +259,7 @@ struct catalog_agent {
     struct catalog_address address;
     /* Includes hidden instances, but not the record of the host itself. */
     struct catalog_list instances;
-    /* The agent's own checks and maintenance; NULL if it has none. */
+    /* The record that holds the host's own checks and maintenance mode, or NULL. */
     struct catalog_instance *itself;
     const struct catalog_member *member; /* the cluster member on this host, or NULL */
 };
@@ -284,8 +286,8 @@ bool catalog_is_ready(const struct catalog *c);
 int64_t catalog_host_tombstone_revision(const struct catalog *c, const struct catalog_agent *a);
 
 /* Sets the list of cluster members, in any order. If several share an address, the first is used.
- * Returns true if the members have changed. The list of blocking queries to wake then holds only
- * the queries that this change affects. */
+ * Returns true if the members have changed. In that case it also replaces the catalog's list of
+ * blocking queries to wake with the queries that this change affects. */
 bool catalog_set_members(struct catalog *c, const struct catalog_member *members, size_t n);
 /* Returns how often the list of cluster members has changed. Members appear as catalog nodes, but
  * changing them raises no revision. A cache must therefore check this count as well as
@@ -473,8 +475,8 @@ enum {
 struct catalog_prober {
     uint64_t id;
     bool asks;
-    /* The IP address that services on the member's own host are registered under. If it is unknown,
-     * address.host is CATALOG_HOST_NAME. */
+    /* The IP address under which the services on this prober's own host are registered. If the
+     * address is unknown, address.host is CATALOG_HOST_NAME. */
     struct catalog_address address;
 };
 struct catalog_probers {
@@ -591,18 +593,19 @@ typedef void catalog_tombstone_visit(void *context, const struct catalog_key_par
 void catalog_visit_deregistered_since(const struct catalog *c, struct span ns, int64_t revision,
                                       catalog_tombstone_visit *visit, void *context);
 
-/* The callback for catalog_visit_provisional_value_history. That function reports the provisional
- * changes in the default namespace, which the store's history does not show because they have no
- * revision. It reports both the current provisional values and those that were recently replaced,
- * merged or dropped, so an instance can appear several times. `record` is NULL if the value belongs
- * to a health or maintenance key. */
+/* catalog_visit_provisional_value_history calls `visit` for each provisional value in the default
+ * namespace. Such values have no revision, so the store's history does not show them.
+ *
+ * Values that were recently replaced, merged or dropped are visited too, so an instance can appear
+ * several times. `record` is NULL for the value of a health or maintenance key. */
 typedef void catalog_uncommitted_visit(void *context, const struct catalog_key_parts *instance,
                                        const struct kv_version *record);
 void catalog_visit_provisional_value_history(const struct catalog *c,
                                              catalog_uncommitted_visit *visit, void *context);
-/* Expires old uncommitted values; call it periodically. After such a value is replaced, merged or
- * dropped, catalog_visit_provisional_value_history keeps reporting it until this function has been
- * called `periods` times. */
+/* Call this periodically to discard old values of provisional writes. When such a write is
+ * replaced, merged or dropped, its value stays in a history
+ * (catalog_visit_provisional_value_history). The value is discarded once this function has been
+ * called `periods` more times. */
 void catalog_expire_provisional_value_history(struct catalog *c, unsigned periods);
 size_t catalog_provisional_value_history_bytes(const struct catalog *c);
 
@@ -805,13 +808,13 @@ struct catalog_write {
      * before the commit. */
     struct span moved_to;
     /* For CATALOG_REGISTER with `anew`: the host that the instance is moving from, or empty. The
-     * new registration is based on the one from that host, so the transaction fails if the record
-     * or the maintenance mode there has changed. */
+     * new registration is based on the instance's state on the old host. The transaction therefore
+     * fails if the record or the maintenance mode on the old host has changed. */
     struct span moved_from;
     /* True if the write must fail without a quorum instead of being accepted provisionally. */
     bool strict;
-    /* For CATALOG_REGISTER: remove the existing checks that the record omits. With `on`, also end
-     * maintenance. */
+    /* For CATALOG_REGISTER: remove the existing checks that the record omits. If `on` is set too,
+     * the registration also ends the instance's maintenance mode. */
     bool replace;
     /* For CATALOG_REGISTER: overwrite the old record completely, including the statuses of its
      * checks. */
@@ -861,13 +864,14 @@ enum {
  * - It is deregistered once it has been hidden for too long, or once a check has been critical for
  *   that check's hide_after_ms.
  *
- * A deregistration is postponed if the leader may have missed writes or heartbeats. This is decided
- * from `contact_ms`, which is how long the leader has been in contact with all members. */
+ * `contact_ms` is how long the leader has been in contact with all members. If that time is short,
+ * the leader may have missed writes or heartbeats, so a deregistration is postponed. */
 enum err catalog_build_expire_instance_txn(const struct catalog_write_context *context,
                                            const struct catalog_instance *i, int64_t contact_ms,
                                            struct txn *out) MUST_CHECK;
-/* Builds a transaction that deletes a batch of old tombstones. A tombstone is kept while some query
- * reports its revision as the blocking index, because that index must never decrease. */
+/* Builds a transaction that deletes a batch of old tombstones. It skips a tombstone whose revision
+ * is still the blocking index of some query. Deleting that tombstone would lower the index, which
+ * must never decrease. */
 void catalog_build_purge_tombstones_txn(const struct catalog_write_context *context,
                                         struct txn *out);
 /* Each namespace stores a hash of its list of services. Adds a write to the transaction for each

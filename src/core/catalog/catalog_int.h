@@ -206,8 +206,9 @@ struct span catalog_find_newest_tombstone_key(const struct catalog *c,
 /* overlay.c */
 void catalog_overlay_open(struct catalog *c);
 void catalog_overlay_close(struct catalog *c);
-/* Each namespace can have an empty key CATALOG_LISTS + namespace + "/floor". The revision of that
- * key is the lowest revision that queries on the namespace's services and nodes report. */
+/* A namespace can have a key with an empty value at CATALOG_LISTS + namespace + "/floor". That
+ * key's revision is a lower limit: queries on the namespace's services and nodes never report a
+ * lower revision. */
 #define CATALOG_FLOOR_SUFFIX "/floor"
 /* Returns the revision that queries on the service report. The name must already be escaped. */
 int64_t catalog_service_revision_by_escaped_name(const struct catalog_ns *ns,
@@ -225,8 +226,8 @@ struct catalog_overlay_entry *catalog_overlay_put_uncommitted_value(
     struct catalog_overlay_entry **list, struct span key, struct span value);
 void catalog_reindex_uncommitted_values(struct catalog *c, const struct kv *kv,
                                         const struct catalog_overlay_entry *list);
-/* Removes the uncommitted values in *list from the overlay. Pass a NULL kv if the index is empty or
- * about to be closed. */
+/* Removes the uncommitted values in *list from the overlay. Pass NULL for `kv` if the catalog is
+ * empty or about to be closed. */
 void catalog_overlay_remove_uncommitted_values(struct catalog *c, const struct kv *kv,
                                                struct catalog_overlay_entry **list);
 
@@ -256,10 +257,8 @@ void catalog_set_instance_address(struct catalog *c, struct catalog_instance *i,
                                   const struct catalog_address *address);
 
 /* query.c */
-bool catalog_address_from_node_name(struct span name,
-                                    /* Parses a node name that encodes an address, such as
-                                     * "ip-10-0-0-5". */
-                                    struct catalog_address *out);
+/* Parses a node name that encodes an address, such as "ip-10-0-0-5". */
+bool catalog_address_from_node_name(struct span name, struct catalog_address *out);
 /* Returns NULL if the namespace is unknown. */
 const struct catalog_ns *catalog_find_namespace(const struct catalog *c, struct span name);
 /* Finds an agent by its address, or returns NULL. `escaped_ns` is the agent's namespace, escaped as
@@ -273,7 +272,8 @@ size_t catalog_find_instances_by_id(const struct catalog_agent *a, struct span i
                                     const struct catalog_instance *const **out);
 
 /* ---- expire.c ---- */
-/* Computes the instance's earliest_expiry_ms from r, its decoded record and check results. */
+/* Computes the instance's earliest_expiry_ms. `r` is the instance's decoded record, including its
+ * check results. */
 int64_t catalog_instance_earliest_expiry_ms(const struct catalog_instance *i,
                                             const struct catalog_record *r);
 /* This hash must be identical in every build, because it is stored and members must agree on it. */
@@ -298,7 +298,8 @@ void catalog_reindex_cluster_members(struct catalog *c);
  * an instance with the same service name and ID there. */
 void catalog_add_builtin_consul_service(struct catalog *c, struct catalog_agent *a);
 void catalog_free_cluster_members(struct catalog *c);
-/* Marks the blocking queries on this host and its services for waking. Raises no revision. */
+/* Marks the blocking queries on this host and its services to be woken, without increasing any
+ * revision. */
 void catalog_mark_agent_blocking_queries_for_wakeup(struct catalog *c,
                                                     const struct catalog_agent *a);
 

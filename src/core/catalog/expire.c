@@ -47,9 +47,10 @@ static bool is_critical_too_long(const struct catalog_instance *i, const struct 
  * is how long the leader has been in contact with all members. `t` is the check's timer, or NULL.
  *
  * During a partition, the leader misses the registrations and heartbeats that other members accept.
- * After reconnecting, it therefore waits for their provisional writes to be merged, and then for
- * one TTL or probe interval. That second wait is capped, because an agent's checks have a
- * practically infinite TTL. */
+ * So deregistrations are postponed during a grace period after the partition ends. That period is
+ * MERGE_MS, for merging the other members' provisional writes, plus the check's TTL or probe
+ * interval. The TTL is capped at TTL_MS_MAX, because an agent's checks have a practically infinite
+ * TTL. */
 static int64_t postponement_ms(const struct catalog_check_timer *t, int64_t contact_ms)
 {
     enum { MERGE_MS = 60 * 1000, TTL_MS_MAX = 3600 * 1000 };
@@ -122,8 +123,9 @@ enum err catalog_build_expire_instance_txn(const struct catalog_write_context *c
 
 /* ---- tombstones ---- */
 
-/* True if one of a host's services takes its revision from `t`, the tombstone of that host's own
- * record. That is the case if the service has not changed since the tombstone was written. */
+/* `t` is the tombstone of a host's own record. Returns true if a service on that host still has the
+ * tombstone's revision as its own revision. That is the case if the service has not changed since
+ * the tombstone was written. */
 static bool sets_revision_of_a_service(const struct catalog_tombstone *t)
 {
     struct catalog_key_parts p;

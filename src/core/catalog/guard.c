@@ -1,9 +1,10 @@
-/* Protects against mass failure, because a network problem looks like many instances dying at once.
+/* Keeps a network problem from marking many instances critical at once. To a prober, such a problem
+ * looks as if all those instances had died.
  *
  * An instance that refuses the connection or returns an error fails immediately. Timeouts are
- * treated with more caution. During a burst of them, a single member's probes may mark only a fifth
- * of a service's instances critical. That limit always allows one instance to fail, unless it is
- * the last one. A second member must confirm any further timeouts. */
+ * treated with more caution. During a burst of timeouts, a single member's probes may mark only a
+ * fifth of a service's instances critical, and a second member must confirm the rest. In a small
+ * service the limit is still one instance, but never the last healthy one. */
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
 

@@ -203,8 +203,9 @@ static void note_output(struct catalog *c, struct catalog_check_timer *t,
     t->since = since;
 }
 
-/* The output of a hidden instance's check is never stored. A hidden instance is deregistered some
- * time after its last write, and storing the output would postpone that. */
+/* Always false for a hidden instance. Such an instance is deregistered a certain time after it was
+ * last written. Storing its check's output would be another write, and would postpone the
+ * deregistration. */
 bool catalog_should_store_check_output(const struct catalog *c, const struct catalog_instance *i,
                                        size_t check_index, struct span output)
 {

@@ -23,8 +23,8 @@ static struct span copy(struct catalog *c, struct span s)
     return span_of(p, s.len);
 }
 
-/* Returns the agent's instance of the service "consul", which is either built in or registered by a
- * client, or NULL. */
+/* Returns the agent's instance of the service "consul", or NULL if it has none. The instance is
+ * either built in or was registered by a client. */
 static struct catalog_instance *instance_of(struct catalog *c, const struct catalog_agent *a)
 {
     struct catalog_key_parts p = { a->ns->name, SPAN(CATALOG_MEMBERS), a->text,

@@ -1,5 +1,5 @@
-/* External nodes, which a client registers on behalf of another host. Their agent is identified by
- * a name instead of an IP address. */
+/* Handles external nodes: catalog nodes that a client registers on behalf of another host. The
+ * catalog identifies such a node by its name instead of an IP address. */
 #include "core/catalog/catalog_int.h"
 
 struct span catalog_node_name_to_key_segment(const struct catalog *c, struct span ns,
@@ -25,8 +25,8 @@ void catalog_read_agent_record(const struct catalog_agent *a, struct arena *aren
         out->address = a->text;
 }
 
-/* An agent that is identified by a node name rather than an IP address gets its address from its
- * own record. */
+/* Sets the agent's address from `r`, the agent's own record. Does nothing unless the agent is
+ * identified by a node name rather than by an IP address. */
 void catalog_agent_set_address(struct catalog_agent *a, const struct catalog_record *r)
 {
     if (a->named && !(r && catalog_parse_address(r->address, &a->address)))

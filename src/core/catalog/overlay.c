@@ -1,7 +1,9 @@
 /* The overlay holds service registry values that were accepted without a quorum and are not
- * committed yet. The code calls them shadows, because the catalog's index and its transaction
- * builders see them instead of the stored values. A transaction that was built from such a value
- * must never commit, so it gets a compare against a revision that no key can have. */
+ * committed yet. The code calls them shadows, because they hide the stored values from the
+ * catalog's index and its transaction builders.
+ *
+ * A transaction that was built from a shadow must never commit. It therefore gets a compare that
+ * always fails, against a revision that no key can have. */
 #include "base/check.h"
 #include "base/format.h"
 #include "core/catalog/catalog_int.h"
@@ -176,11 +178,12 @@ static uint64_t mark_key(struct span ns, struct span service)
 /* Returns the X-Consul-Index of a response that combines committed data at `revision` with
  * provisional writes.
  *
- * A revision R normally has index(R) = R << INDEX_SHIFT. If R is newer than the last provisional
- * write, we return a value between index(R-1) and index(R):
- * - Above index(R-1), because the client may already have that index, with older data, from another
- *   member.
- * - Below index(R), so that the index can rise again when the provisional writes are gone. */
+ * Without provisional writes, revision R has index(R) = R << INDEX_SHIFT. If R was committed after
+ * the last provisional write, the result lies between index(R-1) and index(R):
+ * - It must be above index(R-1), because another member may already have given the client that
+ *   index, together with older data.
+ * - It must be below index(R), so that the index can rise to index(R) when the provisional writes
+ *   are gone. */
 static uint64_t mark_index(const struct mark *m, int64_t revision)
 {
     if (revision <= m->revision)
@@ -232,9 +235,9 @@ static void mark(struct catalog *c, struct span key, int more)
     c->overlay.index++;
     /* Update the blocking index of the namespace (i = 0), and then of the service (i = 1).
      *
-     * While a host's own checks or maintenance are provisional, queries on services report the
-     * namespace's index. `highest` saves that index, so that those queries never report a lower one
-     * afterwards. */
+     * While a host has provisional changes to its own checks or maintenance, queries on a service
+     * report the namespace's index instead of the service's. Their index must not drop when those
+     * changes are gone. So `highest` saves the namespace's index, to be used as their minimum. */
     uint64_t highest = 0;
     for (int i = 0; i < 2; i++) {
         struct mark *m = map_get(&c->overlay.marks, keys[i]);
@@ -273,8 +276,8 @@ static uint64_t index_of_uncommitted_writes(const struct catalog *c, struct span
     const struct catalog_ns *in = c->overlay.marks.n ? catalog_find_namespace(c, ns) : NULL;
     if (!in || service.len > CATALOG_NAME_MAX)
         return 0;
-    /* If a host's own checks or maintenance mode are uncommitted, use the X-Consul-Index of the
-     * whole namespace instead of the service's, because they can affect any service. */
+    /* A host's own checks and maintenance mode can affect any service. So if one of them has an
+     * uncommitted write, use the X-Consul-Index of the whole namespace instead of the service's. */
     bool whole = map_get(&c->overlay.marks, mark_key(in->name, SPAN_NONE));
     const struct mark *m = map_get(&c->overlay.marks, query_key(in, whole ? SPAN_NONE : service));
     if (!m)
@@ -282,12 +285,13 @@ static uint64_t index_of_uncommitted_writes(const struct catalog *c, struct span
     return mark_index(m, service.len ? catalog_service_revision(c, ns, service) : in->newest);
 }
 
-/* Returns the lowest blocking index that a response at `revision` may report: the saved minimum
- * f->index, plus 1 for each revision after f->revision.
+/* Returns the lowest blocking index that a response at `revision` may report. This is the saved
+ * minimum, f->index, plus 1 for each revision since f->revision.
  *
- * The addition is needed because more than 255 provisional writes can push f->index above the
- * normal index (revision * 256) of the next commits. Those commits would otherwise leave the index
- * unchanged, and blocking queries would miss them. */
+ * The added 1s make sure that every commit raises the index. Normally the index is revision * 256,
+ * but more than 255 provisional writes can push f->index above that value for the next few
+ * revisions. If the index stayed at f->index meanwhile, blocking queries would miss those
+ * commits. */
 static uint64_t floor_index(const struct index_floor *f, int64_t revision)
 {
     return f->index + (uint64_t)(revision > f->revision ? revision - f->revision : 0);
@@ -394,9 +398,9 @@ static void remove_from_history(struct catalog *c, struct history_entry *h)
     mem_free(c->alloc, h, sizeof(*h));
 }
 
-/* Saves `v` in the overlay's history as its key's most recent uncommitted value, and takes
- * ownership of it. If `v` is a tombstone and a registration is already saved, the registration
- * stays, because it is needed to report which instance was removed. */
+/* Saves `v` in the overlay's history as the most recent uncommitted value of its key, and takes
+ * ownership of `v`. A tombstone does not replace a saved registration, because the registration is
+ * needed to report which instance was removed. */
 static void move_to_history(struct catalog *c, struct kv_version *v)
 {
     struct span key = kv_key(v);
@@ -461,8 +465,8 @@ struct catalog_overlay_entry *catalog_overlay_put_uncommitted_value(
     struct catalog *c, const struct catalog_write_context *context,
     struct catalog_overlay_entry **list, struct span key, struct span value)
 {
-    /* If the key already has an entry, remove it from the tree and insert it again below. That
-     * recomputes subtree_growth in its ancestors. */
+    /* If the key already has an entry, take it out of the tree. Inserting it again at the end of
+     * this function recomputes subtree_growth in its ancestors. */
     struct catalog_overlay_entry *s =
         (struct catalog_overlay_entry *)tree_remove(&c->overlay.shadows, &key);
     const struct kv_version *stored = kv_get(context->kv, key, 0);

@@ -1,4 +1,6 @@
-/* Fuzzes a piece of another region's catalog. Deleting the piece must remove all its instances. */
+/* Fuzzes the loading of a piece: a store value in which another region publishes some of a
+ * service's instances. Deleting the piece must remove all those instances from our copy of that
+ * region's catalog. */
 #include "base/check.h"
 #include "core/catalog/regions.h"
 

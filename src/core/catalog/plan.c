@@ -103,9 +103,9 @@ static bool stored_equals(const struct kv_version *was, struct span now)
     return was && catalog_values_equal_ignoring_commit_delay(kv_value(was), now);
 }
 
-/* Adds puts of the instance's record and health key to the transaction, if they have changed. The
- * transaction requires both keys to be unchanged even if it writes only one, because each new value
- * was computed from both old values. */
+/* Adds puts of the instance's record and health key to the transaction, if their values differ from
+ * the stored ones. The transaction fails if either key is modified concurrently, even a key that it
+ * does not write, because each new value was computed from both old values. */
 static enum err save(const struct catalog_write_context *x, const struct draft *d, struct txn *p)
 {
     struct span record = encode_draft(x, d, RECORD), health = encode_draft(x, d, HEALTH);
@@ -124,8 +124,9 @@ static enum err save(const struct catalog_write_context *x, const struct draft *
         put(p, d->key[RECORD], record);
     if (!same_health)
         put(p, d->key[HEALTH], health);
-    /* For a new instance, delete any leftover maintenance key. One remains if a maintenance began
-     * between the planning and the commit of an earlier deregistration. */
+    /* For a new instance, delete any maintenance key that an earlier instance left behind. A
+     * deregistration misses that key if maintenance is turned on after the deregistration is
+     * planned but before it commits. */
     if (!d->there && maintained(x, d))
         txn_delete(p, d->key[MAINTENANCE], SPAN_NONE);
     return ERR_OK;
@@ -355,8 +356,9 @@ static void apply_statuses(const struct catalog_write_context *x, struct catalog
         if (before && before->status != given->status)
             catalog_change_check_status(&checks[i], &d->h, given->status, given->output, x->now_ms,
                                         x->arena);
-        /* A check with neither a probe nor a TTL has no other source of output, so take the output
-         * from the registration. A TTL check keeps its output unless the registration has one. */
+        /* Use the output in the registration in two cases:
+         * - The check has neither a probe nor a TTL, so nothing else can set its output.
+         * - It is a TTL check, and the registration's output is not empty. */
         else if (!given->target.len && (!given->ttl_ms || given->output.len))
             checks[i].output = given->output;
     }
@@ -401,8 +403,9 @@ bool catalog_build_remove_duplicates_txn(const struct catalog_write_context *con
     if (!i || !i->record)
         return false;
     *out = (struct txn){ .arena = context->arena };
-    /* Require this instance's own record to be unchanged. Otherwise two instances that share an ID
-     * or a check could remove it from each other concurrently, and neither would keep it. */
+    /* Require this instance's own record to be unchanged at the commit. Suppose that two instances
+     * share an ID or a check, and each builds a transaction that removes the other's duplicate.
+     * Without this compare both could commit, and both copies would be lost. */
     guard_key(out, arena_copy(context->arena, kv_key(i->record)), i->record);
     enum err e = deregister_duplicates(context, service, id, out);
     catalog_read_instance_record(i, context->arena, &r);
@@ -491,8 +494,8 @@ enum err catalog_build_move_instance_txn(const struct catalog_write_context *con
     return ERR_OK;
 }
 
-/* Loads the instance into the working copy d. An empty id means the host itself, for which an empty
- * record is started if none exists. */
+/* Loads the instance `id` into the working copy `d`. If `id` is empty, loads the host's own record
+ * instead, or starts an empty record if the host has none. */
 static enum err open_target(const struct catalog_write_context *x, struct span id, struct draft *d)
 {
     const struct catalog_instance *i = find_instance(x, id);
@@ -678,9 +681,9 @@ enum err catalog_build_probe_result_txn(const struct catalog_write_context *cont
     int64_t alive = d.h.alive ? d.h.alive : catalog_instance_mod_revision(i);
     if (d.h.hidden && was_out && !fails &&
         catalog_newer_instance_has_same_address(context->catalog, i, alive)) {
-        /* The instance is hidden, and a newer instance has registered the same address. The probe
-         * must have reached the newer one, so deregister the old instance instead of reviving
-         * it. */
+        /* A probe of this hidden instance has succeeded, but a newer instance has since registered
+         * the same address. It must be the newer instance that answered. So deregister the old
+         * instance instead of reviving it. */
         write_tombstone(out, &d);
         return ERR_OK;
     }

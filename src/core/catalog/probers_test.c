@@ -200,8 +200,8 @@ TEST(catalog_guard_lets_a_fifth_go)
         out +=
             catalog_allow_critical_on_unconfirmed_timeout(g, s->instances.items[i], 1000, 9000000);
     EXPECT(out == 4);
-    /* Instance 0 is among the four that the guard has allowed to fail above, so it may fail again
-     * although the limit is reached. */
+    /* The limit is reached, but instance 0 is one of the four that the guard allowed to fail above.
+     * It may therefore fail again. */
     EXPECT(catalog_allow_critical_on_unconfirmed_timeout(g, s->instances.items[0], 50000, 9000000));
     catalog_mass_failure_guard_tick(g, 110000);
     EXPECT(

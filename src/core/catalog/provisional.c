@@ -177,11 +177,11 @@ bool provisional_write_removes_check(const struct provisional_entry *e, uint32_t
                                          : e->replaces_checks && !names_check(e, check);
 }
 
-/* True if the provisional write `old` is its client's first definition of some health check. Only
- * writes after the check's last removal are considered.
+/* True if the provisional write `old` creates a health check. That means it is the first write by
+ * its client to define the check since the check was last removed.
  *
- * A later definition must not replace the first one. The first sets the check's initial status, and
- * status updates between the two need the check to exist. */
+ * Such a write must be kept even if a later write defines the same check. It sets the check's
+ * initial status, and any status updates between the two writes need the check to exist. */
 static bool creates_check(const struct provisional_instance_writes *g,
                           const struct provisional_entry *old)
 {
@@ -206,8 +206,8 @@ static bool creates_check(const struct provisional_instance_writes *g,
  * - The current merge includes `old` but not `e`. If `old` were replaced, a client that keeps
  *   writing could postpone its merge forever.
  * - The writes differ in caller or service, so the merge might authorize `old` but refuse `e`.
- * - `e` registers by service name and ID, while `old` gave only the ID. `old` can then take the ID
- *   over from another service, but `e` cannot. */
+ * - `e` is a registration that names a service, and `old` gave only an instance ID. `old` may then
+ *   take that ID over from another service, which `e` cannot do. */
 static bool may_replace(const struct provisional *p, const struct provisional_entry *old,
                         const struct provisional_entry *e)
 {
@@ -329,12 +329,13 @@ static enum err add(struct provisional *p, struct provisional_entry head,
     return e == ERR_CORRUPT ? ERR_BAD_REQUEST : e;
 }
 
-/* Returns the time that decides a new write's place among the instance's provisional writes.
+/* Returns the time by which a new write is ordered among the instance's provisional writes.
  * Normally that is arrived_ms.
  *
- * A write that was copied from another member has only an estimated time, give or take
- * uncertainty_ms. If the new write arrived within that range, it is ordered after the copied write,
- * because it was validated against a catalog that already showed the copied write. */
+ * The exception involves a write that was copied from another member. Its time is only an estimate,
+ * accurate to within uncertainty_ms. If the new write arrived within that margin, the times cannot
+ * show which came first. The new write is then placed after the copied one, because it was
+ * validated against a catalog that already showed the copied write. */
 static int64_t time_after_close_copies(struct provisional *p, const struct catalog_key_parts *at,
                                        int64_t arrived_ms)
 {
@@ -361,9 +362,9 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
     const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
     if (w->op == CATALOG_CHECK_UPDATE) /* truncate the output to save journal space */
         b.write.text = utf8_truncate(w->text, CATALOG_OUTPUT_MAX);
-    /* Set `on` if this registration may change the instance's maintenance mode when it commits.
-     * That is the case if the instance is in maintenance now, or if the registration starts a
-     * maintenance. For a registration with `replace`, keep the caller's value of `on`. */
+    /* For a registration, `on` means that committing it may change the instance's maintenance mode.
+     * Set it if the instance is in maintenance now, or if the registration starts a maintenance. A
+     * registration with `replace` is the exception: it keeps the `on` that the caller passed. */
     if (w->op == CATALOG_REGISTER && !w->replace)
         b.write.on |= (i && i->own == CATALOG_MAINTENANCE) || (w->anew && w->text.len);
     struct provisional_entry head = { .accepted_ms =

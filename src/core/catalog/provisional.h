@@ -28,8 +28,8 @@ struct provisional_context {
     const struct kv *kv; /* the committed store; NULL while the catalog is not ready */
     int64_t clock_ms;    /* monotonic, and keeps running during suspend */
     int64_t wall_ms;     /* Unix time at the same instant as clock_ms */
-    /* The timestamp that a proposal gets now. It is the start of the event loop iteration, so it
-     * can be well before wall_ms. */
+    /* The timestamp that a write would get if it were proposed now. It is the time at which the
+     * event loop iteration started, so it can be well before wall_ms. */
     int64_t stamp_ms;
 };
 
@@ -74,8 +74,8 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
 /* True if the instance that this write refers to already has provisional writes pending. */
 bool provisional_writes_exist_for_instance(struct provisional *p, const struct catalog_write *w);
 /* Records that a client's new write is waiting for the instance's earlier provisional writes to be
- * committed. The new write shows that the instance is alive, so those writes can be committed
- * without waiting for its heartbeat. */
+ * committed. Those writes may themselves be waiting for a heartbeat that proves that the instance
+ * is alive. The new write is proof enough, so they can be committed now. */
 void provisional_writes_mark_client_awaiting_commit(struct provisional *p,
                                                     const struct catalog_key_parts *key_parts);
 /* Records that the instance sent a heartbeat or passed a check. Does not update the catalog's
@@ -122,9 +122,10 @@ enum err provisional_writes_decode_and_add_pending(struct provisional *p, struct
 
 /* ---- when each committed client write was accepted ---- */
 
-/* Records when a client's registry write was accepted, so that it can be ordered against writes
- * accepted without a quorum. Call it once the write has committed or turned out to change nothing.
- * If `write_ages_out` is not NULL, appends a report of the write's age for the other members. */
+/* Records the time at which a client's registry write was accepted. The time is needed to order
+ * this write against writes that were accepted without a quorum. Call this once the write has
+ * committed, or has turned out to change nothing. If `write_ages_out` is not NULL, appends to it a
+ * report that tells the other members how long ago the write was accepted. */
 void provisional_writes_record_committed_write_time(struct provisional *p, enum catalog_op op,
                                                     const struct catalog_key_parts *key_parts,
                                                     int64_t accepted_ms,
@@ -133,19 +134,23 @@ void provisional_writes_record_committed_write_time(struct provisional *p, enum 
 void provisional_writes_record_ttl_update_time(struct provisional *p, const struct catalog_write *w,
                                                const struct catalog_key_parts *key_parts,
                                                int64_t accepted_ms, struct buf *write_ages_out);
-/* Records when the client write `w` was accepted, if it defines health checks or replaces the
- * instance's checks or maintenance mode. w->record may be NULL. */
+/* Records the time at which the client write `w` was accepted. This applies to a write that defines
+ * health checks, replaces all of the instance's checks, or replaces its maintenance mode. w->record
+ * may be NULL. */
 void provisional_writes_record_health_check_edit_time(struct provisional *p,
                                                       const struct catalog_write *w,
                                                       const struct catalog_key_parts *key_parts,
                                                       int64_t accepted_ms);
 /* Selects all provisional writes that exist now for the next merge. Call it before requesting the
- * merge's read index. The read index then covers every permission that was revoked before these
- * writes, which the merge must see when it authorizes them again. */
+ * merge's read index.
+ *
+ * The merge authorizes each write again, and must see every revocation that came before the write.
+ * Only a read index that is requested after the write guarantees that. */
 void provisional_writes_select_all_for_next_merge(struct provisional *p);
-/* Starts merging the next batch of provisional writes. Appends a request to `peer_request`, which
- * the caller sends to the other members. It asks how long ago the conflicting committed writes were
- * accepted, because the later write wins a conflict. */
+/* Starts merging the next batch of provisional writes. If one of them conflicts with a committed
+ * write, the write that was accepted later wins. So this appends a request to `peer_request` that
+ * asks how long ago those committed writes were accepted. The caller sends it to the other
+ * members. */
 void provisional_writes_begin_merge_batch(struct provisional *p, struct buf *peer_request);
 void provisional_writes_encode_accept_time_reply(const struct provisional *p, struct span request,
                                                  struct buf *out);

@@ -48,9 +48,10 @@ struct provisional_write_time provisional_writes_get_time_write_was_accepted(str
      * skip such edits, and use the timestamp of the last registration. */
     if (span_starts(key, SPAN(CATALOG_SERVICES)))
         v = provisional_writes_find_last_registration_version(p, v);
-    /* The estimate `a` can be too late, because a follower may apply a write only after the client
-     * has already sent its next one. So use the write's own timestamp if it is earlier. Ignore the
-     * timestamp if it is so much earlier that a clock must be wrong. */
+    /* The estimate `a` is based on when this member applied the write. On a follower that can be
+     * too late: the client may have sent its next write by then. So prefer the timestamp stored in
+     * the write, if it is earlier. If it is earlier by more than ESTIMATE_ERROR_MS, a clock must be
+     * wrong, so keep the estimate. */
     int64_t stamped_ms =
         p->now.clock_ms - (p->now.wall_ms - committed_write_accepted_at_unix_ms(v));
     if (stamped_ms < a.at_ms && stamped_ms >= a.at_ms - ESTIMATE_ERROR_MS)
@@ -87,12 +88,12 @@ void provisional_write_mark_committed(struct provisional *p, const struct provis
     VEC_PUSH(&p->merged, p->alloc, e->id);
     note_arrival(p, e->id, (struct provisional_write_time){ p->now.clock_ms, false });
     /* Remember when this check update was accepted, so that it wins against older provisional
-     * updates. The store does not always have that time, because an update that repeats the current
-     * status writes nothing.
+     * updates. The store may lack that time, because an update that repeats the current status
+     * writes nothing.
      *
-     * The time is recorded only now, at the commit, because the merge could have refused the
-     * update. Only the member that accepted the update records it, because the others lack the
-     * exact time. */
+     * Recording the time before the commit would be too early, because the merge could still have
+     * refused the update. Only the member that accepted the update records the time, because no
+     * other member knows it exactly. */
     if (e->op == CATALOG_CHECK_UPDATE && e->accepted_here)
         record_update_time(p, e);
 }
@@ -155,12 +156,12 @@ void provisional_writes_record_health_check_edit_time(struct provisional *p,
 }
 
 /* Lists the client actions that cancel the provisional write `b` if they happen after it. For
- * example, defining a check again cancels its removal. Stores the actions' IDs in `out` and returns
- * their number.
+ * example, if `b` removes a check, defining that check again cancels `b`. Stores the actions' IDs
+ * in `out` and returns their number.
  *
- * Set `registered` if the merge commits a provisional registration before `b`. If `b` adds a check,
- * a later definition of that check then does not cancel `b`. The registration may remove the check,
- * so `b` is still needed to add it back. */
+ * If `b` adds a check, a later definition of that check normally cancels `b` too. The exception is
+ * when the merge commits a provisional registration before `b` (`registered`). That registration
+ * may remove the check, so `b` is still needed to add it back. */
 static size_t list_overrides(const struct provisional_write *b, bool registered, uint64_t out[2])
 {
     const struct catalog_write *w = &b->write;
@@ -376,14 +377,14 @@ static bool has_effect_of_write(struct provisional *p, const struct kv_version *
     return catalog_decode_maintenance(kv_value(v), &p->scratch, &reason) == b.write.on;
 }
 
-/* Removes the provisional copy of a write that has now committed as the key version `v`. Such a
- * copy exists if the write's Raft proposal timed out, and the write was then accepted
- * provisionally. Later provisional writes to the key are marked as having seen `v`, so that they do
- * not conflict with it.
+/* A write whose Raft proposal times out is then accepted provisionally, but the proposal may still
+ * commit. If the committed key version `v` comes from such a proposal, this removes the provisional
+ * copy. Later provisional writes to the key are marked as having seen `v`, so that they do not
+ * conflict with it.
  *
- * The copy is matched to `v` by the proposal's timestamp. Another member's write can have the same
- * timestamp, so the content is compared too. If it differs, the copy is kept and ordered after
- * `v`. */
+ * The copy is recognized because its proposal has the same timestamp as `v`. Another member's write
+ * can have that timestamp too, so the content is also compared. If the content differs, the copy is
+ * kept and ordered after `v`. */
 static void match_own_proposal(struct provisional *p, struct provisional_instance_writes *g,
                                const struct kv_version *v, struct provisional_write_time *a)
 {

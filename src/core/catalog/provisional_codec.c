@@ -123,8 +123,9 @@ uint64_t provisional_writes_encode_pending(const struct provisional *p, uint64_t
 enum err provisional_writes_decode_and_add_pending(struct provisional *p, struct span in,
                                                    int64_t since_ms, bool estimated)
 {
-    /* A margin that is added to the uncertainty of each copied write's time. It covers rounding,
-     * and other members whose copies of the same write took longer to arrive. */
+    /* The time of a write that is copied from another member is uncertain, and this margin is added
+     * to that uncertainty. It allows for rounding. It also allows for the same write taking longer
+     * to reach other members than to reach us. */
     enum { JITTER_MS = 20 };
     struct decoder t = { .rest = in };
     enum err e = ERR_OK;

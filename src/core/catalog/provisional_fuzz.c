@@ -1,4 +1,6 @@
-/* Fuzzes journals and age messages. Any accepted entry must be safe to replay, save and merge. */
+/* Fuzzes the decoders for the journal of provisional writes, and for the messages in which members
+ * exchange the times when writes were accepted. Any entry that decodes must be safe to replay, save
+ * and merge. */
 #include "base/check.h"
 #include "core/catalog/provisional.h"
 

@@ -99,9 +99,12 @@ static void note_edits(struct provisional *p, const struct catalog_record *a,
     }
 }
 
-/* Adds to h->removals each health check that the registration `old` has and its successor `next`
- * lacks. A check that loses its type, such as "ttl" or "http", also counts as removed. Its old
- * status no longer applies, because an untyped check gets its status from the registration. */
+/* Adds to h->removals each health check that is in the registration `old` but not in its successor
+ * `next`.
+ *
+ * A check also counts as removed if it has a type, such as "ttl" or "http", in `old` but none in
+ * `next`. A check without a type gets its status from the registration, so its old status must not
+ * be kept. */
 static void note_removals(struct provisional *p, const struct catalog_record *old,
                           const struct catalog_record *next, struct provisional_history *h)
 {
@@ -141,10 +144,10 @@ provisional_writes_resolve_committed_service(struct provisional *p,
     return key_parts;
 }
 
-/* Tells why the record `before` was deleted. Returns true for a deregistration, which cancels the
- * provisional write `e`. Returns false for automatic cleanup, which must not cancel unrelated
- * writes. Cleanup deletes only a host's own record, when the host's last check or its maintenance
- * is removed. */
+/* True if the record `before` was deleted by a deregistration, and not by automatic cleanup. A
+ * deregistration cancels the provisional write `e`, whereas cleanup must not cancel unrelated
+ * writes. Cleanup never deletes an instance. It deletes a host's own record when the host loses its
+ * last check or leaves maintenance mode. */
 static bool is_deregistration(const struct provisional_entry *e, const struct catalog_key_parts *at,
                               const struct catalog_record *before)
 {
@@ -165,11 +168,11 @@ provisional_writes_read_committed_history(struct provisional *p, const struct pr
                               &(struct catalog_health){ .hidden = false });
     h.health_changed = health && health->mod_revision != e->seen;
     for (int n = 0; n < HISTORY_MAX && v && v->mod_revision > e->seen; n++, v = before) {
-        /* Find the version before `v`, even if the instance has changed its service name. After a
-         * move from "web" to "api", its history is split over two keys. `own` is the tombstone that
-         * ends the history under "web".
-         * - If `v` and `own` have the same revision, continue with the version before `own`.
-         * - If `v` is newer than `own` and has no previous version, continue with `own`. */
+        /* Find the version before `v`. If the instance has changed its service name, say from "web"
+         * to "api", its history is split over two keys, and `own` is the final tombstone under
+         * "web". The search crosses from "api" to "web" in two cases:
+         * - `v` was written at the same revision as `own`. Continue with the version before `own`.
+         * - `v` is newer than `own`, and is the first version under "api". Continue with `own`. */
         before = previous_version(p, own && own->mod_revision == v->mod_revision ? own : v);
         if (!before && own && own->mod_revision < v->mod_revision)
             before = own;

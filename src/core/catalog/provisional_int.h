@@ -154,13 +154,14 @@ struct provisional_write_time {
     /* When the client's write was accepted, on this member's monotonic clock; PROVISIONAL_NEVER if
      * unknown. */
     int64_t at_ms;
-    bool exact; /* true if the time comes from the member that accepted the write */
+    bool exact; /* true if the member that accepted the write gave this time; false if estimated */
 };
 struct provisional_write_time provisional_writes_get_time_write_was_accepted(struct provisional *p,
                                                                              struct span key,
                                                                              int64_t revision);
-/* Remembers that the provisional write `e` is committed. Other members query us before they merge
- * their copies of `e`, and our reply tells them not to commit it again. */
+/* Remembers that the provisional write `e` is committed. Other members may hold copies of `e`, and
+ * they query us before they merge them. Our reply then tells them not to commit `e` a second
+ * time. */
 void provisional_write_mark_committed(struct provisional *p, const struct provisional_entry *e);
 bool provisional_write_is_committed(const struct provisional *p, const struct provisional_entry *e);
 /* True if the provisional check update `e` is obsolete: the check's latest update is newer than `e`

@@ -3,9 +3,9 @@
 #include "base/check.h"
 #include "core/catalog/provisional_int.h"
 
-/* A registration that was accepted without a quorum may be for an instance that has died since. It
- * is then committed only after a new heartbeat, and is dropped if none arrives within two health
- * check periods plus this margin. */
+/* If a registration was accepted without a quorum and its instance has since gone silent, the
+ * instance may have died. The merge then waits for a new heartbeat. It drops the registration if
+ * none arrives within two health check periods plus this margin. */
 enum { GRACE_MS = 5000 };
 
 /* ---- conflict resolution ---- */
@@ -23,9 +23,9 @@ static bool was_written_later(struct provisional *p, struct span key,
                                       : at_ms > e->accepted_ms;
 }
 
-/* True if `e` is a provisional registration, and `key` has had only health check edits since `e`
- * was accepted. Those edits rewrite the stored registration, but must not win a conflict against
- * `e`. */
+/* True if `e` is a provisional registration, and the only writes to `key` since `e` was accepted
+ * were edits of health checks. Such an edit rewrites the stored registration, which then looks
+ * newer than `e`. It must still not win a conflict against `e`. */
 static bool has_only_later_check_edits(struct provisional *p, struct span key,
                                        const struct provisional_entry *e)
 {
@@ -67,9 +67,9 @@ static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
 /* Resolves a conflict between the provisional write `e` and the committed version of `key`. The
  * write that was accepted later wins. Returns whether `e` wins, loses or must wait.
  *
- * Sets *sure if `e` loses because the recorded acceptance time of the committed write is later. Any
- * other loss is uncertain, because another member may still report when the committed write was
- * accepted. */
+ * Sets *sure if `e` loses for certain, because the committed write is recorded as accepted after
+ * `e`. Any other loss is tentative: another member may still report when the committed write was
+ * accepted, which could change the result. */
 static enum provisional_fate compete(struct provisional *p,
                                      const struct provisional_instance_writes *g,
                                      const struct provisional_entry *e, struct span key, bool *sure)
@@ -99,8 +99,8 @@ static bool is_check_edit(const struct provisional_entry *e)
     return e->op == CATALOG_CHECK_ADD || e->op == CATALOG_CHECK_REMOVE;
 }
 
-/* True if one of the instance's provisional writes before `e` has lost a conflict, and that write
- * was a registration or added a check. */
+/* True if the instance has a provisional write before `e` that defined something and lost its
+ * conflict. A defining write is a registration or the addition of a check. */
 static bool follows_lost_definition(const struct provisional_instance_writes *g,
                                     const struct provisional_entry *e)
 {
@@ -132,9 +132,9 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
     struct span id = e->op == CATALOG_CHECK_ADD ? b->write.check->id : b->write.check_id;
     if (is_check_edit(e))
         return h.deregistered || provisional_history_has_health_check_edit(&h, id);
-    /* Drop a provisional status update if its health check has since been removed or redefined.
-     * Detect that from the history of the instance's registration, not from the stored check
-     * results. Redefining a check resets its status, but does not rewrite the stored results. */
+    /* Drop a provisional status update if its health check has since been removed or redefined. The
+     * stored check results cannot reveal this: redefining a check resets its status without
+     * rewriting them. So look at the history of the instance's registration instead. */
     bool removed = h.deregistered || provisional_history_has_health_check_removal(&h, id);
     if ((removed && !registered) ||
         (provisional_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
@@ -162,9 +162,10 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_instan
     return c && age_ms < c->ttl_ms && age_ms < CATALOG_TOMBSTONE_MS;
 }
 
-/* True if the provisional check update `e` should be kept although a newer registration of the
- * instance may have reset the check's status. It is kept in two cases:
- * - It reports the check's initial status, so a reset makes no difference.
+/* True if the provisional check update `e` should be kept, even though the instance was registered
+ * again after `e`. Such a registration may have reset the check to its initial status. `e` is kept
+ * in two cases:
+ * - It reports that same initial status, so the reset makes no difference.
  * - It reports "critical". Dropping it would send traffic to a failed instance. */
 static bool survives_registration(struct provisional *p, const struct provisional_entry *e,
                                   const struct provisional_write *b)
@@ -218,10 +219,10 @@ static void drop_undone_check_writes(struct provisional_instance_writes *g, size
 }
 
 /* Decides which of an instance's provisional writes win against the committed state. Returns true
- * if they must wait for a heartbeat that shows that the instance is still alive.
+ * if the writes must wait until a heartbeat shows that the instance is still alive.
  *
- * If `merging` is false, the decision only selects what queries see until the merge. A write then
- * stays visible unless it is certain to lose. */
+ * If `merging` is false, nothing is being committed yet, and the result only decides which writes
+ * are visible to queries. In that case a write is hidden only if it is certain to lose. */
 static bool decide(struct provisional *p, struct provisional_instance_writes *g, bool merging)
 {
     bool registered = false, waits = false, sure;
@@ -374,9 +375,9 @@ static bool is_final_removal(const struct provisional_instance_writes *g,
 
 /* Keeps the transaction `t` of the provisional write `e` from overwriting newer data. Conflict
  * resolution has checked only one key, but `t` can write several.
- * - If the maintenance mode was set after `e`, removes the maintenance write from `t`.
- * - If the instance ID was written after `e` under another service name, returns false. The caller
- *   must then drop `e`. */
+ * - If a write later than `e` has set the maintenance mode, removes the maintenance write from `t`.
+ * - If a write later than `e` has used the same instance ID under another service name, returns
+ *   false. The caller must then drop `e`. */
 static bool keep_later_writes(struct provisional *p, const struct provisional_instance_writes *g,
                               const struct provisional_entry *e,
                               const struct catalog_key_parts *own, struct txn *t)
@@ -518,9 +519,9 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
         later.write.text = c->output;
         step.accepted_ms =
             e->accepted_ms + (c->since_ms - provisional_write_accepted_at_unix_ms(p, e));
-        /* If the check was just restored and is critical, reapply that status even if it began
-         * before `e`. A repeated failure does not update since_ms, so the check may have failed
-         * again after `e`. */
+        /* The check's status is normally reapplied only if it began after `e`. Make an exception
+         * for a critical check that was just added back. Its since_ms is the time of its first
+         * failure, and it may have failed again after `e`. */
         if (restore && c->status == CATALOG_CRITICAL && step.accepted_ms <= e->accepted_ms)
             step.accepted_ms = e->accepted_ms + 1;
         if (step.accepted_ms > e->accepted_ms && !c->held)
@@ -528,9 +529,10 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
     }
 }
 
-/* Preserves an instance's maintenance mode when the provisional write `e` changes its service name.
- * A mode that was set after `e` is stored under the old name (`committed`), where conflict
- * resolution does not look. This copies the mode to the new name. */
+/* Preserves an instance's maintenance mode when the provisional write `e` changes the instance's
+ * service name. If the mode was set after `e` was accepted, it is stored under the old name
+ * (`committed`). Conflict resolution does not look there, so this function copies the mode to the
+ * new name. */
 static void restore_later_maintenance(struct provisional *p, struct provisional_instance_writes *g,
                                       const struct provisional_entry *e, struct provisional_write b,
                                       const struct catalog_key_parts *committed)
@@ -545,9 +547,9 @@ static void restore_later_maintenance(struct provisional *p, struct provisional_
     apply(p, g, &step, &b, true);
 }
 
-/* Ends the instance's maintenance mode on behalf of the provisional write `e`, although `e` has
- * otherwise lost its conflict. This applies only if `e` is a deregistration, or a registration with
- * `replace`. Maintenance that began after `e` is kept. */
+/* A deregistration, or a registration with `replace`, also ends the instance's maintenance mode. If
+ * the provisional write `e` is such a write and has lost its conflict, this function still applies
+ * that one effect. Maintenance that began after `e` is kept. */
 static void end_earlier_maintenance(struct provisional *p, struct provisional_instance_writes *g,
                                     const struct provisional_entry *e, struct provisional_write b)
 {
@@ -678,9 +680,8 @@ static bool write_shadow(const struct provisional *p, const struct catalog_overl
 
 /* True if another member may still commit the provisional write `e`, which this member is dropping.
  *
- * For a check update, that is possible in only one case: this member has restarted, and `e` is at
- * least an hour old. This member drops such an update for its age, but members that have not
- * restarted may keep it. */
+ * For a check update, this is true in only one case. A member that has restarted drops the updates
+ * that are at least an hour old, whereas the members that have not restarted may keep them. */
 static bool may_win_elsewhere(const struct provisional *p, const struct provisional_entry *e)
 {
     if (e->op == CATALOG_CHECK_UPDATE)
@@ -760,11 +761,12 @@ static void drop_refused_entry(struct provisional *p, struct provisional_instanc
 enum merge_step { MERGE_PLANNED, MERGE_POSTPONED, MERGE_DROPPED_ENTRY };
 
 /* Removes the instance's oldest provisional writes if another member has already committed them.
- * They must not be merged twice: our timestamps for them are inexact, so some could win again while
- * others lose.
+ * Merging them a second time would be unsafe: our timestamps for them are inexact, so some could
+ * win their conflicts again while others lose.
  *
- * The first call only marks the writes, and the call in the next merge batch removes them. That
- * batch waits for a read index, so we have applied the other member's commit by then. */
+ * The removal takes two calls. The first only marks the writes. The second, in the next merge
+ * batch, removes them. By then we have applied the other member's commit, because that batch waits
+ * for a read index. */
 static enum merge_step drop_merged_copies(struct provisional *p,
                                           struct provisional_instance_writes *g)
 {
@@ -793,17 +795,17 @@ static enum merge_step plan_batch_entries(struct provisional *p,
         return MERGE_POSTPONED;
     if (provisional_write_is_committed(p, g->entries.items[0]))
         return drop_merged_copies(p, g);
-    /* Postpone the instance to the next merge batch if its keys have changed during this one.
-     * Another member may have just committed the same provisional writes, and the next batch starts
-     * by asking the other members. Never postpone twice in a row, or a busy instance would never be
-     * merged. */
+    /* Postpone the instance to the next merge batch if its keys have changed during this batch. The
+     * change may mean that another member has just committed its copies of the same provisional
+     * writes. The next batch will find that out, because it starts by querying the other members.
+     * Never postpone twice in a row, or a busy instance would never be merged. */
     g->postponed = g->changed && !g->postponed;
     if (g->postponed)
         return MERGE_POSTPONED;
     g->changed = false;
-    /* Temporarily shorten the list to the `covered` writes that this transaction commits. Save the
-     * time of the instance's last activity first, because the omitted writes also prove that the
-     * instance is alive. */
+    /* This transaction commits only the first `covered` writes, so hide the others while it is
+     * planned. The hidden writes still prove that the instance is alive. So first save the time of
+     * its last activity, computed from the full list. */
     if (covered < all)
         g->alive_ms = last_activity_ms(g);
     g->entries.n = covered;

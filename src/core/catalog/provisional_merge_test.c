@@ -360,8 +360,9 @@ TEST(provisional_history_is_limited_and_expires)
     close_member(&m);
 }
 
-/* Port 2 is registered provisionally. Port 3 is applied STEP_MS later, and its timestamp is
- * `delay_ms` old by then. Returns the port after the merge. */
+/* Registers an instance provisionally with port 2. STEP_MS later, the member applies a committed
+ * registration with port 3, whose timestamp is `delay_ms` in the past. Returns the instance's port
+ * after the merge. */
 static int merge_with_delayed_commit(int64_t delay_ms)
 {
     struct member a, b;

@@ -125,7 +125,8 @@ TEST(provisional_write_follows_a_copy_that_arrived_while_it_waited)
     EXPECT(catalog_find_instance_by_key(c[1], &at));
     w.op = CATALOG_DEREGISTER;
     w.record = NULL;
-    /* A request that was accepted clearly before the copied write still loses against it. */
+    /* This deregistration was accepted at time 50, well before the registration that was copied
+     * from the other member. So it loses, although it is added later. */
     EXPECT(provisional_writes_add_write(
                p[1], &w, &(struct provisional_origin){ .accepted_ms = 50 }) == ERR_OK);
     EXPECT(catalog_find_instance_by_key(c[1], &at));

@@ -1,5 +1,6 @@
-/* Publishes this region's services in keys of about 64 instances each (pieces), keeps local copies
- * of the catalogs that other regions publish, and chooses a region for failover. */
+/* Shares service catalogs between regions. Publishes each local service in keys called pieces,
+ * which hold about 64 instances each. Also keeps local copies of the other regions' catalogs, and
+ * chooses a region for failover. */
 #include "core/catalog/regions.h"
 #include "base/check.h"
 #include "base/crc.h"
@@ -85,9 +86,10 @@ static void write_node(const struct catalog_agent *a, struct arena *scratch, str
 /* Returns how many store keys (pieces) are needed to publish the service to other regions, or 0 if
  * it has no instance.
  *
- * The number is a power of two and never shrinks while the service exists. When it grows, instances
- * therefore move only to higher-numbered pieces. Those pieces are written first, so that other
- * regions never miss a moving instance. */
+ * The number is a power of two and never shrinks while the service exists. So when it grows, an
+ * instance either stays in its piece or moves to a higher-numbered one. The higher pieces are
+ * written first, so a moving instance appears in its new piece before it leaves the old one. Other
+ * regions therefore never miss it. */
 static uint32_t count_pieces(const struct catalog_service *s, const struct kv *kv,
                              const struct catalog_chunk_id *of, struct arena *arena)
 {
@@ -124,9 +126,9 @@ static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uin
             if (i->record && !nodes) {
                 write_instance(i, &scratch, &pieces[at]);
             } else if (i->record && last[at] != i->agent) {
-                /* Add the instance's node to the store key that publishes the instance, unless it
-                 * is already there. Instances are sorted by node, so only the key's last node can
-                 * be a duplicate. */
+                /* Each of the store keys in `pieces` also lists the nodes of its instances, each
+                 * node once. Instances are sorted by node, so comparing with the last node written
+                 * to this key is enough to avoid duplicates. */
                 write_node(i->agent, &scratch, &pieces[at]);
                 last[at] = i->agent;
             }
@@ -247,8 +249,8 @@ static void put_entry(struct kv *kv, const struct entry *e, int64_t piece, struc
     set_maintenance(kv, e, e->status == CATALOG_MAINTENANCE, arena);
 }
 
-/* Stores a remote region's node unless it is unchanged, because writing it raises the
- * blocking-query index of all its services. */
+/* Stores a remote region's catalog node if it is new or has changed. An unchanged node is not
+ * written, because a write raises the blocking index of all services on that node. */
 static void put_node(struct kv *kv, const struct entry *e, int64_t revision, struct arena *arena)
 {
     const struct kv_version *old = kv_get(kv, e->key, revision);
@@ -304,9 +306,9 @@ void catalog_mirror_apply_remote_region_change(struct catalog_mirror *m,
     const struct kv_change *changes;
     struct entry e;
     size_t n;
-    /* Advance the local copy of the remote catalog to the main store's revision. Queries on the
-     * copy then never report an X-Consul-Index below the revision at which the main store received
-     * this change. Nothing is needed if the copy is already ahead. */
+    /* Our copy of the remote catalog has its own revision counter. If that is behind the main
+     * store's revision, advance it. This keeps the X-Consul-Index of queries on the copy at or
+     * above the revision at which the main store received this change. */
     CHECK(behind <= 0 || kv_skip(m->kv, behind) == ERR_OK);
     int64_t old = kv_revision(m->kv);
     kv_begin(m->kv, 0, SPAN(""));

@@ -67,7 +67,7 @@ void catalog_mirror_apply_remote_region_change(struct catalog_mirror *m,
 struct catalog_region {
     struct span name;
     const struct catalog *catalog;
-    int64_t age_ms; /* how old this copy of the region's catalog may be */
+    int64_t age_ms; /* upper bound on the age of our copy of the region's catalog */
     bool avoided;   /* the region should receive no traffic */
     bool degraded;
 };

@@ -1,8 +1,8 @@
 /* Applies probe results to a check, with thresholds and flap damping.
  *
- * A check that became critical DAMP_FALLS times within DAMP_WITHIN_MS must pass for DAMP_MS before
- * it counts as passing. The delay doubles with each further failure. Failures themselves are never
- * delayed by damping. */
+ * A check is flapping if it has become critical DAMP_FALLS times within DAMP_WITHIN_MS. Its probes
+ * must then succeed for DAMP_MS before its status returns to passing. That delay doubles with each
+ * further failure. Damping never delays a change to critical. */
 #include "core/catalog/catalog_int.h"
 #include "base/backoff.h"
 #include "base/text.h"

@@ -90,8 +90,8 @@ static enum err plan_overwrite(const struct catalog_write_context *x, const stru
 }
 
 /* Builds a deregistration. If the instance has moved to another host (w->moved_to), the transaction
- * requires its record on that host to be unchanged. Otherwise two hosts that register the same
- * instance concurrently could each remove the other's record. */
+ * also requires that its record on the new host is unchanged. Without this compare, two hosts that
+ * register the same instance concurrently could each remove the other's record, and leave none. */
 static enum err plan_deregister(const struct catalog_write_context *x,
                                 const struct catalog_write *w, struct txn *out)
 {

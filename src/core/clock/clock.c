@@ -21,9 +21,11 @@ static bool remembers(const struct clock_verdict *v, const struct clock_readings
     return v->trusted_at_ms && poll->now_ms - v->trusted_at_ms < CLOCK_MEMORY_MS;
 }
 
-/* True if a majority of voters agrees on a time that differs from our wall clock. If our clock has
- * jumped, we vote for the time that it would show without the jump. Without that vote, a cluster of
- * two members could never reach a majority against a wrong clock. */
+/* True if a majority of voters agrees on a time that differs from our wall clock.
+ *
+ * This member can be part of that majority: if our clock has jumped, we vote for the time that it
+ * would show without the jump. Otherwise, in a cluster of two, the one member with a correct clock
+ * could never form a majority. */
 static bool find_majority(struct clock_verdict *v, const struct clock_readings *poll, size_t needed)
 {
     for (size_t i = 0; i < poll->n_bases; i++) {

@@ -41,8 +41,8 @@ struct clock_verdict {
     /* trusted_at_ms is when our wall clock was last trusted, and trusted_base_ms was its offset
      * from the monotonic clock at that time. They are 0 if it was never trusted. */
     int64_t trusted_base_ms, trusted_at_ms;
-    /* True if a majority of the voters, and at least two, agree on the time. majority_base_ms is
-     * then that time minus our monotonic clock. */
+    /* True if a majority of the voters agree on the time. The majority must consist of at least two
+     * voters. majority_base_ms is then the agreed time minus our monotonic clock. */
     bool has_majority;
     int64_t majority_base_ms;
 };

@@ -19,9 +19,9 @@ static const char *const places[] = {
     [BATCH_HEAD] = "head/", [BATCH_OPEN] = "open/", [BATCH_DONE_KEYS] = "done/"
 };
 
-/* Builds a store key for batch `id`: "head/ID" for its metadata, "open/ID/STEP" for a pending
- * step, or "done/ID/STEP" for a completed step. To get a prefix, omit the step by passing a
- * negative `step`, and the ID by passing 0. */
+/* Builds a store key for batch `id`: "head/ID" for its metadata, "open/ID/STEP" for a pending step,
+ * or "done/ID/STEP" for a completed step. To build a key prefix instead, pass a negative `step`,
+ * which omits STEP. An `id` of 0 omits ID as well. */
 static struct span key_of(enum batch_key_kind place, int64_t id, int64_t step, struct arena *arena)
 {
     struct buf b;
@@ -156,9 +156,8 @@ int64_t batch_find_concurrent_overlapping_batch_id(const struct change_set *c, c
     return 0;
 }
 
-/* True if the transaction at `revision` changed a key below one of the prefixes. The transaction
- * belongs to an import or rollback, and so has at most KV_OPS_MAX changes. No more than that are
- * read. */
+/* True if the transaction at `revision` changed a key below one of the prefixes. It reads only
+ * KV_OPS_MAX changes, which is the most that a transaction of an import or rollback can have. */
 static bool revision_changes_prefixes(const struct kv *kv, int64_t revision,
                                       const struct span *prefixes, size_t n_prefixes)
 {
@@ -431,10 +430,10 @@ bool batch_for_each_key_written_by_step(const struct kv_version *completed_step,
 
 /* ---- finding the step that writes a key ---- */
 
-/* One cached step of a batch, as a node of a binary search tree. The tree finds the step that
- * writes a given key, which works because a batch's changes are sorted by key. Nodes are loaded on
- * first use, so a lookup reads only a few steps. The node for a missing step holds the next stored
- * step. */
+/* A node of a binary search tree that finds the batch step which writes a given key. Each node
+ * caches one step. The search works because a batch's changes are sorted by key across all steps.
+ * Nodes are loaded on first use, so a lookup reads only a few steps. If a node's step is not in the
+ * store, the node holds the next step that is. */
 struct step_node {
     struct span changes;   /* the step's encoded changes */
     struct span first_key; /* the first key in `changes`; empty if there is no such step */
@@ -610,9 +609,9 @@ void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
     *q = (struct batch_quota_check){ .limits = limit_copy_prefixes(m->limit, arena->alloc),
                                      .revision = kv_revision(m->kv),
                                      .id = b->id };
-    /* Add the batch's metadata key and the fence key to the predicted usage. The quotas need not be
-     * checked here. Storing the first step can only increase the usage, so the check of that step
-     * also detects any excess caused here. */
+    /* Add the batch's metadata key and the fence key to the predicted usage, but do not check the
+     * quotas yet. The next check is for storing the batch's first step, which only adds to the
+     * usage. If these two keys exceed a quota, that check fails too. */
     batch_build_txn_to_store_metadata(b, arena, &txn);
     if (m->level >= MACHINE_LEVEL_GUARDS)
         config_txn_force_concurrent_writes_to_retry(&txn, arena);

@@ -3,9 +3,10 @@
  * written. Each step is therefore validated against the batch's final state. */
 #include "core/config/check_int.h"
 
-/* Limit on the referenced keys that a batch step protects against concurrent writes, with one
- * compare each. Further keys are not protected. A single compare on a range would cover them all,
- * but steady writes in that range would make the step fail forever. */
+/* A batch step gets one compare for each key that its values refer to, so that it fails if that key
+ * is written concurrently. This is the limit on those compares; further keys are not protected. One
+ * compare on a whole key range would protect them all, but constant writes to that range would then
+ * make the step fail forever. */
 enum { TARGET_COMPARES_MAX = 80 };
 
 /* Adds compares to a batch's step, so that it fails if a concurrent write changes a key that its
@@ -110,8 +111,9 @@ static void count_key(void *context, struct span key, bool deleted)
                     ? !now
                     : now && batch_key_value_is_same_as_at_revision(step->kv, key, step->revision);
     step->lost += !kept;
-    /* Leave a key out of step->kept if this batch step did not change its value. That key looks the
-     * same whether or not the step was undone. */
+    /* step->kept counts the keys which show that the batch step has not been undone. If the step
+     * wrote the value that a key already had, that key shows nothing either way, so it is not
+     * counted. */
     step->kept +=
         kept && !batch_key_value_is_same_as_at_revision(step->kv, key, step->revision - 1);
 }

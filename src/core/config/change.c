@@ -70,8 +70,9 @@ struct kv_op change_log_build_put_op(struct span key, struct span message, struc
     return (struct kv_op){ .type = KV_OP_PUT, .put = log };
 }
 
-/* Returns the change log message of the key version `v`, or an empty span. The buffer is large
- * enough for every config and flag key, so a longer key cannot have a message. */
+/* Returns the change log message of the key version `v`, or an empty span. Only configs and flags
+ * have messages, and their keys always fit in `buffer`. A key that does not fit therefore has
+ * none. */
 struct span change_log_get_message_for_key_version(const struct kv *kv, const struct kv_version *v)
 {
     uint8_t buffer[KEYS_BUFFER_BYTES];
@@ -198,10 +199,11 @@ int64_t change_set_find_rollout_on_unchanged_key(const struct change_set *c, str
     for (size_t i = 0; i < active->n; i++) {
         const struct rollout *r = active->items[i];
         bool found = r->id == c->unchanged_key_rollout;
-        /* Planning the change set finds only rollouts on the keys that it reads. Check the two
-         * kinds of key that it misses:
+        /* Planning notices a rollout only if it reads one of the rollout's keys
+         * (unchanged_key_rollout). So look here for rollouts on the two kinds of key that planning
+         * misses:
          * - keys that the rollout creates, which are not stored yet;
-         * - unchanged keys of a rollback that is proposed as a draft. */
+         * - keys that a rollback leaves unchanged, if the rollback is proposed as a draft. */
         for (size_t k = 0; k < r->plan.n_changes && !found; k++)
             found = (!r->plan.changes[k].version || c->consent->as_draft) &&
                     covers_key(c, r->plan.changes[k].key, arena);
@@ -211,13 +213,14 @@ int64_t change_set_find_rollout_on_unchanged_key(const struct change_set *c, str
     return 0;
 }
 
-/* Selects when to write a key although its value does not change. Each mode includes the cases of
- * the modes listed before it. */
+/* Selects the cases in which a key is written even though its value stays the same. Each mode
+ * includes the cases of the modes before it. */
 enum rewrite {
     REWRITE_NEVER,
     REWRITE_FOR_ROLLOUTS, /* write an unchanged value if doing so ends the key's rollout */
-    /* Also write a flag that is already off, if kill_switch_needs_new_version says so. Imports do
-     * not use this mode, because a periodic import would make scheduled drafts fail. */
+    /* Also write a flag that is already off, if kill_switch_needs_new_version requires it. Such a
+     * write makes a scheduled draft that would switch the flag on fail with a conflict. Imports do
+     * not use this mode, because a periodic import would make those drafts fail by accident. */
     REWRITE_FOR_KILL_SWITCHES,
 };
 
@@ -333,10 +336,12 @@ static size_t count_compared_noops(const struct change_set *c)
     return c->n + dropped + c->more.n_compares <= CHANGES_MAX ? dropped : 0;
 }
 
-/* Builds a compare for each key that is not written because it already has the requested value. The
- * transaction then fails if someone changes such a key first. Keys that the caller cannot read are
- * skipped, because a compare needs read permission and a draft's publisher may lack it. Returns the
- * number of compares. */
+/* A key that already has the requested value is not written. This builds a compare for each such
+ * key, so that the transaction fails if someone changes the key first. Returns the number of
+ * compares.
+ *
+ * A compare needs read permission, which a draft's publisher may lack. So keys that the caller
+ * cannot read get no compare. */
 static size_t compare_unchanged(const struct change_set *c, struct kv_compare *out)
 {
     size_t n = 0;

@@ -325,9 +325,10 @@ static bool violates(struct validator *c, const struct schema *schema, enum impa
 
 /* True if the config `v` already violated the schema before the transaction.
  *
- * `v` may have no old value, for example if its environment gets a new parent and now inherits `v`
- * from it. We then resolve the inherited config twice: in the environment that defines it, and in
- * the new parent. Returns true if either result violates the schema. */
+ * `v` may not have existed in its environment before, for example if the environment inherits it
+ * from a new parent. The inherited config's old value is then tested instead. It is resolved twice:
+ * in the environment that defines it, and in the new parent. Returns true if either result violates
+ * the schema. */
 static bool was_invalid(struct validator *c, const struct impact_value *v,
                         const struct schema *schema)
 {
@@ -353,8 +354,9 @@ static void refuse_schema_author(struct validator *c, const struct impact_value 
     add_error(c, ERR_PERMISSION_DENIED, &(struct config_error){ .message = text });
 }
 
-/* Validates an affected value against a schema. The error gives only the location, because the
- * validator's message could quote configs that the caller cannot read. */
+/* Validates a value that the write affects against a schema. The error says where the value is
+ * invalid, but not why: the validator's message could quote configs that the caller may not
+ * read. */
 static void enforce_schema(struct validator *c, const struct impact_value *v, struct span name,
                            const struct schema *schema)
 {
@@ -450,9 +452,9 @@ static const struct rollout_set *other_rollouts(struct validator *c)
                 config_lookup_after_txn(c->kv, c->impact.txn, NULL, x->key, 0, &written, &value);
             ends = ends || (written && (puts || kv_get(c->kv, x->key, 0)));
         }
-        /* Leave out a rollout that this write ends, unless the write has more than KV_OPS_MAX
-         * operations. A write that large is split into several transactions, and the rollout is
-         * still running during the first ones. */
+        /* If this write ends the rollout, leave the rollout out of the result. The exception is a
+         * write with more than KV_OPS_MAX operations: it is split into several transactions, and
+         * the rollout is still running during the first ones. */
         if (!ends || c->impact.txn->n_success > KV_OPS_MAX)
             others->items[others->n++] = all->items[i];
     }
@@ -467,9 +469,9 @@ static bool find_review_guard(struct guard_iterator *w)
     return false;
 }
 
-/* Refuses the write if a guard requires approvals or a rollout for `v`. Called for each value `v`
- * that the write would change for the clients of the running rollout `r`. The error names no key,
- * because the caller may lack permission to view the rollout. */
+/* Called for each value `v` that the write would change for the clients of the running rollout `r`.
+ * Refuses the write if `v` is covered by a guard that requires approvals or a rollout. The error
+ * names no key, because the caller may lack permission to view `r`. */
 static void on_staged_reader(void *context, const struct rollout *r, struct impact *staged,
                              const struct impact_value *v)
 {
@@ -496,7 +498,9 @@ static void add_staged_error(struct validator *c, enum err e, const struct rollo
     add_error(c, e, &(struct config_error){ .message = text });
 }
 
-/* Reports a config that the write breaks for a rollout's clients, unless it was broken before. */
+/* Reports an error if the write would break a config for the clients of a running rollout, by
+ * causing an unresolvable reference or a schema violation. A config that had the same problem
+ * before the write is not reported. */
 static void on_staged_config(void *context, const struct staged_config *x)
 {
     struct validator *c = context;
@@ -629,9 +633,9 @@ static void report_reach(struct validator *c)
 
 /* ---- transactions ---- */
 
-/* True if the transaction should get a compare that detects a concurrently started rollout. The
- * compare is left out if the transaction has no room for it. The write then succeeds even if a
- * rollout of its keys has just started, and ends that rollout. */
+/* True if the transaction should get a compare that fails if a rollout starts concurrently. A
+ * transaction that is already at the limit on compares gets none. Such a write succeeds even if a
+ * rollout of its keys has just started, and the write then ends that rollout. */
 static bool must_detect_rollout_start(const struct validator *c, size_t n_compares)
 {
     return c->callbacks->guards_11 && c->conflicts_with_rollouts && n_compares < KV_OPS_MAX;
@@ -738,8 +742,9 @@ static void check_environment(struct validator *c, struct span key, bool deletes
     /* These changes to an environment need no check:
      * - A batch step, because the whole batch was validated in advance.
      * - A forced deletion.
-     * - A deletion by a full rollback. The environment's children stay valid, because a parent
-     *   needs no stored record. It may have had none at the rollback's target revision. */
+     * - A deletion by a full rollback. The environment's children stay valid, because an
+     *   environment can be a parent without having a stored record. That may have been the state at
+     *   the revision that is being restored. */
     if (c->consent->batch_step || (deletes && (c->consent->forced || c->consent->restores_all)))
         return;
     enum err e = deletes ? environment_check_deletion_leaves_no_orphans(c->callbacks, c->kv, txn,
@@ -798,8 +803,9 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
     if (c->guards && guard_forbids_schema_change(c->callbacks, c->kv, key, c->arena, &f))
         add_error(c, ERR_PERMISSION_DENIED, &f);
     check_active_rollout(c, op, key);
-    /* Check the variants only if the permission check passes. An error about variants quotes the
-     * shared rules, which a denied caller must not see. */
+    /* check_prerequisites also checks the caller's permissions, so it must pass first. An error
+     * from check_variants quotes the shared rules, which a caller without permission must not
+     * see. */
     if (!deletes && check_prerequisites(c, &op->put))
         check_variants(c, &op->put);
     if (deletes || span_starts(key, keys_prefix(KEYS_FLAGSET)))

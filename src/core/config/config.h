@@ -301,8 +301,8 @@ struct resolve_context {
     size_t parsed;     /* bytes of JSON parsed in referenced configs and secrets */
     bool revealed;     /* true if a secret was decrypted */
     bool needs_secret; /* true if resolve() has tried to read a secret */
-    /* A hash of the unresolved texts of all configs that resolve() has used. Computed if `secrets`
-     * or hashes_templates is set. */
+    /* A hash of the configs that resolve() has used, taken before their references are replaced. It
+     * is computed only if one of the fields `secrets` and `hashes_templates` is set. */
     uint64_t template_hash;
     enum err err;
     struct span pointer; /* JSON Pointer to the string that could not be resolved */
@@ -401,10 +401,11 @@ struct change_set {
     struct change *items; /* sorted by key after change_set_drop_noops */
     size_t n, cap;
     size_t unchanged; /* requested changes that would have no effect */
-    /* The ID of an active rollout on a key that needs no write because it already has the requested
-     * value, or 0. */
+    /* The request may set a key to the value that it already has, which needs no write. If such a
+     * key has an active rollout, this is the rollout's ID. Otherwise it is 0. */
     int64_t unchanged_key_rollout;
-    /* The precomputed changes of an import or rollback that turned out to fit one transaction. */
+    /* The changes of an import or rollback, if they were computed in advance and are few enough for
+     * one transaction. */
     const struct change *given;
     size_t n_given;
     /* Number of requested changes that were left out of the array `given`, because their keys
@@ -412,8 +413,9 @@ struct change_set {
     size_t so_before;
     struct span log; /* the change log message; empty if none was given */
     bool dry_run;
-    /* True if the request asks to allow partial success. This only adds an empty list of unapplied
-     * changes to the response. The server still applies all changes or none. */
+    /* True if the request allows partial success. The server nevertheless applies all changes or
+     * none. The only effect is that the response has a list of unapplied changes, which is always
+     * empty. */
     bool partial;
     /* True if changes that exceed one transaction may be split into several (a batch). */
     bool gathers;
@@ -496,9 +498,9 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv,
 /* Looks up the current versions, drops changes that have no effect, and sorts by key. Records an
  * error for a version mismatch and for a duplicate key. */
 void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct arena *arena);
-/* Returns the ID of an active rollout on one of the request's unchanged keys, or 0. A key is
- * unchanged if, for example, it already had the requested value. Call this after the commit, which
- * may have ended the rollout. */
+/* A request can name keys that it ends up not changing, for example because they already have the
+ * requested value. Returns the ID of an active rollout on one of those keys, or 0. Call this after
+ * the commit, because the commit may end the rollout. */
 int64_t change_set_find_rollout_on_unchanged_key(const struct change_set *c, struct arena *arena);
 /* True if the changes are too many or too large for one transaction. */
 bool change_set_exceeds_one_txn(const struct change_set *c);
@@ -507,10 +509,11 @@ bool change_set_exceeds_one_txn(const struct change_set *c);
 void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, struct arena *arena,
                                    struct change_outcome *out);
 
-/* Returns the change log of this version, or an empty span if none was given. */
+/* Returns the reason that the author gave for this version of the key, or an empty span if there is
+ * none. */
 struct span change_log_get_message_for_key_version(const struct kv *kv, const struct kv_version *v);
-/* Returns the put that records a change log. It belongs in the transaction that changes the key,
- * which must start with "confman/". */
+/* Returns a put that stores `message` as the change log entry for `key`. The caller must add the
+ * put to the transaction that changes `key`. The key must start with "confman/". */
 struct kv_op change_log_build_put_op(struct span key, struct span message, struct arena *arena);
 
 /* Selects the keys under some prefixes at one revision. */
@@ -635,16 +638,18 @@ int64_t batch_next_id(const struct config_callbacks *callbacks, const struct kv 
 /* Returns the key prefix that an import, an undo or the rollback of a prefix works on. */
 struct span batch_key_prefix_of_import_or_rollback(const struct change_set *c, const struct kv *kv,
                                                    struct arena *arena);
-/* Returns the ID of a batch that works on some of the same keys as `c`, and is still running or
- * ended after `since_revision`. Returns 0 if there is none, or if `c` is a dry run. */
+/* Returns the ID of a concurrent batch that works on some of the same keys as `c`. A batch is
+ * concurrent if it is still running, or if it ended after `since_revision`. Returns 0 if there is
+ * none, or if `c` is a dry run. */
 int64_t batch_find_concurrent_overlapping_batch_id(const struct change_set *c, const struct kv *kv,
                                                    int64_t since_revision, struct arena *arena);
 /* True if another import, rollback or undo may have written some of the same keys as `c` after
  * `since_revision`, or is writing them now. Always false for a dry run. */
 bool batch_overlaps_concurrent_bulk_write(const struct change_set *c, const struct kv *kv,
                                           int64_t since_revision, struct arena *arena);
-/* Makes the transaction fail if an import, a rollback or a change of dependencies between configs
- * commits first. All of those write the fence key, so this adds a compare on that key (fence.c). */
+/* Adds a compare on the fence key (fence.c) to the transaction. Imports, rollbacks and writes that
+ * change dependencies between configs all put that key, so the transaction fails if one of them
+ * commits first. */
 void config_txn_require_no_import_or_reference_change(const struct kv *kv, struct kv_txn *txn,
                                                       struct arena *arena);
 /* Adds a put of the key "confman/fence" to the transaction of an import, rollback or undo.
@@ -655,8 +660,9 @@ void config_txn_force_concurrent_writes_to_retry(struct kv_txn *txn, struct aren
 int64_t batch_changes_remaining(const struct kv *kv, int64_t id, struct arena *arena);
 struct span batch_state_name(enum batch_state state);
 
-/* Builds the transaction that stores b as the batch's metadata. It succeeds only if the stored
- * metadata is still b->head, or is absent if b->head is NULL. */
+/* Builds the transaction that stores `b` as the batch's metadata. The transaction succeeds only if
+ * the stored metadata is still the version b->head. If b->head is NULL, it succeeds only if no
+ * metadata is stored yet. */
 void batch_build_txn_to_store_metadata(const struct batch *b, struct arena *arena,
                                        struct kv_txn *out);
 /* Builds the transaction that stores a new batch's metadata. The transaction fails if another batch
@@ -684,8 +690,8 @@ enum err batch_validate_step(const struct config_callbacks *author, const struct
                              const struct kv *kv, struct kv_txn *step, struct arena *arena,
                              struct config_errors *errors) MUST_CHECK;
 /* True if the completed steps of a stopped batch have been undone or overwritten, or are being
- * undone. A resumed batch writes only its remaining steps, so the result would then be
- * incomplete. */
+ * undone. Resuming such a batch would leave it incomplete, because only the remaining steps would
+ * be written. */
 bool batch_was_undone(const struct batch *b, const struct kv *kv, struct arena *arena);
 /* Builds the transaction that deletes a batch and all its keys. */
 void batch_build_txn_to_delete_batch(const struct batch *b, struct arena *arena,
@@ -699,8 +705,9 @@ struct batch_quota_check {
     int64_t revision;
     int64_t id, step;
     size_t at; /* Index in the change set at which the next transaction to check begins. */
-    /* A batch first stores all its changes as pending, and then applies them. This is false while
-     * the check simulates the first phase, and true during the second. */
+    /* A batch has two phases: it stores all its changes as pending, and then it applies them. The
+     * quota check simulates both. `stored` is false during the first phase and true during the
+     * second. */
     bool stored;
 };
 void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
@@ -712,9 +719,10 @@ enum err batch_quota_check_next_txn(struct batch_quota_check *q, const struct ch
 /* Frees the quota check's resources. It is safe to call on a zeroed struct. */
 void batch_quota_check_close(struct batch_quota_check *q);
 
-/* Computes a change set's changes a few keys at a time, so that it can be of any size. The change
- * set's arena and callbacks must outlive this object. For an import, the file must already be
- * converted to changes. Results are copied into the arena and never point into the store. */
+/* Works out which keys a change set writes. It handles a few keys in each step, so the change set
+ * can be of any size. The change set's arena and callbacks must outlive this object. For an import,
+ * the file must already be converted to changes. Results are copied into the arena and never point
+ * into the store. */
 struct batch_planner;
 struct batch_planner *batch_planner_open(struct change_set *c, struct arena *arena);
 /* Plans the changes for about `budget` more keys, and sets *more if keys remain. Returns
@@ -760,24 +768,20 @@ void config_validate_request(const struct config_callbacks *cb,
                              struct request *r, struct arena *arena, struct kv_txn *compares,
                              struct change_outcome *out);
 
-/* True if `key` is a schema that the caller may not change because of a guard. If a guard requires
- * approvals or a rollout for the schema's configs in some environment, changing the schema needs
- * the permission "admin" there. */
+/* True if `key` is a schema that a guard forbids the caller to change. A guard may require
+ * approvals or a rollout for the configs that the schema validates. Changing the schema then needs
+ * the permission "admin" in the environment of those configs. */
 bool guard_forbids_schema_change(const struct config_callbacks *world, const struct kv *kv,
                                  struct span key, struct arena *arena, struct config_error *out);
-/*
- * Checks one put or delete against guards only, skipping the other checks of config_validate_txn. A
- * put counts as a change to an unknown value. The first entry of `errors` describes the returned
- * error.
- */
+/* Checks one put or delete against guards only, skipping the other checks of config_validate_txn.
+ * The value of a put is ignored: the put is assumed to change the key. The first entry of `errors`
+ * describes the returned error. */
 enum err config_check_guards(const struct config_callbacks *cb,
                              const struct config_write_options *options, const struct kv *kv,
                              struct kv_op op, struct arena *arena,
                              struct config_errors *errors) MUST_CHECK;
-/*
- * Finds a guard that forbids raw (key-value API) writes of the key, directly or through a value
- * that depends on it. Only guards that the caller can see are considered.
- */
+/* Finds a guard that forbids raw (key-value API) writes of the key. The guard may cover the key
+ * itself or a value that depends on the key. Only guards that the caller can see are considered. */
 bool guard_forbids_raw_write(const struct config_callbacks *callbacks, const struct kv *kv,
                              struct span key, struct arena *arena, struct span *guard_name);
 
@@ -892,9 +896,10 @@ struct draft {
     const struct kv_version *record;    /* the key that holds the draft's changes */
     const struct kv_version *state_key; /* the draft's "/state" key; NULL while the draft is open */
     struct span title, log, environment, why;
-    /* A JSON array with one "<version>@<time>" per change: the state of the changed key when the
-     * draft was proposed. Keys that are replicated between regions are compared by this text
-     * instead of by revision. May be NULL. */
+    /* A JSON array with one string "<version>@<time>" per change, or NULL. Each string identifies
+     * the version that the key had when the draft was proposed. For a key that is replicated
+     * between regions, this string is used instead of the revision to detect a later
+     * modification. */
     const struct jdoc *marks;
     const struct jdoc *changes, *base;
     const struct jdoc *earlier_authors; /* the authors of its earlier edits; may be NULL */

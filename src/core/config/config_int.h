@@ -35,9 +35,10 @@ enum err environment_check_deletion_leaves_no_orphans(const struct config_callba
 
 /* ---- rule.c ---- */
 
-/* Returns a compare that fails if any key under a prefix is written after the current revision,
- * including a new key. `keys` selects schemas, guards or environment records. RULES_MAX and
- * ENVIRONMENTS_MAX limit the compare's cost. */
+/* Returns a compare that fails if any key under a prefix is created or changed after the current
+ * revision. `keys` selects the prefix of the schemas, the guards or the environment records. The
+ * compare's cost is bounded, because RULES_MAX and ENVIRONMENTS_MAX limit the number of those
+ * keys. */
 struct kv_compare config_build_prefix_unchanged_precondition(const struct kv *kv,
                                                              enum keys_prefix_id keys);
 
@@ -148,9 +149,11 @@ struct cycles;
 struct cycles *reference_cycle_finder_open(const struct links *links, const struct kv *kv,
                                            const struct kv_txn *txn, struct arena *arena,
                                            struct read_set *seen);
-/* Checks whether a written config refers back to itself, in its environment or in one that inherits
- * from it, and stores the environment that has the cycle. Returns ERR_CYCLE, or ERR_REFERENCE_LIMIT
- * if there are too many references to follow. */
+/* Checks whether the references of a written config lead back to that config. The check covers the
+ * config's environment and those that inherit from it.
+ *
+ * Returns ERR_CYCLE if they do, and sets *cycle_environment to the environment that has the cycle.
+ * Returns ERR_REFERENCE_LIMIT if there are too many references to follow. */
 enum err reference_find_cycle(struct cycles *r, struct span environment, struct span key,
                               struct span *cycle_environment) MUST_CHECK;
 
@@ -211,11 +214,11 @@ struct span links_next_source(const struct links *l, struct span after);
 bool links_refer_to_config_name(const struct links *l, struct span name, struct arena *arena,
                                 size_t *work);
 
-/* Calls the callback for each key that refers to `name`, until the callback returns false.
- * `place` selects which of these keys are visited:
- * - normally, the keys that are stored in the environment `place`;
- * - with `exactly`, the keys whose reference explicitly names the environment `place`;
- * - if `name` is a secret, `place` is that secret's namespace. */
+/* Calls the callback for each key that refers to `name`, until the callback returns false. `place`
+ * has one of three meanings:
+ * - If `name` is a secret, `place` is that secret's namespace.
+ * - With `exactly`, only keys whose reference explicitly names the environment `place` are visited.
+ * - Otherwise, only keys that are stored in the environment `place` are visited. */
 size_t links_for_each_referrer(const struct links *l, enum reference_kind kind, bool exactly,
                                struct span place, struct span name, struct arena *arena,
                                bool (*tell)(void *context, struct span key), void *context);
@@ -265,9 +268,9 @@ struct dangling_refs_search {
 /* Reports the keys whose references would dangle if this target were deleted. */
 void dangling_find_references(struct dangling_refs_search *m, enum reference_kind kind,
                               struct span environment, struct span name);
-/* Reports the flags that still use a shared targeting rule that a write removes. before and after
- * are the JSON of the environment's shared rules. Returns false if the removed rules are too many
- * to check in all environments. */
+/* Used when a write removes shared targeting rules. Reports the flags that still use a removed
+ * rule. `before` and `after` are the JSON of the environment's shared rules. Returns false if there
+ * are too many removed rules to check in all environments. */
 bool dangling_check_removed_rules(struct dangling_refs_search *m, struct span environment,
                                   struct span before, struct span after);
 /* True if the search has reached its limit, and may have missed references. */
@@ -282,9 +285,10 @@ void dangling_build_error(const struct config_callbacks *world, enum reference_k
 
 struct change *change_set_add_item(struct change_set *c, struct arena *arena);
 void change_set_sort_by_key(struct change_set *c, struct arena *arena);
-/* True if this write ends the key's active rollout, because it switches a flag off, has now=true or
- * is a rollback. Such a write matters even if it equals the stored value, since some clients have
- * the rollout's value. Validation decides whether the caller is allowed to end the rollout. */
+/* True if this write ends the key's active rollout. A write does so if it switches a flag off, has
+ * now=true or is a rollback. Such a write must not be skipped even if it equals the stored value,
+ * because some clients have the rollout's value instead. Validation decides whether the caller is
+ * allowed to end the rollout. */
 bool change_would_end_active_rollout(const struct change_set *c, struct span key, struct span value,
                                      struct arena *arena);
 /* Counts a key that is not written because it is already stored as requested. */
@@ -331,8 +335,9 @@ enum err draft_authorize_read_of_all_keys(const struct change_set *c, struct spa
 /* Checks that the caller may publish the changes. For every key, that needs either the "publish"
  * permission, or both put and delete. */
 enum err draft_authorize_publish(const struct change_set *c) MUST_CHECK;
-/* Returns a message that names the permission which the caller lacks to publish the changes.
- * Returns NULL if the caller cannot read all of them, because the message would reveal a key. */
+/* Returns a message that says which permission the caller needs to publish the changes. Returns
+ * NULL unless the caller can read every changed key, because the message could reveal a key's
+ * name. */
 const char *draft_explain_missing_publish_permission(const struct change_set *c,
                                                      struct arena *arena);
 /* Checks that as_user (empty for the caller) can propose the changes. Each key needs one of the
@@ -401,11 +406,11 @@ int64_t batch_base_revision(const struct batch *b);
 int64_t batch_get_revision_that_wrote_key(struct pending_writes *index, struct span key);
 /* True if a completed step of the batch wrote the key, and the key has not changed since. */
 bool batch_is_last_writer_of_key(struct pending_writes *index, struct span key);
-/* True if the key has the same value now as at `revision`, or is absent at both times. False if the
- * history no longer shows that. */
+/* True if the key has the same value now as at `revision`, or is absent at both times. Returns
+ * false if the history needed for this comparison has been compacted. */
 bool batch_key_value_is_same_as_at_revision(const struct kv *kv, struct span key, int64_t revision);
-/* True if someone else may have changed the key since the batch was planned, and no pending step
- * will overwrite that change. */
+/* True if the key may have been changed by another writer since the batch was planned. Returns
+ * false if one of the batch's pending steps will overwrite the key anyway. */
 bool batch_key_changed_since_batch_was_planned(struct pending_writes *index, struct span key);
 
 /* ---- check.c: incremental validation, a limited number of changes per step ---- */
@@ -413,9 +418,9 @@ bool batch_key_changed_since_batch_was_planned(struct pending_writes *index, str
 /* Validates a large transaction in steps, against schemas, guards and references. The transaction
  * must be sorted by key and contain only puts and deletes.
  *
- * The optional set `reads` collects the referenced keys, so that concurrent writes to them can be
- * detected. It is unused if any schema or guard exists, because the fence key then detects such
- * writes (fence.c). */
+ * If `reads` is given, the keys that configs refer to are added to it, so that concurrent writes to
+ * them can be detected. If any schema or guard exists, the fence key detects such writes instead
+ * (fence.c), and `reads` is not used. */
 struct config_validator;
 struct config_validator *config_validator_open(const struct config_callbacks *cb,
                                                const struct config_write_options *options,
@@ -437,7 +442,8 @@ enum err config_validate_service_mesh_config(const struct resolve_context *scope
  * names are skipped. Returns an empty span if there is none. */
 struct span config_next_json_string(struct span json, size_t *at);
 
-/* Sets a rollback's target revision from its target time: the last write to any of its keys at or
- * before that time. If there is no such write, the revision is 1, which may have been compacted. */
+/* Converts a rollback's target time into a target revision. Uses the revision of the last write to
+ * any of the rollback's keys at or before that time. If there is no such write, uses revision 1,
+ * which may have been compacted. */
 void change_set_resolve_rollback_time_to_revision(struct change_set *c, const struct kv *kv,
                                                   struct arena *arena);

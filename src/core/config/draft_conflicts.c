@@ -1,5 +1,7 @@
-/* Finds the conflicts that keep a draft from being published. There is a conflict if, since the
- * draft was proposed, one of its keys was written or an inherited flag was switched off. */
+/* Finds the conflicts that keep a draft from being published. There are two kinds:
+ * - One of the draft's keys was written after the draft was proposed.
+ * - The draft would switch on an inherited flag that was switched off after the draft was
+ *   proposed. */
 #include "core/config/draft_conflicts.h"
 #include "base/number.h"
 #include "core/rollout/rollout.h"
@@ -86,9 +88,10 @@ bool draft_needs_state_update_after_rollout_end(const struct kv *kv, const struc
 {
     if (d->rollout == r->id)
         return true;
-    /* The draft no longer names this rollout, but may wrongly be marked as failed. After a move of
-     * the home region, one home may have aborted the rollout while the other completed it. The
-     * draft then counts as published, unless it was edited after the rollout started. */
+    /* The draft no longer refers to this rollout, but its state may still be wrong. After a move of
+     * the home region, one home may have aborted the rollout and marked the draft as failed, while
+     * the other completed the rollout. Such a draft counts as published, unless it was edited after
+     * the rollout started. */
     const struct kv_version *plan =
         kv_get(kv, rollout_build_store_key(KEYS_ROLLOUT, r->id, "", arena), 0);
     return done && d->state == DRAFT_FAILED && plan && !draft_key_is_newer(d->record, plan);

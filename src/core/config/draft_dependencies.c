@@ -1,16 +1,20 @@
 /* Protects the new dependencies that a draft or a running rollout gives a guarded value.
  *
- * A dependency can come from a new reference, prerequisite, shared rule or parent, or from deleting
- * an override. The value's guards do not cover it until the change is stored. Until then:
- * - an approval stores a digest of the new dependencies, and counts only while the digest matches;
- * - the publishing transaction fails if a dependency is written concurrently;
- * - writes to a dependency are refused while a rollout serves the change.
+ * A change can make a guarded value depend on another key. It does so by adding a reference,
+ * prerequisite, shared rule or parent, or by deleting an override. The value's guards protect that
+ * key only once the change is stored. Three rules protect it until then:
+ * - An approval stores a digest of the new dependencies, and is valid only while the digest
+ *   matches.
+ * - The publishing transaction fails if a dependency is written concurrently.
+ * - Writes to a dependency are refused while a rollout serves the change.
  *
- * Dependencies are tracked for each guarded value, because another value may have weaker guards.
+ * Dependencies are tracked separately for each guarded value, because one value may have weaker
+ * guards than another.
  *
  * An approval also stores which values the change affects, because that set can change after the
- * review. Deleting an override can expose one more guarded value to the change. Adding an override
- * can hide a part of the change, which leaves a combination that nobody has reviewed. */
+ * review. If someone deletes an override, the change can reach one more guarded value. If someone
+ * adds an override, it can hide a part of the change, which leaves a combination of values that
+ * nobody has reviewed. */
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
@@ -95,11 +99,12 @@ static void on_reference(void *context, const struct reference *r)
     add_target(c, LINK_CONFIG, r->environment, r->key);
     if (!(reader->spring || c->current->uncovered) || r->environment.len)
         return;
-    /* A Spring client may resolve the reference in other environments, so add these dependencies:
-     * - The key in the client's environment, if the referring config holds the properties of a
-     *   whole application (such as "shop/").
-     * - The key in the client's environment and in "default", if the client's environment has no
-     *   parent. */
+    /* For a Spring client, the reference may resolve in other environments, so depend on the
+     * referenced key there too:
+     * - If the referring config holds the properties of a whole application (such as "shop/"), add
+     *   the key in the client's environment.
+     * - If the client's environment has no parent, add the key in that environment and in
+     *   "default". */
     bool alone = reader->environment->levels[c->side] == 1;
     if (alone || impact_key_holds_spring_app_properties(reader->name))
         add_target(c, LINK_CONFIG, reader->environment->name, r->key);
@@ -378,8 +383,8 @@ struct approval_scope {
     struct reached guarded; /* the values that need approvals, and those that they depend on */
 };
 
-/* Computes what an approval of the changes in `c` covers. If no guard exists, there are no
- * dependencies to protect, so the changes are then analyzed only if `needs_all` is set. */
+/* Computes what an approval of the changes in `c` covers. If the cluster has no guards, there are
+ * no dependencies to protect. The analysis is then skipped, unless `needs_all` is set. */
 static struct approval_scope find_scope(const struct change_set *c, const struct kv *kv,
                                         bool needs_all, struct arena *arena)
 {
@@ -410,9 +415,10 @@ static struct approval_scope find_scope(const struct change_set *c, const struct
 }
 
 /* Writes the JSON field "groups", which is stored with a draft's approval. For each environment,
- * the field lists the IDs of the guarded values that the draft affects there. approval_is_split
- * uses it to detect that a reviewer approved changing A and B together, but the draft would now
- * change only A. */
+ * the field lists the IDs of the guarded values that the draft affects there.
+ *
+ * approval_is_split uses the field to detect this case: a reviewer approved changing A and B
+ * together, but the draft would now change only A. */
 static void write_groups(struct jsonw *w, const struct reached *guarded, struct arena *arena)
 {
     jsonw_put_array(w, "groups");
@@ -586,9 +592,9 @@ static void on_staged_reference(void *context, const struct reference *r)
     s->named = s->named || map_get(&s->names, hash_bytes(r->key, 0));
 }
 
-/* A quick test that returns false if a rollout's new values (`staged`) certainly do not depend on
- * the write. Checking their direct references is enough, because s->names already includes the
- * configs that the write affects indirectly. */
+/* A quick test of whether a rollout's new values (`staged`) may depend on the write. A result of
+ * false is certain. Only the values' direct references need to be checked, because s->names already
+ * includes the configs that the write affects indirectly. */
 static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *staged,
                                 struct arena *arena)
 {

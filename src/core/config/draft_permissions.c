@@ -1,5 +1,6 @@
-/* Permissions on drafts derive from permissions on the keys that a draft would change. Clients can
- * write draft keys through any API, so the contents of those keys never grant a permission. */
+/* Checks permissions on drafts. They follow from the user's permissions on the keys that the draft
+ * would change. Nothing that is stored in a draft's own keys ever grants a permission, because
+ * clients can write those keys through any API. */
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/impact.h"

@@ -21,8 +21,10 @@ int64_t draft_scheduled_time_ms(const struct kv_version *due)
 }
 
 /* Adds to `out` the key of the flag `name` in each ancestor of the environment. An empty `name`
- * adds the prefix of all flags. Each item's `before` is set to the draft's record, so that callers
- * can skip flags written after the draft. Such flags already conflict with the draft. */
+ * adds the prefix of all flags.
+ *
+ * Flags that were written after the draft already conflict with it, so callers skip them. To let
+ * callers recognize such flags, each item's `before` is set to the draft's record. */
 static void add_inherited_flags(const struct kv *kv, const struct draft *d, struct span environment,
                                 struct span name, struct arena *arena, struct change_set *out)
 {
@@ -76,7 +78,8 @@ struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena 
         bytes += d.record ? d.record->value_size : 0;
         arena_reset(&scratch);
     }
-    /* The remaining drafts could switch on any flag, so return the prefix of all flags. */
+    /* The scan has reached its size limit, and the unread drafts could switch on any flag. So add
+     * the prefix that covers all flags to the result. */
     if (bytes > SCHEDULED_BYTES_MAX)
         *change_set_add_item(out, arena) = (struct change){ .key = keys_prefix(KEYS_FLAG) };
     arena_close(&scratch);

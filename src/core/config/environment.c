@@ -211,8 +211,9 @@ static struct span *names_after(const struct kv *kv, const struct kv_txn *txn, s
     struct kv_range_result r;
     enum err e = kv_range(kv, &all, arena, &r);
     CHECK(e == ERR_OK);
-    /* Leave space for ENVIRONMENTS_MAX + 1 new names. Any further ones can be dropped, because the
-     * list is then already long enough to show that the limit is exceeded. */
+    /* Leave space for the stored names plus ENVIRONMENTS_MAX + 1 new ones. If the transaction
+     * creates even more, they are left out, because the list is already long enough to show that
+     * the limit is exceeded. */
     size_t capacity = r.n + ENVIRONMENTS_MAX + 1;
     struct span *names = ARENA_ARRAY(arena, struct span, capacity);
     struct typed_value any;

@@ -58,10 +58,12 @@ static struct kv_compare span_of_reads_unchanged(const struct impact *m, struct 
                                                       ARENA_JOIN(arena, last, SPAN("\0")));
 }
 
-/* Builds at most `capacity` compares that fail if a key which validation has read is written
- * concurrently. Normally each key gets a compare, and each scanned environment gets range compares.
- * If those do not fit, a single range compare is used. It spans either the keys that were read, or
- * all configs and flags. */
+/* Builds at most `capacity` compares that fail if a concurrent write changes a key that validation
+ * has read.
+ *
+ * Normally there is one compare for each key, and range compares for each scanned environment. If
+ * that would be too many, a single range compare replaces them all. Its range runs from the first
+ * to the last key that was read, or covers all configs and flags. */
 static size_t compare_reads(const struct impact *m, struct kv_compare *out, size_t capacity,
                             struct arena *arena)
 {

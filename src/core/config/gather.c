@@ -278,9 +278,9 @@ static void check_step_key(void *context, struct span key, bool deleted)
                    before == after;
 }
 
-/* True if the record of a completed batch step has been written again by replication between
- * regions. The record then has a new revision, which is no longer the revision at which the step
- * wrote its keys. */
+/* True if replication between regions has rewritten `done`, the record of a completed batch step.
+ * Normally the record's revision is the one at which the step wrote its keys. After such a rewrite
+ * it is not. */
 static bool step_was_copied(const struct kv *kv, const struct kv_version *done)
 {
     struct step_check s = { kv, done->mod_revision, true };

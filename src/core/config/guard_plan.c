@@ -84,9 +84,9 @@ struct merged_plan {
      * writes directly. */
     struct setting written;
     struct wave_list *lists; /* the wave lists prescribed for the values, without duplicates */
-    /* Two guards to name in error messages. Each requires a rollout but prescribes no plan
-     * ("rollout": true). `minimum` may cover any value. `unplanned` covers a value for which no
-     * guard prescribes a plan. */
+    /* Two guards to name in error messages. Both have "rollout": true, so they require a rollout
+     * but prescribe no plan. `minimum` is any such guard. `unplanned` is such a guard on a value
+     * that gets no plan from its other guards either. */
     struct origin minimum, unplanned;
     struct jdoc gates; /* the merged "gates" array; its elements are in `items` */
     struct jdoc items[ROLLOUT_GATES_MAX + 1];
@@ -201,8 +201,8 @@ static bool selects_by_label(const struct jdoc *waves)
  * - `b` updates all clients at once.
  * - `a` is at least as gradual as `b`, and neither selects clients by label.
  *
- * Labels are excluded because a label may match none of the guarded value's clients. All those
- * clients would then change at once, in the last wave. */
+ * A wave that selects by label only looks gradual. If the label matches none of the guarded value's
+ * clients, they all change at once, in the last wave. */
 static bool can_replace(const struct jdoc *a, struct setting b)
 {
     return is_equal(a, b.json) || (b.json && covers_all(b.json->items)) ||
@@ -327,9 +327,11 @@ static const char *merge_setting(struct merged_plan *all, size_t field, struct s
     return NULL;
 }
 
-/* Records one guard's list of rollout waves in `all`. It replaces the list chosen so far
- * (all->waves) if it is at least as strict. Conflicts are reported only at the end, by check_waves,
- * because two lists that conflict with each other may both be satisfied by a later list. */
+/* Adds one guard's list of rollout waves to `all`. If the new list is at least as strict as the one
+ * chosen so far (all->waves), it becomes the chosen one.
+ *
+ * Two lists that conflict are not an error yet, because a later list may be strict enough for both.
+ * check_waves reports the conflicts that remain at the end. */
 static void merge_waves(struct merged_plan *all, struct setting waves)
 {
     for (const struct wave_list *x = all->lists; x; x = x->next)
@@ -364,12 +366,12 @@ static void list_environment(struct merged_plan *all, const struct impact_value 
 /* Merges into `all` the rollout plans that guards require for the value `v`. Returns an error
  * message, or NULL.
  *
- * When guards are nested, like "shop/" and "shop/db/", the inner plan can only make the outer one
- * stricter. If some guard with a plan matches the name of `v`, all guards are treated as nested.
- *
- * If none matches, the guards belong to other configs, which clients read merged with `v`. Such
- * guards may belong to unrelated applications, so two of them count as nested only if one's name is
- * a prefix of the other's. */
+ * If two guards are nested, like "shop/" and "shop/db/", the inner guard's plan can only make the
+ * outer guard's plan stricter. Which guards count as nested depends on the case:
+ * - At least one guard that has a plan matches the name of `v`. All guards then count as nested.
+ * - No such guard matches. The guards then belong to other configs, which clients receive merged
+ *   with `v`. Those configs may belong to unrelated applications, so two guards count as nested
+ *   only if the name of one is a prefix of the name of the other. */
 static const char *merge_value(struct merged_plan *all, const struct impact_value *v)
 {
     struct value_guards found = find_guards(all, v);
@@ -408,10 +410,10 @@ bool guard_rollout_wave_qualifies_as_canary(const struct rollout_wave *w)
            (w->where || w->each.len || w->share <= ROLLOUT_SHARE_SCALE / 2);
 }
 
-/* Merges the default rollout settings into `all` if some value needs a rollout but has no
- * prescribed plan. Normally the user would choose the settings for that value. But once a guard
- * prescribes a plan for any value, the user cannot choose, so the defaults are used. The bake time
- * is skipped, because its minimum is enforced separately. */
+/* Handles values that need a rollout, but for which no guard prescribes a plan. Normally the user
+ * would choose their rollout settings. But if a guard prescribes a plan for any other value, the
+ * user cannot choose, so the default settings are merged into `all` instead. The default bake time
+ * is left out, because a minimum bake time is enforced separately. */
 static const char *merge_unplanned(struct merged_plan *all)
 {
     const char *why = NULL;
@@ -436,9 +438,11 @@ static const char *apply_minimum(const struct merged_plan *all, struct rollout_p
          * requires several stages. Clear the list to get the default waves, which satisfy both
          * guards. */
         p->n_waves = 0;
-    /* Find the canary wave, which must be small. Normally it is the first wave. But a value without
-     * a prescribed plan (all->unplanned) has to follow the plan of the other values, and its
-     * clients may lack the labels that this plan selects. In that case, skip the waves that select
+    /* Find the canary wave, which must be small. Normally it is the first wave.
+     *
+     * The exception is when some value needs a rollout, but no guard prescribes a plan for it
+     * (all->unplanned). That value follows the plan of the other values, whose waves may select
+     * labels that its clients lack. So the canary wave is then the first wave that does not select
      * by label. */
     while (all->unplanned.value && first < p->n_waves && p->waves[first].where)
         first++;

@@ -144,8 +144,9 @@ static struct kv_txn flatten(struct raw_write *w)
         else if (span_starts(key, keys_prefix(KEYS_ENV)) ||
                  span_starts(key, keys_prefix(KEYS_FLAGSET)))
             w->over = true;
-        /* If a config or flag is both put and deleted, keep the put. Deleting a key that does not
-         * exist yet would look like no change, so guards would miss the put. */
+        /* If a config or flag is both put and deleted, check the put and ignore the deletion. If
+         * the key does not exist yet, the deletion would look like no change at all, and the put
+         * would escape the guards. */
         else if (!c->items[i].deletes)
             (void)change_append_kv_ops(c, &c->items[i], w->arena, &ops[n - 1]);
     }
@@ -214,9 +215,10 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
         return may_override(callbacks, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE))
                    ? GUARD_RAW_OVERRIDDEN
                    : GUARD_RAW_REFUSED;
-    /* The analysis above can miss affected values if the write deletes keys or has several
-     * branches: it does not model lease expiry, and sees only one branch's value for each key. To
-     * be safe, make such a write conflict with concurrent writes (fence.c). */
+    /* The analysis above can miss affected values in two cases. If the write deletes keys, the
+     * analysis does not account for keys that a lease expiry deletes. If the write has several
+     * branches, it sees only one branch's value for each key. To be safe, make both kinds of write
+     * conflict with concurrent writes (fence.c). */
     m.structural |= w.deletes || w.branches;
     if (fence)
         impact_build_race_detecting_raw_write_compares(&m, w.deleted, w.deleted_end, fence, arena);

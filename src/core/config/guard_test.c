@@ -24,8 +24,8 @@ static struct guard_requirements demands(const struct kv *kv, struct arena *aren
                               arena);
 }
 
-/* Guards combine: the highest approval count wins, and the author counts only if all guards allow
- * it. */
+/* If several guards apply, the highest number of required approvals wins. The author may approve
+ * only if all guards allow it. */
 TEST(guard_strictest_of_all_holds)
 {
     struct alloc heap;

@@ -64,8 +64,9 @@ static bool has_level(const struct impact_environment *e, enum impact_side side,
     return false;
 }
 
-/* Fills in e->chain, the environment and its ancestors, before and after the transaction. The
- * result must match that of environment_ancestry_after_txn. */
+/* Fills in e->chain, which lists the environment and its ancestors. There is one list for the state
+ * before the transaction, and one for the state after it. The result must match that of
+ * environment_ancestry_after_txn. */
 static struct impact_environment *with_chains(struct impact *m, struct impact_environment *e)
 {
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER && !e->levels[IMPACT_AFTER];
@@ -209,7 +210,8 @@ static bool config_differs(struct impact *m, struct impact_value *v)
     return edited || (resolved && !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]));
 }
 
-/* Classifies the change of a flag once for all the environments that inherit it. */
+/* Classifies the change to a flag's definition. The result is cached, because every environment
+ * that inherits the flag needs the same comparison. */
 static enum impact_change compare_flags(struct impact *m, struct span before, struct span after)
 {
     const struct span pair[] = { before, after };
@@ -478,10 +480,10 @@ static void visit_written(struct impact *m, struct impact_value *v, struct span 
         return;
     if (m->ignore_values)
         raise_change(m, v, IMPACT_CHANGED, key);
-    /* A write is exempt from guards if it only switches a flag off or changes nothing. That
-     * exemption is based on the stored values, which a concurrent write could change before this
-     * one commits. Set `structural`, so that the later of the two writes is validated again
-     * (fence.c). */
+    /* A write is exempt from guards if it only switches a flag off or changes nothing. Whether that
+     * is so depends on the stored values, which a concurrent write could change before this one
+     * commits. Set `structural`, which makes this write put the fence key (fence.c). Of two
+     * concurrent writes, the later one is then validated again. */
     if (v->change == IMPACT_KILL || (!v->change && (!direct || v->kind == LINK_FLAG)))
         m->structural = true;
 }
@@ -534,8 +536,8 @@ static struct span written_key(const struct kv_op *op)
     return op->type == KV_OP_DELETE ? op->del.key : SPAN_NONE;
 }
 
-/* Returns the only environment that the transaction writes to, if no other one can inherit from it
- * or refer to it. Otherwise returns an empty name. */
+/* If the transaction writes to a single environment, and no other environment can inherit from it
+ * or refer to it, returns that environment's name. Otherwise returns an empty name. */
 static struct span find_isolated_environment(struct impact *m)
 {
     struct span only = SPAN_NONE;
@@ -555,9 +557,10 @@ static struct span find_isolated_environment(struct impact *m)
     return links_may_have_children(m->world->links, only, &m->scratch) ? SPAN_NONE : only;
 }
 
-/* Loads the environments that the transaction could affect, which is normally all of them. If it
- * writes to just one, which no other can inherit from or refer to, only that one is loaded. Its
- * ancestors are loaded on demand. */
+/* Loads the environments that the transaction could affect, which is normally all of them. The
+ * exception is a transaction that writes to a single environment, if no other environment can
+ * inherit from it or refer to it. Only that environment is then loaded, and its ancestors are
+ * loaded on demand. */
 static void load_environments(struct impact *m)
 {
     struct span records = keys_prefix(KEYS_ENV), only = find_isolated_environment(m);

@@ -45,9 +45,9 @@ struct impact_environment {
     bool read; /* a config or flag was looked up in this environment */
     const struct shared_rules *rules[2];
     const struct fval *rule_values[2];
-    /* NULL for a real environment. Otherwise this struct describes how Spring clients see the
-     * environment that the field points to (impact_spring.c). Such views are used only during the
-     * analysis, and never appear in its results. */
+    /* NULL for a real environment. If it is set, this struct is only a view: it shows the
+     * environment `spring_view_of` as Spring clients see it (impact_spring.c). Such views are used
+     * only during the analysis, and never appear in its results. */
     struct impact_environment *spring_view_of;
     /* True once this environment's Spring view (see spring_view_of) has been created or found
      * unnecessary. A view is needed if Spring clients inherit configs that other clients do not. */
@@ -75,8 +75,9 @@ struct impact_value {
     struct span cause; /* a key written by the transaction that affects this value */
     /* The changed values that this value referred to before the transaction. */
     const struct impact_dependency *dependencies;
-    /* If this config overrides an ancestor's config, these are the changed values that the
-     * ancestor's config refers to. Spring clients receive both configs. */
+    /* Used if this config overrides a config of an ancestor environment. Lists the changed values
+     * that the overridden config refers to. They still matter, because Spring clients receive the
+     * overridden config too. */
     const struct impact_dependency *hidden_dependencies;
     enum impact_change change;
     bool direct;    /* the transaction writes this key in this environment */
@@ -103,9 +104,10 @@ struct impact {
      * transactions, where it is not known which branch will run.
      */
     bool ignore_values;
-    /* The running rollouts, or NULL. Used only with `ignore_values`. If the write gives an
-     * environment a new ancestor, the keys that are being rolled out in the ancestor count as
-     * changed in the inheriting environment. That includes keys that are not stored yet. */
+    /* The running rollouts, or NULL. Used only with `ignore_values`, for a write that gives an
+     * environment a new ancestor. The environment will inherit the keys that are being rolled out
+     * in that ancestor. So those keys count as changed in the environment, even if they are not
+     * stored yet. */
     const struct rollout_set *rollouts;
     const struct guard *new_guard; /* a guard that is about to be stored, or NULL */
 
@@ -116,10 +118,10 @@ struct impact {
     /* True if the analysis listed all keys of some environment, instead of reading only specific
      * keys. Creating any key there could then change the result. */
     bool scanned;
-    /* True if this transaction and a concurrent write could invalidate each other's validation.
-     * Whichever commits later is then validated again (fence.c). The flag is set if the transaction
-     * changes the dependencies between values, for example by adding a reference, or if this
-     * analysis relied on the contents of stored values. */
+    /* True if this transaction and a concurrent write could invalidate each other's validation, so
+     * that the one that commits later must be validated again (fence.c). It is set in two cases:
+     * - The transaction changes the dependencies between values, for example by adding a reference.
+     * - This analysis relied on the contents of stored values. */
     bool structural;
 
     struct impact_value *last, *queue;
@@ -214,10 +216,10 @@ bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side 
                                              struct span source,
                                              const struct impact_environment *reader,
                                              struct typed_value *value, struct arena *arena);
-/* Finds the environments from which Spring clients may still get a property that the write removes
- * from the config `v`. Spring merges `v` with the configs of the same name in those environments.
- * Stores the environments in `out` and returns their number, which is 0 if no property is
- * removed. */
+/* Spring merges the config `v` with the configs of the same name in some other environments. So if
+ * the write removes a property from `v`, Spring clients may still get that property from one of
+ * those environments. Stores the environments in `out` and returns their number. Returns 0 if the
+ * write removes no property. */
 size_t impact_find_spring_fallback_envs(struct impact *m, const struct impact_value *v,
                                         struct arena *arena,
                                         struct span out[ENVIRONMENT_LEVELS_MAX]);
@@ -285,8 +287,9 @@ struct guard_iterator {
      * example for another value. */
     bool repeated;
     bool invalid; /* true if the stored guard cannot be parsed */
-    /* True if the guard does not name this config, and applies only because clients read the config
-     * merged with guarded ones, as one document or as Spring properties (guard_covers). */
+    /* True if the guard applies only indirectly. The guard does not name this config, but clients
+     * read the config merged with guarded ones, as one document or as Spring properties
+     * (guard_covers). */
     bool merged;
 };
 bool guard_walk_next(struct guard_iterator *w);
@@ -308,12 +311,14 @@ enum guard_requirement_kind { GUARD_APPROVALS, GUARD_ROLLOUT, GUARD_APPROVALS_OR
 struct guard_requirements {
     int64_t approvals;
     bool author_too;
-    bool over;     /* a limit was exceeded, so some guards' requirements may be missing */
-    bool guarded;  /* true if a guard has the requirement passed to guard_find_demands */
+    bool over; /* a limit was exceeded, so some guards' requirements may be missing */
+    /* True if the guard of some affected value requires what `demand` names, such as approvals. */
+    bool guarded;
     bool indirect; /* true if the requirement applies to an indirectly affected value */
-    /* The store keys on which an approver needs permission. Each guarded value is listed under the
-     * environment that reads it: if "prod" inherits a changed config, the key is the one in "prod".
-     * A written key that affects no guarded value is listed as it is. */
+    /* The store keys on which an approver needs permission. For a guarded value, this is its key in
+     * the environment that reads it. For example, if "prod" inherits a changed config, the list has
+     * the config's key in "prod". If a written key affects no guarded value, the list has that key
+     * itself. */
     struct change_set keys;
 };
 struct guard_requirements guard_find_demands(const struct change_set *c, const struct kv *kv,
@@ -325,50 +330,55 @@ void guard_count_deletion(struct guard_counts *all, const struct guard_iterator 
                           struct arena *arena);
 
 /* True if the write deletes a larger percentage of values than a guard allows. `i` selects that
- * guard's entry in `all`. Deleting a single config is always allowed. The caller must check m->over
- * afterwards. */
+ * guard's entry in `all`. Deleting a single config is always allowed. Afterwards the caller must
+ * check m->over, which means that a limit was exceeded and the result is unreliable. */
 bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, struct impact *m,
                                    struct arena *arena, struct config_error *out);
 
 /* ---- draft_permissions.c ---- */
 
-/* Explains why an action on a draft was denied. Returns a message if a change in `keys` sets an
- * environment's parent or shared rules, and the caller lacks the admin permission in that
- * environment. Otherwise returns NULL. A caller who may not read all keys of `c` always gets NULL.
- * `action` is a word for the message, such as "publishing". */
+/* Returns a message if an action on a draft was denied for lack of the admin permission, and
+ * otherwise NULL. That permission is needed in each environment whose parent or shared rules are
+ * set by a change in `keys`. `action` names the action in the message, such as "publishing".
+ *
+ * Always returns NULL if the caller is not allowed to read all keys of `c`. */
 const char *draft_explain_missing_admin_permission(const struct change_set *c,
                                                    const struct change_set *keys,
                                                    const char *action, struct arena *arena);
 
 /* ---- draft_dependencies.c ---- */
 
-/* Writes two JSON fields of an approval, or returns false if a limit was exceeded:
+/* Writes two JSON fields of an approval:
  * - "dependencies" is a hash of the values that guarded configs and flags would start to depend on
  *   after the changes, for example the target of a new reference. The approval is valid only while
  *   the hash stays the same.
- * - "reached" is an array of the environments that the changes affect. The last item is an object
- *   that identifies the affected values. Without guards, exceeding a limit only leaves the array
- *   incomplete. That is safe: at worst the approval is later treated as outdated. */
+ * - "reached" is an array of the environments that the changes affect, followed by an object that
+ *   identifies the affected values.
+ *
+ * Returns false if a limit was exceeded, except when there are no guards. In that case "reached" is
+ * just left incomplete. That is safe: at worst the approval is later treated as outdated. */
 bool draft_write_approval_scope_json(struct jsonw *w, const struct change_set *c,
                                      const struct kv *kv, struct arena *arena);
 /* True if the stored JSON value is an array that contains the name. `list` may be NULL. */
 bool draft_json_array_contains(const struct jdoc *list, struct span name);
-/* Marks the loaded approvals that are outdated, and returns true if there are any. An approval is
- * outdated if its digest of dependencies no longer matches, or if the draft has come to affect
- * another guarded value. `c` must hold the draft's changes. */
+/* Marks the loaded approvals that are outdated, and returns true if there are any. `c` must hold
+ * the draft's changes. An approval is outdated in two cases:
+ * - The draft's dependencies no longer match the digest that is stored in the approval.
+ * - The draft now affects a guarded value that it did not affect when it was approved. */
 bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *kv,
                                    const struct draft *d, struct arena *arena);
-/* Finds the affected configs and flags whose guards require approvals. Adds every store key that
- * they will depend on after the transaction to m->seen, the set of keys that validation has
- * read. */
+/* Adds store keys to m->seen, the set of keys that validation has read. It visits each affected
+ * config or flag whose guard requires approvals, and adds the keys that this value will depend on
+ * after the transaction. */
 void impact_collect_guarded_config_dependencies(struct impact *m);
 /* A callback that receives one value `v` which the rollout `r` affects. `staged` is the impact
  * analysis of that rollout. `v` and `staged` are valid only during the call. */
 typedef void staged_reader_callback(void *context, const struct rollout *r, struct impact *staged,
                                     const struct impact_value *v);
-/* Calls `visit` for each guarded value that a write changes only for the clients of a running
- * rollout. For example, the rollout makes config A refer to config B, and the write changes B. A
- * value may be visited twice.
+/* Calls `visit` for each guarded value that a write changes, but only as seen by the clients of a
+ * running rollout. For example, the rollout's new value of config A refers to config B, and the
+ * write changes B. A then changes only for the clients that have the new value. A value may be
+ * visited twice.
  *
  * Compute `write_impact` with `ignore_values` and `rollouts` set. If write_impact->over is set
  * afterwards, a limit was exceeded and values may have been missed. */
@@ -427,8 +437,10 @@ enum { GUARD_BAKE_MIN_S = 10 /* the time that the health gate needs by default *
 bool guard_rollout_wave_qualifies_as_canary(const struct rollout_wave *w);
 /* Merges into *plan the rollout plans that guards prescribe for the affected configs and flags, and
  * adds the guarded environments to plan->environments. Sets *is_mandated if any guard prescribes a
- * plan. In that case the merged plan must also meet the minimum requirements of the guards that
- * demand a rollout but prescribe no plan ("rollout": true). Returns an error message, or NULL. */
+ * plan. Returns an error message, or NULL.
+ *
+ * A guard with "rollout": true prescribes no plan, but has minimum requirements, such as a small
+ * first wave. If *is_mandated is set, the merged plan must meet those requirements too. */
 const char *guard_merge_required_rollout_plans(struct impact *m, struct rollout_plan *plan,
                                                bool *is_mandated, struct arena *arena);
 
@@ -445,7 +457,7 @@ struct span impact_affected_environments_and_guards_json(struct impact *m, struc
 struct kv_compare config_build_no_puts_in_range_precondition(const struct kv *kv, struct span key,
                                                              struct span end);
 
-/* Returns a compare that fails if the key "confman/fence" is written first. */
+/* Returns a compare that fails if the key "confman/fence" has been written since this call. */
 struct kv_compare config_build_fence_precondition(const struct kv *kv);
 
 enum { FENCE_COMPARES_MIN = 2 };

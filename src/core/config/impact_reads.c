@@ -1,5 +1,6 @@
-/* Finds the dependencies that a write adds to a value and that could later change without a guard
- * check. Those are keys with a lease, and keys that a running rollout changes. */
+/* A write can make a value depend on new keys. This file finds those of the new keys that could
+ * later change without a guard check: keys with a lease, and keys that a running rollout
+ * changes. */
 #include "base/check.h"
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"
@@ -43,9 +44,9 @@ static void read_flag(struct search *s, struct span name, struct read_set *names
     }
 }
 
-/* Adds the config `key`, and the keys that it refers to, to the set of keys read (s->read). This is
- * for a config that only Spring clients receive. Other clients do not inherit it, because it is
- * overridden or is not in an ancestor environment. */
+/* Adds the config `key`, and the keys that it refers to, to the set of keys read (s->read). Use
+ * this for a config that only Spring clients receive. For other clients, such a config is either
+ * overridden, or in an environment that they do not inherit from. */
 static void read_spring_source(struct search *s, struct span key, struct arena *arena)
 {
     struct typed_value value;
@@ -151,8 +152,8 @@ const struct rollout *impact_find_rollout_changing_new_dependency(struct impact 
     return NULL;
 }
 
-/* Looks for a key that is being rolled out, and on which the value `v` stops depending because of
- * the write. Returns that key's rollout, or NULL. */
+/* The write may remove some dependencies of the value `v`. If one of the keys that `v` no longer
+ * depends on is being rolled out, returns that key's rollout. Otherwise returns NULL. */
 static const struct rollout *find_dropped_rollout(struct impact *m, const struct impact_value *v,
                                                   struct arena *arena)
 {
@@ -174,9 +175,11 @@ static const struct rollout *find_dropped_rollout(struct impact *m, const struct
     return NULL;
 }
 
-/* True if `write` changes the value `v`, or if `v` is a config that it writes directly. The normal
- * guard checks then cover `v`. Values are compared by environment and name, because `v` comes from
- * another impact analysis. */
+/* True if the normal guard checks of `write` already cover the value `v`. They do if `write`
+ * changes `v`. They also do if `v` is a config and `write` writes its key directly, even without a
+ * change.
+ *
+ * `v` comes from another impact analysis, so it is looked up by environment and name. */
 static bool changes_stored_value(struct impact *write, const struct impact_value *v)
 {
     impact_analysis_consume_cpu_budget(write, write->n);
@@ -188,10 +191,11 @@ static bool changes_stored_value(struct impact *write, const struct impact_value
     return false;
 }
 
-/* True if a running rollout would hide the effect of `write` from the rollout's clients. The
- * rollout is creating the override `key`, whose value `copy` equals what the environment inherits
- * now. If `write` changes or removes that inherited value, the rollout's clients still get the old
- * one from the override. */
+/* True if a running rollout would hide the effect of `write` from the rollout's clients.
+ *
+ * The rollout creates the config `key` with the value `copy`. Suppose that the environment
+ * currently inherits that same value from a parent. If `write` changes or removes the parent's
+ * value, the rollout's clients do not notice, because `key` overrides it with the old value. */
 static bool replaces_copied_value(struct impact *write, struct span key, struct span copy)
 {
     struct span owner, name;

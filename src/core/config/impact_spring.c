@@ -1,10 +1,14 @@
-/* Adds the guarded values that a transaction changes only for clients of Spring Cloud Config.
+/* Finds the guarded values that a transaction changes for Spring Cloud Config clients but not for
+ * other clients, and adds them to the impact.
  *
- * These clients read more than their environment inherits:
- * - An environment without a record gets the configs of "default". During the computation, such an
- *   environment has a second impact_environment, its Spring view, with "default" as its parent.
- * - An override does not hide a JSON object: the client keeps fields that the override lacks.
- * - An object or list does not hide a value of another shape, whose properties have other names. */
+ * Spring clients see values that normal inheritance would not give them:
+ * - An environment that has no stored record gets the configs of "default". To model this, the
+ *   analysis gives such an environment a second impact_environment, called its Spring view, whose
+ *   parent is "default".
+ * - If a config overrides a JSON object, the client still gets the object's fields that the
+ *   override lacks.
+ * - If an object or list overrides a value of another shape, the client gets both, because they
+ *   produce different property names, such as "x[0]" and "x". */
 #include "core/config/impact.h"
 
 #define BASE SPAN("default")
@@ -105,9 +109,9 @@ bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side 
     return e == ERR_OK;
 }
 
-/* Records that Spring clients would see a change in the config `v`. The cause, the dependencies and
- * the old and new values are copied from `from`. Nothing is recorded if no guard covers `v`, unless
- * m->new_guard is set. */
+/* Marks the config `v` as changed for Spring clients, and copies the cause, the dependencies and
+ * the old and new values from `from`. This is done only if a guard covers `v`, or if a new guard is
+ * about to be stored (m->new_guard). */
 static void mark_changed(struct impact *m, struct impact_value *v, const struct impact_value *from)
 {
     struct impact_value unchanged = *v;
@@ -140,9 +144,11 @@ static bool has_reference(const struct jdoc *a)
  * is one property, like a scalar. `a` must not be an object with fields. */
 static bool hides(const struct jdoc *override, const struct jdoc *a)
 {
-    /* If `override` is an object, it hides `a` only if it is empty. For a config named "db", {}
-     * sets the property "db" itself, while {"port": 1} sets only "db.port". If `a` has a reference,
-     * even {} may not hide it, because the reference could resolve to an object with fields. */
+    /* An `override` that is an object hides `a` only if it is empty. Take a config named "db": {}
+     * sets the property "db" itself, but {"port": 1} sets only "db.port".
+     *
+     * If `a` contains a reference, treat it as not hidden even by {}. The reference could resolve
+     * to an object with fields, and {} does not override those. */
     if (jdoc_is(override, JDOC_OBJECT))
         return !override->n && !has_reference(a);
     return override && (override->type != JDOC_ARRAY || !override->n || a->type == JDOC_ARRAY);
@@ -208,8 +214,8 @@ static const struct jdoc *parse(struct impact *m, const struct impact_value *v,
     return parse_value(m, read_value(m, v, side, reader, &m->scratch), &m->scratch);
 }
 
-/* Parses the overridden config `v` if the server still sends it to Spring clients of the
- * environment `reader`. Otherwise returns NULL.
+/* `v` is a config that the environment `reader` overrides. The server may still send such a config
+ * to the Spring clients of `reader`. Returns the parsed value if it does, and otherwise NULL.
  *
  * A config in "default" is always sent, because clients request that environment separately. For
  * other ancestors, the tests below must match is_left_out in api/rest/config/spring.c. */
@@ -238,9 +244,9 @@ static bool shows_through(struct impact *m, const struct impact_value *hidden,
     if (!before && !after)
         return false;
     const struct jdoc *own = parse(m, override, IMPACT_AFTER, override->environment);
-    /* Whether Spring clients see the change depends on the content of the overriding config, which
-     * a concurrent write could edit. Setting `structural` makes such writes conflict, so that the
-     * later one is validated again (fence.c). */
+    /* Whether Spring clients see the change depends on the content of the overriding config, and a
+     * concurrent write could edit that config. Setting `structural` makes the two writes conflict,
+     * so that the later one is validated again (fence.c). */
     m->structural = true;
     return (before && exposes_difference(before, m->ignore_values ? NULL : after, own)) ||
            (after && exposes_difference(after, before, own));
@@ -260,10 +266,10 @@ static bool is_json(const struct impact_value *v)
     return v->stored[IMPACT_BEFORE].type == KV_JSON || v->stored[IMPACT_AFTER].type == KV_JSON;
 }
 
-/* Marks the config `v` as changed if Spring clients in the environment `e` would see a difference.
- * The transaction changes `hidden`, the config in an ancestor environment that `v` overrides. That
- * can still matter, because Spring merges the two: clients get the fields of `hidden` that `v`
- * lacks. */
+/* The config `v` overrides `hidden`, a config in an ancestor environment, and the transaction
+ * changes `hidden`. Spring clients may notice, because Spring merges the two configs: they get the
+ * fields of `hidden` that `v` lacks. Marks `v` as changed if Spring clients in the environment `e`
+ * would see a difference. */
 static void check_override(struct impact *m, const struct impact_environment *e,
                            struct impact_value *v, const struct impact_value *hidden)
 {
@@ -294,8 +300,9 @@ static void visit_overrides(struct impact *m, const struct impact_value *hidden)
     }
 }
 
-/* True if the overridden JSON value `a` may refer to the config `name` in a property that Spring
- * clients still receive, because `override` does not replace it. */
+/* True if Spring clients may still see a reference from the JSON value `a` to the config `name`,
+ * although `a` is overridden. Spring merges the two values, so clients receive each property of `a`
+ * that `override` does not replace. */
 static bool exposes_reference(const struct jdoc *a, const struct jdoc *override, struct span name)
 {
     bool object = a->type == JDOC_OBJECT;
@@ -308,10 +315,10 @@ static bool exposes_reference(const struct jdoc *a, const struct jdoc *override,
     return has_reference(a) && memmem(a->text.data, a->text.len, name.data, name.len);
 }
 
-/* Marks the config `own` as changed if the JSON object that it overrides, `hidden`, refers to a
- * changed value. Spring clients merge the two objects. For example, if only `hidden` has the field
- * "url", they get that field, resolved in their own environment. So they see a change to any value
- * that "url" refers to. */
+/* Marks the config `own` as changed if it overrides a JSON object, `hidden`, that refers to a
+ * changed value. Spring clients receive the two objects merged. For example, suppose that `hidden`
+ * has the field "url" and `own` does not. The clients still get "url", with its references resolved
+ * in their own environment. A change to any value that "url" refers to therefore reaches them. */
 static void visit_hidden_referrer(struct impact *m, const struct impact_value *v,
                                   struct impact_value *own, struct impact_value hidden)
 {
@@ -322,9 +329,11 @@ static void visit_hidden_referrer(struct impact *m, const struct impact_value *v
     const struct impact_dependency *d = v->hidden_dependencies;
     for (; d && !m->over && !exposes_reference(object, override, d->value->name); d = d->next)
         impact_analysis_consume_cpu_budget(m, hidden.stored[IMPACT_AFTER].value.len);
-    /* If `d` is NULL, the overriding config also sets every field that refers to a changed value.
-     * That may not hide the change: a reference can resolve to an object, and Spring merges objects
-     * field by field. So compare the configs again with their references resolved. */
+    /* `own` overrides the config `hidden`, which refers to a changed value. If `d` is NULL, `own`
+     * sets every field that has such a reference, so the change seems to be invisible. But a
+     * reference can resolve to an object, and Spring merges objects field by field, so part of that
+     * object may still reach clients. To find out, compare the two configs with their references
+     * resolved. */
     if (!d && (m->ignore_values || !shows_through(m, &hidden, own, v->environment)))
         return;
     hidden.dependencies = d ? d : v->hidden_dependencies;
@@ -342,9 +351,10 @@ static void load_own_value(struct impact *m, struct impact_value *v, enum impact
         v->source[side] = arena_copy(m->arena, key);
 }
 
-/* True if the transaction adds, removes or moves the ancestor environment e->chain[side][i]. `side`
- * and `other` are IMPACT_BEFORE and IMPACT_AFTER, in either order. The ancestor counts as moved if
- * another ancestor comes before it in e->chain[side], but after it in e->chain[other]. */
+/* True if the transaction adds, removes or reorders an ancestor of the environment `e`. The
+ * ancestor is e->chain[side][i]. One of `side` and `other` is IMPACT_BEFORE, and the other
+ * IMPACT_AFTER. The ancestor counts as reordered if it has swapped places with a nearer one: that
+ * one precedes it in e->chain[side], but follows it in e->chain[other]. */
 static bool ancestor_moves(const struct impact_environment *e, enum impact_side side,
                            enum impact_side other, size_t i)
 {
@@ -359,12 +369,12 @@ static bool ancestor_moves(const struct impact_environment *e, enum impact_side 
 }
 
 /* Checks whether Spring clients see a change in the config `v`, although `v` itself is unchanged.
- * Spring merges `v` with the ancestors' configs of the same name, so two things can change the
- * result:
- * - An ancestor is added, removed or reordered.
- * - An ancestor's config refers to a changed value.
+ * Spring merges `v` with the configs of the same name in the ancestor environments. So the merged
+ * result can change in two ways:
+ * - An ancestor environment is added, removed or reordered.
+ * - The config in an ancestor environment refers to a value that has changed.
  *
- * `side` selects the ancestors before or after the transaction. */
+ * `side` says whether to examine the ancestors from before or after the transaction. */
 static void visit_overridden(struct impact *m, const struct impact_value *v, enum impact_side side)
 {
     const struct impact_environment *e = v->environment;

@@ -1,4 +1,5 @@
-/* Decides whether switching off a flag that is already off needs a new version. */
+/* Decides whether a request to switch a flag off must write a new version of the flag even though
+ * the flag is already off. */
 #include "core/config/kill_switch.h"
 #include "core/config/config_int.h"
 

@@ -1,8 +1,9 @@
-/* kill_switch: decides whether switching off a flag that is already off needs a new version. */
+/* kill_switch: decides whether a request to switch a flag off must write a new version of the flag
+ * even though the flag is already off. */
 #pragma once
 #include "core/kv/kv.h"
 
-/* Valid until the store changes. */
+/* State for calls to kill_switch_needs_new_version. It is valid until the store changes. */
 struct kill_switch_check {
     const struct kv *kv;
     struct arena *arena;
@@ -12,8 +13,8 @@ struct kill_switch_check {
 };
 
 /* True if a request to switch `flag` off must write a new version although the flag is already off.
- * Without that write, one of these earlier requests could still switch the flag on:
- * - A scheduled draft. The new version makes the draft fail with a conflict.
- * - A write in the previous home region that has not arrived here yet. It loses to the new
+ * The new version stops earlier requests that could still switch the flag on:
+ * - A scheduled draft then fails with a conflict.
+ * - A write from the previous home region that has not arrived here yet then loses to the new
  *   version. */
 bool kill_switch_needs_new_version(struct kill_switch_check *k, const struct kv_version *flag);

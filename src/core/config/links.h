@@ -15,8 +15,8 @@ void links_for_each_target(const struct links *l,
                            void (*visit)(void *context, const struct link_target *target),
                            void *context);
 
-/* Like environment_parse_parent, but does not parse a record that the index has already parsed for
- * this store key. The index may be NULL or outdated. */
+/* Like environment_parse_parent, but reuses the result from the index `l` if the index has already
+ * parsed the same record for this store key. The index may be NULL or outdated. */
 struct span links_parse_parent(const struct links *l, struct span key, struct span record,
                                struct arena *arena);
 /* Like environment_ancestry_after_txn, but uses links_parse_parent. Use it in loops. */

@@ -154,8 +154,8 @@ static bool is_new_ancestor(const struct level *l, const struct level *own)
 }
 
 /* Sets c->scope to the environments in which prerequisite flags and shared rules are looked up.
- * Returns false if the caller can read the flags of all those environments, so that no permission
- * check is needed. */
+ * Returns true if permission checks are needed, because the caller cannot read all flags in at
+ * least one of those environments. */
 static bool set_scope(struct prerequisite_checker *c, relation *includes, const struct level *own)
 {
     bool restricted = false;
@@ -252,9 +252,9 @@ static bool adds_denied_rule(struct prerequisite_checker *c, const struct fval *
     return false;
 }
 
-/* True if the shared flag rules in `text` add a reference to a rule that the caller may not read. A
- * reference counts as added unless the stored rule of the same name in the environment `own`
- * already has it. If `own` is NULL, every reference counts as added. */
+/* True if the shared rules in `text` add a reference to a rule that the caller may not read. To
+ * find the added references, each rule in `text` is compared with the stored rule of the same name
+ * in the environment `own`. If `own` is NULL, every reference counts as added. */
 static bool flagset_is_denied(struct prerequisite_checker *c, struct span text, struct level *own)
 {
     struct fval rules = field_of(text, SPAN("$evaluators"), FVAL_OBJECT, &c->scratch);
@@ -269,9 +269,10 @@ static bool flagset_is_denied(struct prerequisite_checker *c, struct span text, 
 
 /* ---- flags ---- */
 
-/* True if the caller may not read `name`, a flag that the written flag lists as a prerequisite.
- * Read permission is needed in `own`, the environment being written, and in each other environment
- * of c->scope in which that flag exists. */
+/* The flag being written lists the flag `name` as a prerequisite. Returns true if the caller may
+ * not read that prerequisite. The caller always needs read permission in `own`, the environment
+ * being written. It also needs it in every other environment of c->scope where the prerequisite
+ * exists. */
 static bool prerequisite_is_denied(struct prerequisite_checker *c, struct span name,
                                    const struct level *own)
 {
@@ -287,9 +288,9 @@ static bool prerequisite_is_denied(struct prerequisite_checker *c, struct span n
     return false;
 }
 
-/* True if the new flag definition adds a dependency that the caller may not read. Unreadable
- * dependencies that the flag already has are allowed, so that its owner can still edit it and
- * switch it off. Reordering unreadable prerequisites is refused. */
+/* True if the new flag definition adds a dependency that the caller is not allowed to read. The
+ * flag may keep such dependencies if it already has them, so that its owner can still edit it and
+ * switch it off. But the unreadable prerequisites must stay in the same order. */
 static bool flag_is_denied(struct prerequisite_checker *c, struct span text, struct span old_text,
                            const struct level *own)
 {
@@ -328,12 +329,12 @@ static struct span staged_definition(struct prerequisite_checker *c, struct span
                : SPAN_NONE;
 }
 
-/* True if `text`, the new definition of the flag `name`, adds a prerequisite or shared rule that
- * the caller may not read.
+/* True if `text`, the new definition of the flag `name`, adds a dependency that the caller may not
+ * read. A dependency is a prerequisite or a shared rule.
  *
- * If the caller cannot read the stored definition, every dependency counts as added. Otherwise
- * `text` is compared with the stored definition, and during a rollout also with the staged one. The
- * write is allowed if either comparison finds no new unreadable dependency. */
+ * To find the added dependencies, `text` is compared with the stored definition. During a rollout
+ * it is also compared with the staged definition, and passing either comparison is enough. If the
+ * caller cannot read the stored definition, every dependency counts as added. */
 static bool flag_write_is_denied(struct prerequisite_checker *c, const struct level *own,
                                  struct span name, struct span text)
 {
@@ -367,7 +368,8 @@ static bool source_is_denied(struct prerequisite_checker *c, const struct level 
         !span_equal(environment, l->name) || !flag_might_have_dependencies(text))
         return false;
     if (!l->flags_readable && !may_read(c, key, SPAN_NONE))
-        return false; /* the caller cannot evaluate this flag, so it cannot leak anything */
+        /* The caller cannot read this flag, so cannot use it to leak its dependencies. */
+        return false;
     if (exceeds_budget(c, IMPACT_COMPILE_COST * text.len))
         return true;
     return kind == LINK_RULE ? flagset_is_denied(c, text, NULL)
@@ -498,10 +500,10 @@ size_t flag_build_txn_compares_for_prerequisite_acl(const struct prerequisite_ch
         out[n++] =
             config_build_no_puts_in_range_precondition(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
-    /* So far, out[0] covers all flags and also the shared rules, which sort after the flags. The
-     * loop above added separate compares for the flags, so move the start of out[0] past the last
-     * flag. The start key must keep the flag prefix, or the compare would need read permission (see
-     * is_fence_compare). */
+    /* So far, the range of out[0] covers all flags and, after them, the shared rules. The flags now
+     * have their own compares from the loop above, so narrow out[0] to start after the last flag.
+     * Its start key must still begin with the flag prefix. Otherwise the caller would need read
+     * permission for this compare (see is_fence_compare). */
     out[0].key = ARENA_JOIN(arena, flags, SPAN("\xff"));
     return n;
 }

@@ -18,7 +18,8 @@ struct filter_target {
 
 /* Names with the same hash share an entry, which can only cause false positives. */
 struct filter_name {
-    /* One item for each environment that has a referrer in the index. */
+    /* The references to this name: one item for each environment in which the reference index lists
+     * the name as a target. */
     struct filter_target *targets;
     bool passes;
 };

@@ -15,7 +15,9 @@ struct reference_filter {
     /* Set by the caller: secrets that were written after this revision count as changed. If it is
      * 0, secrets are ignored. */
     int64_t secrets_since;
-    size_t references; /* The caller adds the number of references that it has resolved. */
+    /* The number of references resolved so far. The caller increments it, and
+     * reference_filter_should_build uses it to decide when the filter is worth building. */
+    size_t references;
     bool built;
     VEC(struct span) secrets; /* The store keys of the changed secrets that configs refer to. */
 
@@ -27,8 +29,9 @@ struct reference_filter {
      * - those that refer to a changed secret
      * - those that may depend on a change through a reference that specifies an environment
      *
-     * If a chain of references leads from a reader to a change, it includes one of these configs
-     * that the reader's own environment has or inherits. */
+     * A change can affect a reader only if the reader's environment has or inherits one of these
+     * configs. This is because every chain of references from the reader to a change passes through
+     * one that it has or inherits. */
     VEC(struct span) origins;
 };
 
@@ -46,11 +49,13 @@ void reference_filter_add_rollouts(struct reference_filter *f, const struct roll
 /* Builds the filter, unless it is built already. Nothing can be added afterwards. */
 void reference_filter_build(struct reference_filter *f);
 
-/* False if the config with this store key cannot depend on a change. */
+/* True if the config with this store key may depend on one of the changed configs or secrets. False
+ * means that it certainly does not. */
 bool reference_filter_passes_config(const struct reference_filter *f, struct span key);
-/* Returns false if it is certain that no config of these environments, when read in levels[0],
- * depends on a change. The check is skipped, and the result is true, if it would cost more than
- * examining the caller's `n_configs` configs. */
+/* Like reference_filter_passes_config, for all configs of the environments in `levels`, as read in
+ * levels[0]. False means that none of them depends on a change; true means that some might. Returns
+ * true without checking if it is cheaper for the caller to examine its `n_configs` configs one by
+ * one. */
 bool reference_filter_passes_environments(const struct reference_filter *f,
                                           const struct span *levels, size_t n_levels,
                                           size_t n_configs);

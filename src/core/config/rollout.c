@@ -164,9 +164,9 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
                                    struct arena *arena, const char **detail)
 {
     struct change_set *c = items_of(r, callbacks, arena);
-    /* Choose the guards that decide who may run this command. For ROLLOUT_NEXT, which skips to the
-     * next wave, only guards that require a rollout count. For other commands, guards that require
-     * approvals count too. */
+    /* Choose which guards decide who may run this command. A guard that requires a rollout always
+     * counts. A guard that only requires approvals also counts, except for ROLLOUT_NEXT (skip to
+     * the next wave). */
     enum guard_requirement_kind demand =
         verb == ROLLOUT_NEXT ? GUARD_ROLLOUT : GUARD_APPROVALS_OR_ROLLOUT;
     struct guard_requirements demands = find_rollout_demands(r, c, kv, demand, arena);
@@ -213,9 +213,10 @@ static bool refuse(struct change_outcome *out, enum err e, const char *why)
     return false;
 }
 
-/* True if a new rollout of the draft must wait, because a direct write has ended the previous
- * rollout and the leader has not stored that result yet. A leader on an older release would
- * otherwise mark the draft as failed while the new rollout is running. */
+/* True if a new rollout of the draft must wait. That is the case if a direct write has ended the
+ * draft's previous rollout, but the leader has not yet stored that outcome. When a leader of an
+ * older release stores the outcome, it marks the draft as failed, even if a new rollout is running
+ * by then. */
 static bool awaits_previous_rollout(const struct rollout_start *s)
 {
     const struct rollout_set *active = rollout_get_active_rollouts(s->set->world->rollouts);
@@ -325,9 +326,9 @@ static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
     /* If the plan lists "reporters", only those users' clients count towards a wave's size. A wave
-     * that looks small could therefore include nearly all other clients. Newer cluster versions
-     * prevent that by capping the clients per wave (`wave_limits`). Without the cap, the first wave
-     * must select clients by label. */
+     * can then look small and still reach nearly all clients of other users. Newer cluster versions
+     * prevent that by capping the clients per wave (`wave_limits`). At an older cluster version,
+     * require instead that the first wave selects clients by label. */
     if (!wave_limits && p->reporters && rollout_plan_changes_any_key_of_kind(p, false) &&
         !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
         return "a guard requires a rollout in stages: until all members are upgraded, a rollout "
@@ -385,8 +386,8 @@ static void check_free_slot(const struct config_callbacks *callbacks, struct cha
     size_t own = 0;
     for (size_t i = 0; i < active->n && user.len; i++)
         own += span_equal(active->items[i]->author, user);
-    /* Count every rollout whose end is not recorded yet, because each still occupies a slot in the
-     * rollout index. */
+    /* For the overall limit, also count rollouts that have ended but whose end is not recorded yet.
+     * They still occupy slots in the rollout index. */
     if (rollout_get_active_rollouts(callbacks->rollouts)->n == ROLLOUTS_MAX)
         change_outcome_set_error(out, ERR_ROLLOUTS, NULL);
     else if (user_has_reached_fair_share(own, active->n, ROLLOUTS_MAX))
@@ -438,9 +439,9 @@ void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv
 /* Returns an error message if a rollout changes a guarded flag's prerequisites, or NULL. Removing
  * all of them is allowed.
  *
- * A flag's guard also protects its prerequisites, but only those of the stored definition. A
- * rollout with a single wave serves the new definition before storing it. Until the definition is
- * stored, no guard would protect a new prerequisite. */
+ * A flag's guard also protects the prerequisites that the flag's stored definition names. But a
+ * rollout can serve the new definition before it is stored, even with a single wave. During that
+ * time, no guard would protect a newly added prerequisite. */
 static const char *check_prerequisites(const struct rollout_start *s, const struct kv *kv,
                                        struct arena *arena)
 {
@@ -546,9 +547,9 @@ static const char *check_mixes_in(const struct rollout_plan *p, const struct spa
     return error;
 }
 
-/* Checks that each merged (old plus new) flag definition compiles in every environment where the
- * old definition compiles. This matters because all users get the merged definition, not only those
- * in a wave. `mixes` has one merged definition per change. */
+/* A rollout serves a flag as one definition that merges the old and the new one. All users get the
+ * merged definition, not only those in a wave. So this checks that it compiles in every environment
+ * in which the old definition compiles. `mixes` has one merged definition per change. */
 static const char *check_shared_rules(const struct rollout_plan *p, const struct span *mixes,
                                       const struct kv *kv, struct arena *arena)
 {
@@ -576,9 +577,9 @@ static const char *check_shared_rules(const struct rollout_plan *p, const struct
     return why;
 }
 
-/* During a rollout, a flag's old and new definitions are served as one merged definition. This
- * checks that each flag can be merged. It builds the merged definition for the second to last wave,
- * in which that definition is largest. Returns an error message, or NULL. */
+/* During a rollout, a flag's old and new definitions are served as one merged definition. Checks
+ * that each flag can be merged, and returns an error message or NULL. The check uses the
+ * next-to-last wave, because the merged definition is largest then. */
 static const char *check_mixes(const struct rollout_start *s, const struct kv *kv,
                                struct arena *arena)
 {
@@ -605,10 +606,11 @@ static const char *check_mixes(const struct rollout_start *s, const struct kv *k
     return why ? why : check_shared_rules(p, mixes, kv, arena);
 }
 
-/* Adds a compare for each of the rollout's keys to the transaction that starts the rollout. If one
- * of the keys is written first, the transaction fails and is planned again. Once the limit on
- * compares is reached, the remaining keys get none. That is safe, because a write to such a key
- * ends the rollout instead. */
+/* Adds a compare for each of the rollout's keys to the transaction that starts the rollout. If
+ * another write changes one of the keys first, the transaction fails and is planned again.
+ *
+ * Keys beyond the limit on compares get no compare. That is safe: if such a key is changed, the
+ * rollout starts but is ended by that change. */
 static void compare_keys(const struct rollout_plan *p, const struct kv *kv, struct arena *arena,
                          struct kv_txn *txn)
 {
@@ -695,8 +697,9 @@ static bool has_gate(const struct rollout_plan *p, const struct rollout_gate *g)
     return false;
 }
 
-/* Returns the number of waves that a guard's plan requires. That includes a final wave for all
- * clients, even if the plan omits it. A plan that uses the default waves requires two waves. */
+/* Returns the number of waves that a guard's rollout plan requires. If the plan lists no waves,
+ * that is two. Otherwise it is the number of listed waves, plus one if the last of them does not
+ * cover all clients. */
 static size_t required_waves(const struct rollout_plan *p)
 {
     return p->n_waves ? p->n_waves + !rollout_wave_targets_all_clients(&p->waves[p->n_waves - 1])
@@ -970,9 +973,9 @@ bool rollout_affects_client(const struct rollout_plan *p, const struct rollout_r
     for (size_t i = 0; i < reader->n_levels && reader->resolves && !does; i++) {
         bool filtered = reader->filter->built;
         does = environment_refers_to_plan(p, reader, i, kv, arena);
-        /* If the search built the filter, it stopped early, so run it again from the start. That
-         * way, the search's limits apply to every reader in the same way, whatever the order in
-         * which the readers are examined. */
+        /* A search that builds the reference filter stops at that point, so run it again from the
+         * start, now with the filter. Starting over makes the search's limits the same for every
+         * reader, whether it is examined before or after the filter is built. */
         if (filtered != reader->filter->built)
             does = environment_refers_to_plan(p, reader, i, kv, arena);
     }

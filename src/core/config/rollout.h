@@ -6,12 +6,12 @@
 #include "core/rollout/rollout.h"
 
 struct rollout_start {
-    /* The changes to roll out. The caller sets the set's callbacks and write options and, unless a
-     * draft is rolled out, its list of changes. */
+    /* The changes to roll out. The caller fills in the callbacks and write options of this change
+     * set. It also fills in the list of changes, unless they come from a draft. */
     struct change_set *set;
-    const struct jdoc *body; /* the request body */
-    int64_t draft;           /* id of the draft to roll out, or 0 */
-    int64_t draft_edit;      /* required edit number of the draft; 0 for any */
+    const struct jdoc *body;       /* the request body */
+    int64_t draft;                 /* id of the draft to roll out, or 0 */
+    int64_t draft_edit;            /* required edit number of the draft; 0 for any */
     struct span draft_environment; /* required environment of the draft; empty for any */
     /* True if the cluster version supports a limit on the number of clients in a wave. */
     bool wave_limits;
@@ -21,8 +21,8 @@ struct rollout_start {
     int64_t first_revision;
     struct rollout rollout; /* output: the rollout to be started */
     size_t n_guard_gates;   /* output: the plan's first n_guard_gates gates come from guards */
-    /* Output: a guard limits the first wave, whose count must be checked against the number of
-     * clients. */
+    /* Output: true if a guard limits the first wave to half of the clients. The caller must then
+     * check that wave's count against the actual number of clients. */
     bool needs_small_first_wave;
 };
 

@@ -9,9 +9,9 @@ struct span user_name_for_fair_share_limit(const struct config_callbacks *callba
  * items, such as rollouts, that the user has. `total_count` is the number that all users have, and
  * `cluster_limit` its maximum. */
 bool user_has_reached_fair_share(size_t user_count, size_t total_count, size_t cluster_limit);
-/* True if the caller owns its fair share of the keys below a prefix, as defined by
- * user_has_reached_fair_share. `cluster_limit` is the number of keys allowed for all users. A key
- * belongs to the user who wrote it last. */
+/* True if the caller has reached its fair share (user_has_reached_fair_share) of the keys below a
+ * prefix. A key counts for the user who wrote it last. `cluster_limit` is the number of keys
+ * allowed for all users together. */
 bool user_has_reached_fair_share_of_key_quota(const struct config_callbacks *callbacks,
                                               const struct kv *kv, struct span prefix,
                                               size_t cluster_limit, struct arena *arena);

@@ -76,8 +76,8 @@ static enum err read_config(struct search *s, const struct impact_value *v, enum
 }
 
 /* Visits the config `v` once for each combination of rollouts that can affect its value, by
- * recursion. Both parameters are bit sets of rollouts: `in` has those whose new values the client
- * gets, and `decided` has those that the recursion has already included or excluded. */
+ * recursion. `in` and `decided` are bit sets of rollouts. `in` has the rollouts whose new values
+ * the client gets. `decided` has those that the recursion has already included or excluded. */
 static void visit_subsets(struct search *s, const struct impact_value *v, uint64_t in,
                           uint64_t decided)
 {
@@ -223,8 +223,9 @@ static bool compiles(struct flag_scope *s, struct span definition)
 }
 
 /* During a rollout, the old and new definitions of the flag `key` are served as one merged
- * definition, `mix`. Returns true if `mix` does not compile in this environment although the stored
- * definition does. An environment that overrides the flag is not affected, and gets false. */
+ * definition, `mix`. Returns true if, in this environment, the stored definition compiles but `mix`
+ * does not. Returns false if the environment overrides the flag, because it then does not use
+ * `mix`. */
 static bool mix_breaks_flag(struct flag_scope *s, struct span key, struct span mix)
 {
     const struct kv_txn *txn = s->side == IMPACT_AFTER ? s->impact->txn : NULL;
@@ -243,8 +244,11 @@ static bool mix_breaks_flag(struct flag_scope *s, struct span key, struct span m
 }
 
 /* Returns a rollout whose flag would no longer compile in the environment `e` after the write, or
- * NULL. During a rollout, all users get one definition that merges the old and the new. That merged
- * definition needs its own check, because it can use a shared rule twice. */
+ * NULL.
+ *
+ * During a rollout, clients get a single definition that combines the flag's old and new
+ * definitions. It needs its own check, because it uses a shared rule twice if both definitions use
+ * that rule. */
 static const struct rollout *find_broken_mix(struct impact *all, const struct impact_environment *e,
                                              struct arena *arena)
 {

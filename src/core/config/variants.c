@@ -207,8 +207,8 @@ static bool find_definition(const struct variant_checker *c, const struct kv_txn
 }
 
 /* True if, after the write, the flag's targeting rule can return a variant that the flag does not
- * define. If the same rule already had the same error, it is tolerated, so that the flag can still
- * be switched off and on. */
+ * define. The exception is a rule that is unchanged and already returned that undefined variant
+ * before the write. This lets users still switch such a flag off and on. */
 static bool becomes_broken(struct variant_checker *c, struct span environment, struct span name,
                            struct span definition, struct arena *arena, struct span *missing)
 {
@@ -225,8 +225,8 @@ static bool becomes_broken(struct variant_checker *c, struct span environment, s
 /* ---- checking the variants of flags when their shared rules change ---- */
 
 /* True if one of the environment's shared targeting rules ("$evaluators") can return a literal
- * variant name. If none can, the variants of the flags that use those rules need not be checked.
- * That is the usual case, since most shared rules only return true or false. */
+ * variant name. Usually none can, because most shared rules return only true or false. There is
+ * then no need to check the variants of the flags that use the rules. */
 static bool may_name_variants(struct variant_checker *c, struct span flagset, struct arena *arena)
 {
     struct fval rules = field_of(flagset, "$evaluators", arena);

@@ -68,8 +68,8 @@ struct consul_kv_entry {
     struct span key, value;
     uint64_t flags, lock_index;
     struct span session; /* the lock holder; empty if unlocked */
-    /* The key's create and modify revisions. modified is 0 if the transaction being built writes
-     * the key, because its revision is not known yet. */
+    /* The key's create and modify revisions. `modified` is 0 if the key is written by the
+     * transaction that is being built, because that transaction has no revision yet. */
     int64_t created, modified;
 };
 
@@ -80,9 +80,9 @@ bool consul_kv_get_entry(const struct kv *kv, struct span key, struct arena *are
 void consul_kv_entry_from_kv_version(const struct kv *kv, const struct kv_version *v,
                                      struct arena *arena, struct consul_kv_entry *out);
 
-/* True if a deleted key has left metadata behind: flags, a lock, or a lock delay without a lease.
- * Transactions ignore leftover flags and locks, but honor the delay. Use
- * consul_kv_plan_lock_release to clean up. */
+/* True if a deleted key has left metadata behind: its Consul flags, a lock, or a lock delay that
+ * has no lease to remove it. Use consul_kv_plan_lock_release to clean up. Until then, transactions
+ * ignore the leftover flags and lock, but still honor the lock delay. */
 bool consul_kv_key_has_orphaned_metadata(const struct kv *kv, struct span key, struct arena *arena);
 /* True if the key's metadata names a lock holder whose session has ended. */
 bool consul_kv_key_has_stale_lock(const struct kv *kv, struct span key, struct arena *arena);
@@ -119,9 +119,9 @@ struct coordinate_result {
     struct consul_kv_entry entry;
     bool with_value;
     bool absent; /* get-or-empty found no key, so the indexes are 0 */
-    /* True if this result comes from get-tree. Another write can delete such a key before the
-     * transaction commits, and no compare detects that. consul_kv_drop_deleted_keys_from_result
-     * removes those results afterwards. */
+    /* True if this result comes from get-tree. No compare protects such a key, so another write may
+     * delete it before the transaction commits. consul_kv_drop_deleted_keys_from_result then
+     * removes it from the results. */
     bool unguarded;
 };
 
@@ -161,8 +161,9 @@ enum err consul_kv_plan_txn(const struct kv *kv, int64_t now_ms, const struct co
                             size_t n, const struct consul_kv_budget *budget, struct arena *arena,
                             struct consul_kv_plan *out) MUST_CHECK;
 
-/* Copies the plan's results out of the store, so that they stay valid after a compaction.
- * consul_kv_plan_txn does this itself if the plan writes. */
+/* Copies the plan's results out of the store, so that they stay valid after a compaction. Needed
+ * only for a read-only plan: consul_kv_plan_txn has already copied the results of a plan that
+ * writes. */
 void consul_kv_copy_results(struct consul_kv_plan *plan, struct arena *arena);
 /* Returns the plan's compares and writes as one store transaction. If there are more than
  * KV_OPS_MAX writes, they are grouped into nested transactions. */

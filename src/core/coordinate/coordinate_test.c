@@ -211,8 +211,8 @@ TEST(coordinate_deleting_sessions_take_their_keys_along)
     EXPECT(teardown());
 }
 
-/* The delay also applies if the key was deleted with the session. The remaining metadata gets a
- * lease, so that it expires. */
+/* A session's lock delay also applies if the key was deleted with the session. The key's metadata
+ * stays behind, and gets a lease so that it expires. */
 TEST(coordinate_lock_delay_outlives_a_deleted_key)
 {
     struct kv_op gone = { .type = KV_OP_DELETE, .del = { .key = SPAN("confman/kv/k") } };

@@ -18,15 +18,18 @@ enum {
     NESTED_OPS_MAX = 32,
     /* These two limits keep a transaction's compares and nested operations within KV_OPS_MAX.
      *
-     * A key that is written but not read normally gets three compares, which tolerate a concurrent
-     * change of its value. With more than BLIND_SLOTS_MAX keys, each gets one compare instead,
-     * which fails on any change.
+     * BLIND_SLOTS_MAX concerns blind writes, which write a key without reading it. Such a key
+     * normally gets three compares, which still succeed if another client changes only its value.
+     * If the transaction has more than BLIND_SLOTS_MAX keys, each key gets a single compare
+     * instead, which fails on any change.
      *
-     * SESSION_GUARDS_MAX limits the compares that check that a session still exists. */
+     * SESSION_GUARDS_MAX is the maximum number of compares that check that a session still
+     * exists. */
     BLIND_SLOTS_MAX = 8,
     SESSION_GUARDS_MAX = 16,
-    /* Limit on the result bytes for keys that a transaction reads again after a get-tree. Without
-     * it, a small request could read the same large tree 64 times and block the event loop. */
+    /* A transaction can read keys again that one of its get-tree operations has already returned.
+     * This limits the total bytes of such repeated results. Otherwise a small request could read
+     * the same large tree 64 times and block the event loop. */
     REPEATED_BYTES_MAX = 64 << 20,
 };
 
@@ -42,8 +45,8 @@ struct slot {
     bool there, dirty, swept;
     bool removed; /* true if the key was deleted, so that a later write creates it anew */
     bool read;    /* true if an operation depends on the key's value or index */
-    /* True to store the key's metadata without the key's lease, so that the lock delay survives
-     * when the key expires. */
+    /* True if the key's metadata must not be attached to the key's lease. The metadata holds the
+     * lock delay, which must still apply after the key has expired. */
     bool outlives;
     /* True if the key was deleted but has left metadata behind, such as flags or a lock, that must
      * be cleaned up. */
@@ -190,7 +193,8 @@ static void release_stale_lock(struct plan *p, struct slot *s)
         return;
     if (a->delay_ms > 0)
         a->free_ms = p->now_ms + a->delay_ms;
-    /* If the key was deleted with its session, clear all metadata except the lock delay. */
+    /* The session has ended. If that deleted the key too, keep only the lock delay of its
+     * metadata. */
     if (!s->there)
         a->flags = a->lock_index = 0;
     a->session = SPAN_NONE;
@@ -532,9 +536,9 @@ static void guard_key(struct plan *p, struct span key, const struct kv_version *
                              .number = was ? was->mod_revision : 0 };
 }
 
-/* Adds the compares for one key. If the key is only overwritten or deleted, its value is not
- * compared, so that concurrent plain writes do not conflict. Its create revision, lease, flags and
- * lock must still be unchanged. */
+/* Adds the compares that detect a concurrent change to one key. If the transaction only overwrites
+ * or deletes the key without reading it, the value is not compared, so that concurrent plain writes
+ * do not conflict. The key's create revision, lease, flags and lock are still compared. */
 static void guard_slot(struct plan *p, const struct slot *s, struct span key)
 {
     if (s->read || !s->dirty || p->n_slots > BLIND_SLOTS_MAX) {
@@ -607,8 +611,9 @@ static bool write_meta(struct plan *p, const struct slot *s)
     return put(p, place, value, s->outlives ? 0 : s->lease);
 }
 
-/* Builds the transaction's writes. A key's deletion always comes before its put. That order is
- * correct: if a deleted key exists at the end, a later operation must have set it again. */
+/* Builds the transaction's writes, with a key's deletion always before its put. This matches the
+ * order of the client's operations. A key is put only if it exists after the last operation, so if
+ * it was also deleted, the client must have set it again afterwards. */
 static bool write_all(struct plan *p)
 {
     for (size_t i = 0; i < p->n_trees; i++) {
@@ -657,8 +662,10 @@ static void plan_open(struct plan *p, const struct kv *kv, int64_t now_ms, size_
 }
 
 /* Call after an operation of a Consul KV transaction has failed. Drops all planned writes, except
- * those that release a lock whose session has ended. Those must still be stored, because Consul's
- * lock delay starts when the server first notices that the session has ended. */
+ * those that release a lock whose session has ended.
+ *
+ * The releases must be stored despite the failure. Consul's lock delay starts when the server first
+ * notices that a session has ended, and this transaction has just noticed it. */
 static void keep_only_releases(struct plan *p)
 {
     struct span keys[COORDINATE_OPS_MAX];

@@ -88,8 +88,9 @@ struct enroll_pending_join {
     uint64_t replaces;        /* ID of the member that the machine replaces, or 0 */
     int64_t until_s;          /* expiry time; set to 0 when a new region's join token is revoked */
     uint64_t cluster;         /* the id of the cluster that admitted the machine */
-    /* If the machine starts a new region: that region's name, and the region name to give this
-     * cluster if it has none. Both are copied from the join token. */
+    /* Used if the machine starts a new region. `region` is the name of the new region. `founder` is
+     * the region name that this cluster takes if it has none yet. Both are copied from the join
+     * token. */
     struct span region, founder;
 };
 void enroll_encode_pending_join(const struct enroll_pending_join *a, struct buf *out);

@@ -49,8 +49,9 @@ static struct span default_variant(const struct fval *def)
     return name ? fval_span(name) : SPAN("off");
 }
 
-/* True if switching the flag off could turn the feature on for some users: the default variant
- * means "on", and the flag's rules may currently select another variant. */
+/* True if switching the flag off could turn the feature on for some users. A flag that is off
+ * serves its default variant to everyone. So this happens if the default variant means "on", and
+ * the flag's rules may now give some users another variant. */
 static bool falls_back_to_on(const struct fval *def)
 {
     const struct fval *targeting = fval_find(def, SPAN("targeting"));
@@ -178,9 +179,9 @@ bool flagset_change_only_switches_off(struct span before, struct span after, str
         return false;
     if (only_switches_off(before, after, arena))
         return true;
-    /* A write still counts as a switch-off if it also removes duplicate JSON fields, but not if it
-     * adds any. Clients receive the text unchanged, and some JSON parsers use the first
-     * duplicate. */
+    /* A JSON object may repeat a field name. A switch-off may also remove such duplicates, but must
+     * not add any. Clients receive the text unchanged, and some JSON parsers use the first of the
+     * duplicates, so an added one could change the flag for those clients. */
     struct span plain = flagset_drop_repeated_fields(before, arena);
     return plain.len != before.len && only_switches_off(plain, after, arena);
 }
@@ -305,10 +306,10 @@ static bool may_leave_variants(const struct fval *rule, const struct fval *varia
     return false;
 }
 
-/* Wraps the targeting rule of `s` so that it fails if it computes a variant that only `other`
- * defines. `s` and `other` are a flag's old and new definitions, in either order. The merged flag
- * has the variants of both, so without the wrapper an evaluation error would become a valid
- * result. */
+/* `s` and `other` are a flag's old and new definitions, in either order. If the targeting rule of
+ * `s` computes a variant that only `other` defines, the evaluation must fail. In the merged flag it
+ * would succeed, because that flag has the variants of both. So this wraps the rule to make it fail
+ * for those variants. */
 static void exclude_foreign_variants(struct side *s, const struct side *other, struct arena *arena)
 {
     const struct fval *rule = fval_find(&s->plain, SPAN("targeting"));
@@ -334,10 +335,12 @@ static void exclude_foreign_variants(struct side *s, const struct side *other, s
 /* During a rollout, a flag's old and new definitions are served as one merged flag, whose default
  * variant is `common`. This writes the targeting rule for `s`, one of the two definitions.
  *
- * If the default variant of `s` is not `common`, its rule is written as {"or": [rule, default]}.
- * That form is wrong if the flag has a variant named "false": the rule can select that variant with
- * the boolean false, which "or" would skip. For such a flag, the rule's result is compared with
- * null instead. */
+ * If `s` has a different default variant, the rule must supply that default itself. It is then
+ * written as {"or": [rule, default]}.
+ *
+ * That form fails if the flag has a variant named "false". The rule can select that variant by
+ * returning the boolean false, and "or" would replace the false with the default. So for such a
+ * flag, the default is used only if the rule returns null. */
 static void side_write(const struct side *s, struct span common, struct buf *out)
 {
     int rule_len = (int)s->rule.len, first_len = (int)s->first.len;

@@ -17,10 +17,13 @@ static bool is_timestamp(const struct fval *v)
     return name && span_is(fval_span(name), "$flagd.timestamp");
 }
 
-/* Adds to `p` the times at which the targeting rule `v` may change its result. Any number that is
- * an argument of the same operator as the current timestamp is treated as such a time. The
- * following second is added too, because ">" changes its result one second later than ">=". During
- * a rollout a flag's schedule is served as a targeting rule, so this also covers the schedule. */
+/* Adds to `p` the times at which the targeting rule `v` may change its result. If an operator has
+ * the current timestamp as one argument, each of its numeric arguments is taken as such a time. For
+ * example, "timestamp >= T" adds T. It also adds T + 1, because "timestamp > T" would change its
+ * result one second later.
+ *
+ * This also covers a flag's schedule during a rollout, because the schedule is then served as a
+ * targeting rule. */
 static void add_rule_bounds(struct flagset_period *p, const struct fval *v, int64_t now_ms)
 {
     bool timed = false;

@@ -34,9 +34,9 @@ struct trie {
     uint32_t root;
 };
 
-/* A trie node that consumes four address bits at once, and so has 16 child links. A leaf may depend
- * on only some of the four bits. The link to such a leaf stores the number of unused bits, shifted
- * left by SPARE_SHIFT. */
+/* A trie node that consumes four address bits at once, and so has 16 child links. Fewer than four
+ * bits may be enough to reach a leaf. The link to such a leaf also stores how many of the four bits
+ * were not needed, shifted left by SPARE_SHIFT. */
 struct stride {
     uint32_t link[1 << STRIDE_BITS];
 };
@@ -61,8 +61,8 @@ struct geo {
      * indexing `jumps` with the first 16 bits of the address. */
     VEC(struct stride) strides;
     uint32_t root, jumps[1 << JUMP_BITS];
-    /* For each entry of the IPv4 shortcut table `jumps`, the number of address bits that a lookup
-     * has consumed when it continues from there. */
+    /* jump_bits[i] is the number of address bits that an IPv4 lookup skips when it starts at
+     * jumps[i]. */
     uint8_t jump_bits[1 << JUMP_BITS];
 };
 
@@ -296,9 +296,9 @@ static bool network_read(struct span text, struct geo_network *out)
     return true;
 }
 
-/* Maps `word`, a network, country or continent, to the rule of the line that is being parsed. Sets
- * *before to the rule that `word` had until now. If no earlier line named `word`, *before is the
- * new rule. */
+/* Maps `word` (a network, country or continent) to the rule of the line that is being parsed. If an
+ * earlier line also named `word`, sets *before to that line's rule. Otherwise sets *before to the
+ * current line's rule. */
 static bool assign_subject(struct geo *g, struct span word, struct map *seen, uint32_t *before)
 {
     struct listed l = { .rule = (uint32_t)g->rules.n - 1 };

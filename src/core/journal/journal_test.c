@@ -30,8 +30,8 @@ static bool equal(const struct journal *a, const struct journal *b)
     return same;
 }
 
-/* The journal survives save and load after lines were dropped by count and age, with clock
- * jumps. */
+/* Adds lines while the clock jumps, so that old lines are dropped by count and by age. The journal
+ * must then survive saving and loading. */
 TEST(journal_keeps_the_newest_and_saves_them)
 {
     struct alloc heap;

@@ -5,9 +5,10 @@
  * later ones remain, the time and author are copied to a separate note. One note per key is enough
  * even if the key was deleted and recreated, because versions are dropped oldest first.
  *
- * Members free compacted versions at different times, but must give the same answers. So if the
- * first version was compacted before creation times began to be recorded, every member stores a
- * note saying "unknown", even if it still has that version in memory. */
+ * A key's first version may have been compacted before creation times began to be recorded. Members
+ * free compacted versions at different times, so some may still have that version in memory and
+ * others not. To give the same answers, all members store a note saying "unknown" for such a
+ * key. */
 #include "core/kv/kv_int.h"
 
 struct birth {
@@ -55,7 +56,8 @@ void kv_free_creation_time_and_author(struct kv *kv)
     map_close(m);
 }
 
-/* Returns the version that created the key most recently before v, or NULL if it was dropped. */
+/* Returns the key's version at the create revision of v, or NULL if that version was dropped. If
+ * the key was deleted and created again, this is the creation that led to v. */
 static const struct kv_version *first_of(const struct kv_key *key, const struct kv_version *v)
 {
     /* Most keys were created only once, so try the oldest version before searching. */

@@ -175,9 +175,10 @@ static int64_t newest_day(const struct kv *kv)
 
 /* Starts keeping key histories beyond compaction. Versions that were already compacted stay gone.
  *
- * A recreated key normally continues counting from the version number in its tombstone. But some
- * members may already have freed the tombstones at the compact revision, and all members must
- * assign the same numbers. So this function clears the version number in those tombstones. */
+ * When a deleted key is created again, its version numbers normally continue from the number in its
+ * tombstone. All members must assign the same numbers, but some may already have freed the
+ * tombstones up to the compact revision. So this function clears the version number in those
+ * tombstones, on the members that still have them. */
 void kv_enable_history_retention(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;

@@ -280,8 +280,9 @@ static void save(struct kv *kv, struct buf *out)
     kv_save_close(s);
 }
 
-/* Saves both stores, and returns true if they produce the same bytes although they may have freed
- * different versions. Then replaces the second store with one loaded from those bytes. */
+/* Saves both stores, and returns true if the saved bytes are equal. They must be equal even if the
+ * stores have freed different versions. Also replaces the second store with one that is loaded from
+ * those bytes. */
 static bool save_once(struct model *w)
 {
     struct buf bytes[2];

@@ -1,4 +1,5 @@
-/* Tests both memory layouts of a version, the limits between them, and the memory used per key. */
+/* Tests the two memory layouts of a key version, the limits that decide which layout is used, and
+ * the memory used per key. */
 #include "base/test.h"
 #include "core/kv/kv_int.h"
 

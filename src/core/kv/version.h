@@ -1,10 +1,12 @@
 /* version: the memory layout of one version of a key. Part of kv.h.
  *
- * The first version of a key is usually embedded: it shares one allocation with the key and needs
- * only the 16 bytes of struct kv_version. Its version is 1, its create revision is its mod
- * revision, and its key directly precedes it. Any other version is preceded by a struct kv_detail.
- * Rarely used fields follow the value: the lease, the base of kv_version_counted_across_deletes,
- * and the region stamp. */
+ * The first version of a key is usually embedded: it directly follows the key in the same
+ * allocation, and needs only the 16 bytes of struct kv_version. That is enough because its version
+ * number is always 1 and its create revision equals its mod revision. Any other version is preceded
+ * by a struct kv_detail.
+ *
+ * Rarely used fields follow the value: the lease, the offset that kv_version_counted_across_deletes
+ * adds to the version number, and the region stamp. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

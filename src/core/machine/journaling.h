@@ -10,9 +10,9 @@ struct journaling_prior_state {
 };
 struct journaling_prior_state
 journaling_capture_alarms_and_cluster_version(const struct machine *m);
-/* Writes the journal entries for a command that was applied successfully. If the request gave the
- * desired state of a user or role (request.goal), `changes` lists the individual changes that this
- * took. */
+/* Writes the journal entries for a command that was applied successfully. A request can give the
+ * desired state of a user or role (request.goal) instead of a single change. `changes` then lists
+ * the individual changes that were needed to reach that state. */
 void journal_add_entries_for_applied_command(struct machine *m, const struct command *c,
                                              struct journaling_prior_state before,
                                              struct auth_changes changes, struct arena *arena);

@@ -14,8 +14,8 @@
  * not. */
 bool machine_bulk_delete_begin(struct machine *m, uint64_t index, uint64_t term,
                                struct span command, const struct request *r);
-/* Frees the state of a command that is being applied in steps. Allowed at any time; if the command
- * is unfinished, the store may only be closed afterwards. */
+/* Frees the state of a command that is being applied in steps. It can be called at any time. But if
+ * the command is unfinished, the store can no longer be used, and must be closed. */
 void machine_free_bulk_delete_state(struct machine *m);
 
 /* True if the key is really attached to the lease. The lease table can still list a key that was

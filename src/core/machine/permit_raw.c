@@ -1,9 +1,9 @@
 /* Protects the server's own keys from raw requests (etcd's API).
  *
- * A narrow role, such as one that may register a service, is stored as permissions on those keys.
- * Its users must go through the dedicated API, which validates their writes and filters their
- * reads. So raw access to a protected key needs a permission on all of "confman/". The column "raw"
- * of keys.def says which keys are protected.
+ * A narrow role, such as one that may register a service, is stored as permissions on some of those
+ * keys. Such permissions must work only through the dedicated API, which validates writes and
+ * filters reads. So a raw request for a protected key needs more: a permission on all of
+ * "confman/". The column "raw" of keys.def says which keys are protected.
  *
  * Raw writes are checked before they are proposed, because the log does not record which writes
  * were raw. */
@@ -44,8 +44,8 @@ static struct span move_below(struct span root, struct span key, struct keys_buf
  * log's layout is "confman/log/KIND/ENV/", where KIND is for example "config". So the grant for an
  * environment named "config" covers the logs of all environments.
  *
- * Returns false if the caller has permission on the changed keys themselves, or on the whole
- * log. */
+ * The access is legitimate, and the result false, if the caller has permission on the whole log, or
+ * on the keys whose changes these log keys describe. */
 static bool relies_on_obsolete_grant(const struct needs *needs, enum auth_right right,
                                      struct span key, struct span end)
 {
@@ -82,8 +82,8 @@ static void add_put(struct needs *needs, const struct machine *m, const struct k
     needs->write |= p->lease && lease_has_protected_keys(m->lease, p->lease);
 }
 
-/* Adds the permissions that both branches of a transaction need. The recursion is safe because the
- * decoder limits the nesting depth. */
+/* Adds the permissions that a transaction needs for its compares and for each of its two branches.
+ * The recursion is safe because the decoder limits the nesting depth. */
 static void add_txn(struct needs *needs, const struct machine *m, const struct kv_txn *t)
 {
     for (size_t i = 0; i < t->n_compares; i++)

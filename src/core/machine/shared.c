@@ -37,9 +37,10 @@ void machine_open_region_replication_state(struct machine *m)
 void machine_prepare_for_first_region_command(struct machine *m)
 {
     machine_open_region_replication_state(m);
-    /* Run the cluster's first region command without the features of cluster versions 22 and later.
-     * All existing releases do so, and members must compute the same state. Enabling the features
-     * here would need a new cluster version. */
+    /* Run the cluster's first region command without the features of cluster versions 22 and later,
+     * even if the cluster has such a version. Every existing release behaves this way, and all
+     * members must compute the same state. So this behavior can be changed only with a new cluster
+     * version. */
     unsigned level = m->level < MACHINE_LEVEL_CONFLICTS ? m->level : MACHINE_LEVEL_CONFLICTS;
     region_set_features(m->region, features_of(level));
 }
@@ -67,9 +68,11 @@ static bool changes_role(const struct request *r)
     return r->type >= REQUEST_ROLE_ADD && r->type <= REQUEST_ROLE_REVOKE;
 }
 
-/* Rejects a write that is too large for one replication record, from cluster version
- * MACHINE_LEVEL_RECORD_BYTES on. Below that version the write must be applied, because members of
- * the previous release apply it. Other regions then receive it by anti-entropy. */
+/* Rejects a write that is too large for one replication record.
+ *
+ * The size is checked only from cluster version MACHINE_LEVEL_RECORD_BYTES on. Below that version,
+ * members of the previous release apply such a write, so this member must apply it too. Other
+ * regions then receive it by anti-entropy. */
 static enum err check_record_size(const struct machine *m, const struct request *r,
                                   const struct region_verdict *v)
 {

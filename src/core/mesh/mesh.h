@@ -67,8 +67,8 @@ struct mesh_config_parser {
     bool before_9;
     struct {
         bool checked, registered;
-    } subsets[MESH_SUBSETS_MAX]; /* the results of `registered` for the subsets of this config */
-    struct span first; /* the first error with its JSON Pointer; empty if there is none */
+    } subsets[MESH_SUBSETS_MAX]; /* caches the `registered` callback's result for each subset */
+    struct span first;           /* the first error with its JSON Pointer; empty if there is none */
 };
 
 /* ---- traffic ---- */

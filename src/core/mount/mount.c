@@ -1,4 +1,4 @@
-/* Derives the mount table; see mount.h. */
+/* Derives Vault's mount table from the stored keys. mount.h lists the table's invariants. */
 #include "core/mount/mount.h"
 #include <string.h>
 #include "base/format.h"
@@ -94,8 +94,9 @@ const struct mount *mount_find_storage_conflict(const struct mount_table *t, con
     return m;
 }
 
-/* Two auth methods with the same storage name use the same keys for their roles. The exception is
- * the built-in AppRole mount, which has a key prefix of its own. */
+/* True if the auth method `m` and a method of a different type, `other_type`, would keep their
+ * roles under the same store keys. That happens if both have the storage name `storage_name`. The
+ * exception is the built-in AppRole mount, which has a key prefix of its own. */
 bool mount_auth_methods_would_share_storage_keys(const struct mount *m, const char *other_type,
                                                  const char *storage_name)
 {
@@ -209,9 +210,9 @@ static void mark_duplicate(const struct mount_table *t, struct mount *m)
             m->state = MOUNT_DUPLICATE;
 }
 
-/* Marks the loser of each conflict between m and another mount as displaced (inactive). A mount
- * loses even if the winner is itself displaced. That way, removing a record never deactivates
- * another mount. */
+/* If m conflicts with another mount, marks the one that loses as displaced (inactive). The loser
+ * stays displaced even if the winner is in turn displaced by a third mount. Otherwise, removing the
+ * third mount would revive the winner, and so deactivate a mount that was in use. */
 static void mark_displaced(const struct mount_table *t, struct mount *m)
 {
     for (const char *slash = m->path; (slash = strchr(slash, '/')); slash++) {
@@ -293,9 +294,11 @@ static bool find_first(void *context, struct span key, const struct kv_version *
     return !v;
 }
 
-/* True if the storage name `store` belongs to a Vault auth method. Auth methods store credentials
- * as transit keys, and must not be mistaken for transit engines. Their storage names start with
- * "auth:" unless the mount path is long, so the mount table is searched as well. */
+/* True if the storage name `store` belongs to a Vault auth method. An auth method stores its
+ * credentials as transit keys, so its data could be mistaken for that of a transit engine.
+ *
+ * The storage name of an auth method normally starts with "auth:". It lacks that prefix if the
+ * mount path is long, so the name is also looked up in the mount table. */
 static bool is_auth_store(const struct mount_table *t, const char *store)
 {
     const struct mount *m = mount_next_by_storage_name(t, store, NULL);

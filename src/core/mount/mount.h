@@ -47,8 +47,8 @@ struct mount_table {
 
 /* Reads the mounts that have records. Everything is copied into the arena. */
 struct mount_table mount_table_read_stored_mounts(const struct kv *kv, struct arena *arena);
-/* Like mount_table_read_stored_mounts, but also finds mounts that have no record, from their stored
- * data or their accessor key. */
+/* Like mount_table_read_stored_mounts, but also includes the mounts that have no record. Such a
+ * mount is recognized by its stored data or its accessor key. */
 struct mount_table mount_table_read(const struct kv *kv, struct arena *arena);
 
 /* Returns the mount whose record is at this path, even if a conflict has made it inactive. Returns
@@ -61,7 +61,8 @@ const struct mount *mount_next_by_storage_name(const struct mount_table *t,
 /* Returns a mount of another type that has the same storage name, or NULL. */
 const struct mount *mount_find_storage_conflict(const struct mount_table *t, const char *type,
                                                 const char *storage_name);
-/* True if m and an auth method of another type keep their roles or users under the same keys. */
+/* True if the auth method `m` would store its roles or users under the same keys as another auth
+ * method, which has the type `other_type` and the given storage name. */
 bool mount_auth_methods_would_share_storage_keys(const struct mount *m, const char *other_type,
                                                  const char *storage_name);
 /* Returns a mount whose record is at, above or below the path, or NULL. */

@@ -157,8 +157,8 @@ static enum path_match match_any_value(const struct policy_match *m, struct span
     return policy_glob_matches(glob, arena_text(m->arena, m->path)) ? MATCH_FULL : MATCH_NONE;
 }
 
-/* Records a matching rule. It replaces the earlier matches or, if `merges` is set, is combined with
- * the earlier rules that have the same pattern. */
+/* Records a rule that matches the path. If `merges` is set, the rule is combined with the rules
+ * recorded so far, which have the same pattern. Otherwise it replaces them. */
 static void add_rule(struct policy_match *m, json_t *body, struct span pattern,
                      unsigned capabilities, bool merges)
 {

@@ -11,7 +11,8 @@
 enum { POLICY_BYTES_MAX = 256 << 10, POLICY_WHY_MAX = 300, POLICY_PASSWORD_MAX = 100 };
 /* A list parameter with more items than this fails every constraint on its values. */
 enum { POLICY_LIST_MAX = 1000 };
-/* Limit on a request's parameters times the parameter constraints of the matching rules. */
+/* Limits the work of checking one request: the number of its parameters, multiplied by the number
+ * of parameter constraints in the matching rules. */
 enum { POLICY_COMPARISONS_MAX = 5000000 };
 
 /* Capability bits. The name of bit i is policy_capabilities[i]. */
@@ -49,7 +50,7 @@ struct policy_match {
      * case before they are matched. */
     bool ignores_case;
 
-    bool skipped;        /* true if some rule would match differently if `literal` were set */
+    bool skipped;        /* true if setting `literal` would change how some rule matches */
     struct span pattern; /* the most specific matching pattern so far */
     unsigned capabilities;
     struct policy_rule *rules; /* all rules with that pattern; NULL if none matches */
@@ -87,6 +88,7 @@ void policy_generate_password(json_t *policy, const uint64_t random[2 * POLICY_P
 /* False if checking these parameters against the matching rules would exceed
  * POLICY_COMPARISONS_MAX. */
 bool policy_parameters_fit_budget(const struct policy_match *m, json_t *parameters);
-/* Checks a policy that is about to be written. In JSON, one label can have a list of bodies, and
- * parsing copies the label for each. Returns false if the copies exceed POLICY_BYTES_MAX. */
+/* Checks a policy that is about to be written. In the block `path "a/b" { ... }`, "a/b" is the
+ * label. The JSON form can list many blocks under one label, and parsing copies the label for each
+ * block. Returns false if these copies total more than POLICY_BYTES_MAX bytes. */
 bool policy_labels_fit_budget(struct span text, char *why);

@@ -13,9 +13,9 @@ bool sync_local_region_can_serve_as_copy_source(const struct region_state *s, ui
         return false;
     if (regions_local_region_is_joining_group(s->table, group))
         return g->applied.n > 0;
-    /* Do not let other regions copy our data yet if we have just started to share a prefix. The
-     * keys that already existed under it must be replicated first. Until then they have no
-     * replicated version, so anti-entropy would not send their history. */
+    /* If we have just started to share a prefix, we must first replicate the keys that already
+     * existed under it. Until then, other regions must not copy our data. Those keys have no
+     * replicated version yet, so anti-entropy would not send their history. */
     for (size_t i = 0; i < t->n_rules; i++)
         if (t->rules[i].group == group &&
             region_must_send_existing_keys_of_shared_prefix(s->table, &t->rules[i]))
@@ -156,9 +156,9 @@ bool sync_peer_chain_hash_differs_from_local(const struct region_sync *sync, uin
            chain != tail.chain;
 }
 
-/* True if a peer's copy of replication record `number` from the writer `origin` needs to be
- * compared with ours, but we no longer have the chain hash up to that record. A record that all
- * regions have confirmed needs no comparison. */
+/* True if we cannot verify that a peer has the same record `number` of the writer `origin` as we
+ * do, because we no longer have the chain hash up to that record. A record that all regions have
+ * confirmed always counts as verified. */
 static bool record_is_unverified(const struct region_sync *y, uint32_t group, uint64_t origin,
                                  uint64_t number)
 {
@@ -169,11 +169,12 @@ static bool record_is_unverified(const struct region_sync *y, uint32_t group, ui
 }
 
 /* True if a peer's records of the writer `origin` may differ from our copies. `tail` holds the
- * sequence number and chain hash of the peer's last record, and is compared with our chain hash for
- * that record.
+ * sequence number and chain hash of the peer's last record. The hash is compared with ours for the
+ * same number.
  *
- * If we wrote the record but no longer have its hash, assume a fork. Our disk may have been rolled
- * back, and no other region could detect that (see BRANCH_UNKNOWN in renew.c). */
+ * If this region is the writer and no longer has its hash for that number, the result is true as a
+ * precaution. Our disk may have been rolled back, and no other region could detect that (see
+ * BRANCH_UNKNOWN in renew.c). */
 static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_t origin,
                             struct history_position tail)
 {
@@ -217,9 +218,11 @@ bool sync_replication_group_has_no_prefixes(const struct region_table *t, uint32
     return !t->target.prefix.len || t->target.group != group;
 }
 
-/* Remembers the last record that the peer has written, so that its lost writes can be counted if it
- * is removed. Records of a group that no prefix uses any more do not count, because their prefixes
- * have been copied to another group or are no longer shared. */
+/* Remembers the number of the last record that the peer has written. If the peer is later removed
+ * from the federation, this number shows how many of its writes were lost.
+ *
+ * The number is reset to 0 for a replication group that has no prefixes left. Its records no longer
+ * matter, because its former prefixes were copied to another group or are no longer shared. */
 static void track_written(struct region_sync *y, struct sync_peer *p, uint32_t group)
 {
     const struct region_table *t = state_table(*y->state);
@@ -327,10 +330,12 @@ bool region_sync_may_send_records_to(const struct region_sync *sync, struct span
     return shares_group(sync, p, group) && !p->groups[group].forked;
 }
 
-/* True if we may accept replication records from the peer region. They are refused if the peer's
- * heartbeat suggests that our disk was rolled back. One sign is that we lack a record which all
- * regions, including ours, once confirmed. Continuing would be unsafe, because we may have missed
- * deletions whose tombstones are gone. */
+/* True if we may accept replication records from the peer region.
+ *
+ * We refuse them if the peer's heartbeat suggests that our disk was rolled back. For example, the
+ * heartbeat may say that every region, including ours, has confirmed a record that we do not have.
+ * After a rollback we may be missing deletions, and the other regions may already have dropped the
+ * tombstones for them. */
 bool region_sync_may_accept_records_from(const struct region_sync *sync, struct span region,
                                          uint32_t group)
 {
@@ -395,10 +400,11 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
 
 /* ---- the stable vector: records that every region has ---- */
 
-/* True if we cannot verify that a peer's records are identical to ours. That happens if the peer is
- * behind us, and we no longer have the chain hash at its position in the version vector `theirs`.
+/* True if we cannot verify that a peer's records are identical to ours. `theirs` is the peer's
+ * version vector. Verification fails if the peer is behind us on some writer, and we no longer have
+ * the chain hash for the peer's last record of that writer.
  *
- * Such a position must not advance the stable vector, because anti-entropy assumes that stable
+ * The stable vector must not advance to such a record, because anti-entropy assumes that stable
  * records are identical in all regions. */
 static bool has_unverified_position(const struct region_sync *y, uint32_t group,
                                     const struct version_vector *theirs)
@@ -429,10 +435,13 @@ static void lower_to(struct version_vector *v, struct alloc *alloc, const struct
     }
 }
 
-/* Updates g->counted, the peer region's version vector from which we decide which tombstones can be
- * dropped. The vector in the peer's heartbeat is not used at once. It stays in g->waiting until
- * this region has also applied every write that it covers. Otherwise one of those writes could
- * arrive after a tombstone was dropped, and bring the deleted key back. */
+/* Updates g->counted, the version vector that says which writes the peer region has applied. It
+ * decides which tombstones can be dropped.
+ *
+ * A new vector from the peer's heartbeat is first kept in g->waiting. It is copied to g->counted
+ * only when this region has applied all of those writes too. Otherwise we could drop a tombstone
+ * while one of the writes is still on its way here, and that write could bring the deleted key
+ * back. */
 static void count_pending_heads(struct region_sync *y, struct peer_group *g, uint32_t group)
 {
     const struct region_state *s = *y->state;
@@ -470,10 +479,13 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
         all = all && g->counted_epoch == t->epoch;
         lower_to(v, y->alloc, &g->counted);
     }
-    /* After a forced move of the home, lower `v` to the revocations that the home region has
-     * enforced. That keeps the markers of the other revocations from being dropped, because we
-     * would need them if we became the home. If all markers are already enforced, do not lower `v`:
-     * there may be no home region whose progress would let it rise again. */
+    /* After a forced move of the home region, do not let `v` pass any revocation that the home
+     * region has yet to enforce. `v` becomes the stable vector, and revocation markers that it
+     * covers can be dropped. We would still need the unenforced markers if this region became the
+     * home.
+     *
+     * Skip this if all markers are already enforced. y->enforced advances only while there is a
+     * home region, so `v` could otherwise stay low forever. */
     if (group == AUTH_GROUP && !revocation_is_enforced_by_local_region(*y->state) &&
         regions_get_key_version_range_index((*y->state)->table, REGION_OWN_RULE) &&
         !version_vector_dominates(&(*y->state)->groups[group].stable, v) &&

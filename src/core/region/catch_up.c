@@ -6,9 +6,9 @@
  * normal replication may deliver the records. Or a better region to copy from may appear: one that
  * has all the records that we have. */
 enum { SOURCE_WAIT_MS = 3000 };
-/* How long to wait for a better region to catch up from, if the only available one was itself
- * restored from a backup and another region has newer data. The region with newer data may be
- * unavailable only briefly, while it changes its writer id. */
+/* The only region available to catch up from may itself have been restored from a backup, while an
+ * unavailable region has newer data. We then wait this long for the region with the newer data. It
+ * may be back soon, because a region is briefly unavailable while it changes its writer id. */
 enum { NEWER_SOURCE_WAIT_MS = 15000 };
 
 void region_sync_schedule_repair(struct region_sync *sync, struct span region)
@@ -44,9 +44,9 @@ void region_sync_allow_catch_up_from_lagging_peer(struct region_sync *sync, stru
         sync->peers.items[i]->trusted = span_equal(region, name_of(&sync->peers.items[i]->name));
 }
 
-/* True if we lack records of a retired writer id, such as a removed region's. `v` is NULL or a
- * peer's version vector. If `v` is given, only writer ids whose records that peer has in full are
- * considered. */
+/* True if we lack some records of a retired writer id, such as a removed region's. If a peer's
+ * version vector `v` is given, true only if that peer has all of that writer's records. `v` may be
+ * NULL. */
 static bool lacks_final_records(const struct region_state *s, uint32_t group,
                                 const struct version_vector *v)
 {
@@ -65,9 +65,9 @@ static bool is_usable_source(const struct region_sync *y, const struct sync_peer
     return sync_peer_has_same_region_table(y, p, group) && (g->source || p->trusted) && !g->forked;
 }
 
-/* True if both `source` and this region were restored from backups, so that a third region has
- * newer data to copy. Recent heartbeats reveal this: they show a record that all regions once
- * confirmed, but that both `source` and this region lack. */
+/* True if a third region has newer data than `source`, because both `source` and this region were
+ * restored from backups. The evidence is a record that neither of the two has, although a recent
+ * heartbeat says that every region once had it. */
 static bool is_outdated_source(const struct region_sync *y, const struct peer_group *source,
                                uint32_t group)
 {
@@ -111,15 +111,16 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
         bool outdated = is_outdated_source(y, g, group);
         if (outdated && y->now_ms - y->needy_ms[group] < NEWER_SOURCE_WAIT_MS)
             return 0;
-        /* If some writes in this replication group were discarded (`voids`), wait a while for a
-         * source region that is not lagging. Copying from a lagging region would turn all our
-         * discarded deletions into conflicts. */
+        /* Some writes in this replication group may have been discarded (`voids`). In that case,
+         * wait a while for a source region that is not lagging. If we copied from a lagging region,
+         * every deletion among our discarded writes would have to be saved as a conflict (see
+         * keep_discarded_deletion). */
         if (!waited && s->groups[group].voids &&
             !sync_vector_covers_writes_before_table_change(y, group, &g->heads.applied))
             return 0;
         /* Prefer to copy from a region that has every replicated write that we have. This matters
-         * if we have discarded some writes (`voids`), because we must then recover the values that
-         * those writes overwrote. Any earlier write may have set such a value, so the source needs
+         * if we have discarded some writes (`voids`), because we must then get back the values that
+         * they overwrote. We do not know which earlier writes set those values, so the source needs
          * all of them. */
         bool covers = version_vector_dominates(&g->heads.applied, &s->groups[group].applied);
         return covers || waited || !s->groups[group].voids

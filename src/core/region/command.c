@@ -51,10 +51,11 @@ static uint64_t last_chain_hash(void *state, uint32_t group, uint64_t origin)
     return region_get_chain_hash_of_applied_records(state, group, origin);
 }
 
-/* Stores the cluster id and the seal key's fingerprint that the command carries. A changed cluster
- * id means that this cluster was restored from a backup. Writes to shared keys are then paused
- * until the region has a new writer id, because it must not write more replication records under
- * the old one. */
+/* Stores the cluster id and the seal key's fingerprint that the command carries.
+ *
+ * A changed cluster id means that this cluster was restored from a backup. A restored region must
+ * not write more replication records under its old writer id. So writes to shared keys are paused
+ * until it has a new one. */
 static void record_cluster_identity(struct execution *x)
 {
     struct region_state *s = x->s;
@@ -86,10 +87,11 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
     return c->prefix.len && region_prefix_has_leases(s, c->prefix) ? ERR_REGION_LEASE : ERR_OK;
 }
 
-/* When a prefix moves to another replication group, the regions of its old group still serve reads
- * of the prefix. A region that joined the old group during the move would lack the prefix's keys.
- * So if the change `c` would add a region to such a group, sets c->force, which makes `c` use a
- * different group. */
+/* Keeps the change `c` from adding a region to a replication group that a prefix is moving out of.
+ * It does so by setting c->force, which makes `c` use a different group.
+ *
+ * During such a move, the regions of the old group still serve reads of the prefix. A region that
+ * joined the group now would serve those reads without having the prefix's keys. */
 static void protect_previous_groups(const struct region_state *s, struct region_change *c)
 {
     if (region_has_copy_recovery(s) &&
@@ -115,9 +117,9 @@ static enum err apply_table_change(struct execution *x, const struct regions_cal
         return ERR_REGION_PENDING; /* the region table changed after the proposal */
     if (c.kind == REGION_CHANGE_FOUND)
         c.prefix = REGION_OWN_RULE;
-    /* This region is taking a new writer id, for example after a restore, so its data may be
-     * outdated. If it still has to resend a prefix's keys, `force` makes another region send them
-     * instead. */
+    /* REGION_CHANGE_RENEW gives this region a new writer id, for example after a restore, so its
+     * data may be outdated. The region may still have to send a prefix's keys to the other regions
+     * after a change of the prefix's rule. Setting `force` hands that job to another region. */
     if (c.kind == REGION_CHANGE_RENEW)
         c.force = region_has_copy_recovery(x->s);
     protect_previous_groups(x->s, &c);
@@ -150,10 +152,10 @@ static enum err do_table(struct execution *x)
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
         region_reconfigure_replication_for_new_table(
             s, s->features.data_loss_recovery ? before : (struct state_before_table_change){ 0 });
-    /* In a restored cluster, make sure that writes are paused with the reason "restored". Applying
-     * the new table may have set the reason to "forked" instead. That happens if the backup
-     * predates our current writer id or our last rejoin. But a restored cluster has written
-     * nothing, so it cannot have forked. */
+    /* In a restored cluster, make sure that writes are paused with the reason "restored". If the
+     * backup is older than our current writer id or our last rejoin, applying the new table may
+     * have set the reason "forked" instead. That reason is wrong, because the cluster has written
+     * nothing since the restore. */
     if (s->table->restore_rules && (new_cluster || before.restored) &&
         s->table->renewing != REGION_END_RESTORED &&
         region_self_is_in_replication_group(s, AUTH_GROUP))

@@ -21,8 +21,8 @@ enum region_command_kind {
      * replication groups in which the regions' write histories may have diverged
      * (region_sync_find_possibly_diverged_groups). */
     REGION_DO_GOSSIP,
-    /* Sets the clock that timestamps replicated writes to the leader's time, which the command
-     * carries. */
+    /* Sets the clock that gives replicated writes their timestamps. The new value is the leader's
+     * time, which the command carries. */
     REGION_DO_CLOCK,
     /* Applies the replication record `bytes` from another region. `group` is the replication group,
      * `origin` the writer's id, and `chain` the chain hash of the writer's earlier records. */
@@ -38,10 +38,10 @@ enum region_command_kind {
      * with corrected timestamps. */
     REGION_DO_RESTAMP,
     /* All the following kinds of command are proposed by the leader's replication loop (sync.h). */
-    /* Records which replication records all regions of `group` have received. `bytes` is the
-     * version vector of those records. `number` is the region table's change counter
-     * (regions_get_gossip_sequence_number) at the time the vector was computed; the command is
-     * refused if the counter has changed since. */
+    /* Stores the stable version vector of `group`, which covers the replication records that all
+     * its regions have received. `bytes` is that vector. `number` is the region table's change
+     * counter (regions_get_gossip_sequence_number) at the time the vector was computed. The command
+     * is refused if the counter has changed since. */
     REGION_DO_STABLE,
     /* Replicates an existing key again, in a new replication record. `bytes` is the key, and
      * `number` is its kind (enum region_space). During a clock correction (REGION_DO_RESTAMP),
@@ -83,8 +83,8 @@ enum region_command_kind {
      * example after a restore. `origin` is the new id. */
     REGION_DO_RESUME,
     REGION_DO_PURGE, /* Deletes a batch of shared keys after this region has left the federation. */
-    /* Records the replication groups in which another region has authentication enabled. number: a
-     * mask in which bit (id - 1) stands for a group. */
+    /* Records the replication groups in which another region has authentication enabled. `number`
+     * is a bit mask of those groups; bit 0 is group 1. */
     REGION_DO_AUTH_GROUPS,
     /* Deletes an entry that was not replicated again after its prefix rule changed (reshare.c).
      * `bytes` is the entry's key, and `number` is its enum region_space. `flag` is true if the

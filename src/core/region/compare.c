@@ -1,15 +1,15 @@
 /* The requesting side of a comparison (anti-entropy) or a repair; source.c is the other side.
  *
- *   OPEN     the source pins a snapshot and returns its heads; then this region pins its own
- *   CHAIN    we check that the source continues our streams (verify.c)
+ *   OPEN     the source pins a snapshot and returns its stream positions; then we pin our own
+ *   CHAIN    we check that the source has the same history of each writer as we do (verify.c)
  *   DIGESTS  we send a digest for each bucket of entries; the source returns which differ
  *   HASHES   we send the hashes of our entries in those buckets
  *   ENTRIES  the source sends the entries that we lack, all its tombstones, and conflicts
  *   LACKS    the source returns those of our hashes that it does not have
  *
- * A repair starts with a single bucket, never deletes an entry just because the source lacks it,
- * and does not advance the version vector. If the wrong entries are the source's, it asks the
- * source to run a repair in the other direction. */
+ * A repair differs from a comparison: it starts with a single bucket, never deletes an entry just
+ * because the source lacks it, and does not advance the version vector. If a repair finds wrong
+ * entries at the source, it asks the source to run a repair in the other direction. */
 #include "base/crc.h"
 #include "base/siphash.h"
 #include "core/region/reshare.h"
@@ -157,8 +157,8 @@ void anti_entropy_close(struct region_sync *sync)
         sync_send_request_to_peer(sync);
     }
     sync_reset_exchange_with_peer(sync, NULL);
-    /* Tombstone collection was paused during this comparison. Reset its timer, so that it runs
-     * before the next comparison starts. */
+    /* Tombstone collection was paused during this comparison. Make it due now, so that it runs
+     * before the next comparison pauses it again. */
     sync->stable_ms = 0;
     region_snapshot_close(c->pin);
     VEC_CLOSE(&c->hashes, sync->alloc);
@@ -188,8 +188,9 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
     c->theirs = h.applied;
     c->their_stable = h.stable;
     c->phase = BEGUN;
-    /* Do not repair from a source region that lacks records which all regions once confirmed. Such
-     * a source could bring back a deleted key whose tombstone we have dropped. */
+    /* Do not repair from a source region that is missing records which all regions had already
+     * confirmed. A missing record may be a deletion whose tombstone we have since dropped. The
+     * repair would then bring the deleted key back. */
     if (c->repair)
         return version_vector_dominates(&h.applied, &s->groups[c->group].stable) ? CONTINUING
                                                                                  : FAILED;
@@ -244,9 +245,11 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
 }
 
 /* Finds keys that should have been replicated to other regions but never were, and stores them as
- * conflicts. They exist if this region missed the start of a prefix's sharing, and kept writing its
- * keys as local ones. The rest of anti-entropy sees only replicated keys, so it cannot find them.
- * From cluster version 18 on, the keys are also deleted. */
+ * conflicts. From cluster version 18 on, the keys are also deleted.
+ *
+ * Such keys exist if this region did not learn that a prefix had become shared, and kept writing
+ * local keys under it. They need this separate step, because the rest of anti-entropy sees only
+ * replicated keys. */
 static enum progress step_save_strays(struct region_sync *y, struct comparison *c)
 {
     enum { STEP_KEYS = 1024 };
@@ -345,10 +348,12 @@ static bool needs_command(const struct region_state *s, const struct comparison 
                       : !entry_is_in_vector(e, &s->groups[c->group].applied);
 }
 
-/* If our entry for the key was discarded, finds the value that the entry overwrote. Proposes to
- * restore that value if it is newer than `theirs`, the source region's entry. Call this before
- * merging `theirs`. The merge then stores `theirs` as a conflict, unless we had already seen
- * `theirs`. */
+/* Handles a key whose local entry was discarded. That entry may have overwritten an earlier value.
+ * If the earlier value is newer than `theirs`, the source region's entry, this function proposes to
+ * restore it.
+ *
+ * Call this before merging `theirs`. After such a restore, the merge stores `theirs` as a conflict,
+ * unless this region had already seen it. */
 static void restore_hidden_winner(struct region_sync *y, const struct region_entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -362,9 +367,9 @@ static void restore_hidden_winner(struct region_sync *y, const struct region_ent
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
-/* Call before anti-entropy overwrites our value of a key with `theirs`, another region's value. If
- * we could not verify that the other region ever received our value, saves ours as a conflict so
- * that it is not silently lost. */
+/* Call before anti-entropy overwrites our value of a key with `theirs`, another region's value.
+ * That region may never have received our value. Unless we have verified that it did, this saves
+ * our value as a conflict, so that it is not silently lost. */
 static void keep_unverified_entry(struct region_sync *y, const struct region_entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -381,12 +386,13 @@ static void keep_unverified_entry(struct region_sync *y, const struct region_ent
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
-/* Saves our discarded deletion of a key as a conflict if the key could silently come back. Call it
- * before the source region's entry `theirs` replaces our tombstone.
+/* Handles a key that this region deleted in a write that was later discarded. If the key could come
+ * back unnoticed, saves the deletion as a conflict. Call this before the source region's entry
+ * `theirs` replaces our tombstone.
  *
- * Normally no conflict is needed if the source has no value for the key either. But a lagging
- * source may just be missing a third region's earlier write, which would recreate the key when it
- * arrives. */
+ * If the source has no value for the key either, the key normally stays deleted and no conflict is
+ * needed. But a lagging source may simply not have received a third region's earlier write yet.
+ * That write would recreate the key when it arrives. */
 static void keep_discarded_deletion(struct region_sync *y, const struct region_entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -404,9 +410,9 @@ static void keep_discarded_deletion(struct region_sync *y, const struct region_e
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
-/* True if `theirs`, an entry of the region that anti-entropy copies from, is outdated. That means
- * that it is older than our entry for the same key, although that region has applied the
- * replication record that wrote our entry. */
+/* True if the region that anti-entropy copies from has an outdated entry, `theirs`. That region has
+ * applied the record that wrote our entry for the key, so its entry should be at least as new as
+ * ours. If it is older, it is outdated. */
 static bool source_is_outdated(const struct region_state *s, const struct comparison *c,
                                const struct region_entry *theirs)
 {
@@ -471,9 +477,10 @@ static enum progress step_receive_lacks(struct region_sync *y, struct comparison
 }
 
 /* Returns what anti-entropy stores in place of `e`, an entry that we have and the other region
- * lacks. Normally the result is an empty entry, which removes the key. If the replication record of
- * `e` was discarded, the result is instead the value that `e` overwrote. That value is not restored
- * if the other region has since deleted it. */
+ * lacks. Normally that is an empty entry, which removes the key.
+ *
+ * If the replication record that wrote `e` was discarded, the write is undone instead: the result
+ * is the value that `e` overwrote, unless the other region has since deleted that value. */
 static struct region_entry replacement_entry(struct region_sync *y, const struct region_entry *e)
 {
     const struct comparison *c = y->comparison;
@@ -483,9 +490,10 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
     struct region_entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
-    /* The source region lacks our entry. If the entry predates the last change of its prefix rule,
-     * the source once had it, and so must have deleted it. Store a tombstone, so that no conflict
-     * is recorded. reshare.c removes the tombstone later. */
+    /* The source region lacks our entry. If the entry is older than the last change to its prefix
+     * rule, we know that the source had the entry earlier. So the source must have deleted it.
+     * Store a tombstone in that case, so that no conflict is recorded. reshare.c removes the
+     * tombstone later. */
     if (region_entry_predates_prefix_rule_change(*y->state, &here) && c->theirs.n &&
         !region_prefix_data_may_be_from_backup(*y->state,
                                                region_entry_find_prefix_rule(*y->state, &here))) {
@@ -527,10 +535,12 @@ static bool visit_prune(void *context, const struct region_entry *e)
         keep_discarded_deletion(y, &next);
         region_entry_encode(&next, sync_get_scratch_buffer(y));
         c->entries++;
-        /* The source region has neither our value nor a tombstone for it. If all regions had
-         * confirmed the value, the source may have deleted it and dropped the tombstone. If they
-         * had not, the source never had the value, which means that our histories diverged
-         * unnoticed. In that case, save the value as a conflict. */
+        /* The source region has neither our value nor a tombstone for it. There are two possible
+         * causes:
+         * - All regions had confirmed the value. The source may then have deleted the key and later
+         *   dropped the tombstone.
+         * - Not all regions had confirmed the value. The source then never had it, which means that
+         *   our histories diverged unnoticed. In this case, save the value as a conflict. */
         bool never_had = !e->fate && !entry_is_in_vector(e, &c->their_stable);
         propose_for(y, e, REGION_DO_ENTRY, never_had, buf_all(&y->bytes));
     }
@@ -557,9 +567,10 @@ static enum progress step_join(struct region_sync *y, struct comparison *c)
 
 /* ---- stepping ---- */
 
-/* Call when anti-entropy finds that the source region and we have different records from one
- * writer. Proposes to discard ours if the source's chain hash matches the agreed hash in the region
- * table. The table has such a hash only for retired writer ids. */
+/* Call when anti-entropy finds that our records from one writer differ from the source region's. If
+ * that writer id is retired, the region table has the agreed chain hash of its records. If the
+ * source's hash equals the agreed one, our records are the wrong ones, and this function proposes
+ * to discard them. */
 static void abandon_branch(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;

@@ -77,10 +77,12 @@ static bool is_bookkeeping(const struct region_state *s, struct span key)
            (s->features.erases_destroyed_secrets && span_starts(key, keys_prefix(KEYS_RESOLVED)));
 }
 
-/* True if the write `lost` needs no conflict record, because its change survives although it lost
- * to the concurrent write `won`. For example, both wrote the same value, or `lost` is a revocation
- * that is enforced separately (revocation.c). The result depends on the cluster version, because
- * older releases do store these conflicts and all members must agree. */
+/* Two concurrent writes conflicted, and `lost` lost to `won`. Returns true if `lost` takes effect
+ * anyway and so needs no conflict record. For example, both wrote the same value, or `lost` is a
+ * revocation that is enforced separately (revocation.c).
+ *
+ * The result depends on the cluster version, because older releases do store these conflicts and
+ * all members must agree. */
 static bool takes_effect(const struct region_state *s, const struct region_entry *lost,
                          const struct region_entry *won, bool may_be_undone)
 {
@@ -190,8 +192,8 @@ static void erase_from_conflict(struct region_state *s, const struct kv_version 
 }
 
 /* If the losing write `lost` destroyed versions of a secret, erases those versions from the
- * conflicts that were stored earlier for that secret. This cannot wait, because the revocation
- * marker that records the destruction is eventually dropped. */
+ * conflicts that were stored earlier for that secret. They must be erased now. Later the
+ * destruction may no longer be known, because its revocation marker is eventually dropped. */
 static void erase_from_earlier_conflicts(struct region_state *s, const struct region_entry *lost)
 {
     enum { PAGE = 1000, HASH_DIGITS = 16 };
@@ -234,9 +236,10 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
         (lost->space == REGION_PART &&
          !crdt_describe_lost_write_as_json_op(s, &write, won, may_exist)))
         return;
-    /* Handle a losing value that was a local key before its prefix was shared. Each region may have
-     * such a value, and each value needs its own conflict id. So identify the write by our writer
-     * id and by the write's wall clock time. */
+    /* The losing value may have been written as a local key, before its prefix was shared. Every
+     * region can have its own such value for the key, and each must become a separate conflict. To
+     * give ours a unique conflict id, identify the write by our writer id and the write's wall
+     * clock time. */
     if ((!why || !lost->hlc) && region_key_existed_before_prefix_was_shared(s, lost)) {
         why = "local";
         write.hlc = region_hlc(lost->time_ms);
@@ -244,9 +247,11 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
         write.number = 0;
     }
     arena_open_small(&arena, s->alloc);
-    /* Erase a secret's destroyed versions, so that their data does not survive in the conflict. The
-     * revocation markers say which versions these are. Skip this if a revocation caused the
-     * conflict, because the markers then also list versions that the conflict must keep. */
+    /* Erase a secret's destroyed versions from the losing value, so that the stored conflict does
+     * not preserve their data. The versions to erase are those that the revocation markers list.
+     *
+     * Skip this if a revocation caused the conflict. In that case the markers also list versions
+     * that the conflict must keep. */
     if (!revoked)
         revocation_erase_destroyed_secret_versions(s, &write, &arena);
     struct region_entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);

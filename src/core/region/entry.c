@@ -154,9 +154,10 @@ int region_entry_compare_write_order(const struct region_state *s, const struct 
                            a->number };
     const uint64_t y[] = { region_home_generation_when_entry_written(s, b), b->hlc, b->origin,
                            b->number };
-    /* For revocation markers, skip element 0 (the count of home moves), so that the later timestamp
-     * wins. A removed region resends its markers after it has stopped being the home. If home moves
-     * were compared first, the resent markers could lose to older ones. */
+    /* Writes are normally ordered first by element 0, the count of home region moves at the time of
+     * the write. Revocation markers skip that element, so the later timestamp wins. The reason is
+     * that a removed region resends its markers after it has stopped being the home. Ordered by
+     * home moves, those resent markers could lose to older ones. */
     for (size_t i = s->features.rejoin_after_failover && entry_is_marker(a) ? 1 : 0; i < 4; i++)
         if (x[i] != y[i])
             return x[i] < y[i] ? -1 : 1;
@@ -205,8 +206,9 @@ static void store_part(struct region_state *s, const struct region_entry *e)
     crdt_flush_merged_value_if_key_differs(s, crdt_get_owning_key_of_part(e->key));
 }
 
-/* True if storing `e` would erase a revocation marker that we must still resend because its record
- * was discarded. There are two cases:
+/* When the record that carried a revocation marker is discarded, we must send the marker again.
+ * Returns true if storing `e` would erase a marker that is still waiting to be sent. There are two
+ * cases:
  * - `e` is empty, because the other regions lack the marker.
  * - `e` is an older version of the marker, because we revoked the same access twice. */
 static bool would_lose_revocation(const struct region_state *s, const struct region_entry *e)

@@ -10,16 +10,18 @@
 enum {
     ERA_RANKS = REGIONS_MAX,
     /* Each forced move of a prefix's home region makes the prefix's key versions jump to a higher
-     * range of numbers (era.h). To skip ranges that are already used, a home region records dummy
-     * moves. This is the maximum number of dummy moves that one command records. */
+     * range of numbers (era.h). A home region can also skip a range that is already used, by
+     * recording a forced move that did not really happen. One command records at most this many
+     * such moves. */
     ERA_TAKEOVERS_MAX = 1000,
     /* Limit on the number of version ranges. It keeps key versions below 2^53, so that they are
      * exact in JavaScript. */
     ERA_MAX = 90000000,
 };
 
-/* Returns the name under which forced moves of the prefix's home are counted: `prefix` plus a NUL
- * byte. If the NUL does not fit, returns `prefix` itself. All moves of such a prefix then count as
+/* Returns the name under which the forced moves of a prefix's home are counted: `prefix` followed
+ * by a NUL byte. A prefix of the maximum length has no space for the NUL, so it is returned
+ * unchanged. Its forced and ordinary moves then share one count, so every move is treated as
  * forced. */
 static struct span marker_name(struct span prefix, uint8_t bytes[REGION_PREFIX_MAX])
 {
@@ -77,9 +79,9 @@ static uint64_t rank_of(const struct region_table *t, struct span name)
     return rank % ERA_RANKS;
 }
 
-/* Returns the key's prefix rule if the key's version numbers jump to a new range after a forced
- * failover (era.h), and otherwise NULL. They jump if only the home region may write the key and all
- * regions support this feature. */
+/* After a forced failover, the version numbers of some keys jump to a new range (era.h). Returns
+ * the prefix rule of `key` if it is such a key, and otherwise NULL. A key qualifies if only its
+ * home region may write it, provided that all regions support this feature. */
 static const struct region_prefix_rule *rule_with_eras(const struct regions *r, struct span key)
 {
     const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, key);
@@ -91,12 +93,12 @@ static const struct region_prefix_rule *rule_with_eras(const struct regions *r, 
 
 /* Returns the key's era: the index of the range from which its home region takes version numbers
  * (era.h). The era is computed from three values:
- * - The number of home takeovers, so that a new home has a higher era than any write that it has
- *   received. This works because a write arrives only after the takeovers and the region table that
- *   its writer knew of.
- * - The region table's version, so that the era still rises if an expelled region's takeovers are
- *   discarded.
- * - The home's position in the sorted region names, so that the two homes of a split brain get
+ * - The number of home takeovers. It gives a new home a higher era than that of any write that it
+ *   has received. This relies on the order of replication: a region receives a write only after the
+ *   takeovers and the region table that the writer knew of.
+ * - The region table's version. It keeps the era rising even when an expelled region's takeovers
+ *   are discarded, which lowers the number of takeovers.
+ * - The home's position in the sorted region names. It gives the two homes of a split brain
  *   different eras. */
 int64_t regions_get_key_version_range_index(const struct regions *r, struct span key)
 {
@@ -118,9 +120,10 @@ static void write_takeover(struct region_state *s, uint32_t group, struct region
         s, &op, region_write_replication_record(s, group, region_next_hlc(s), &op, 1, &about));
 }
 
-/* Turns on separate ranges of key versions for the prefix's home regions, so that two homes never
- * assign the same number (era.h). The first forced move of a prefix turns them on, so this records
- * a dummy move if there has been none. */
+/* Makes each home region of the prefix take key versions from its own range, so that two homes
+ * never assign the same number (era.h). Such ranges are used only after the prefix's home has been
+ * moved by force. If that has never happened, this records a forced move that leaves the home where
+ * it is. */
 static void start_eras(struct region_state *s, const struct region_prefix_rule *rule,
                        int64_t now_ms)
 {
@@ -145,9 +148,9 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
 /* If the prefix's home region may have lost writes, moves the prefix's key versions to an unused
  * range (era.h), so that the lost version numbers are not reused.
  *
- * This only has to enable version ranges for the prefix. The range is derived from the region
- * table's version, and that version already rose when the writer id that lost the writes was
- * retired. */
+ * There is no need to pick the range here; enabling version ranges for the prefix is enough. The
+ * range is derived from the region table's version. Retiring the writer id that lost the writes has
+ * already raised that version, so the range is new. */
 void key_version_range_advance_if_writes_may_be_lost(struct region_state *s,
                                                      const struct region_prefix_rule *rule,
                                                      struct span earlier_home, int64_t now_ms)
@@ -163,11 +166,11 @@ void key_version_range_advance_if_writes_may_be_lost(struct region_state *s,
 }
 
 /* Gives the write `e` a new key version before it is sent to the other regions again. This region's
- * history has diverged from theirs, for example by a disk rollback, so both histories may have used
- * the old number.
+ * history has forked from theirs, for example after a disk rollback. So the version number that `e`
+ * had may also have been used in their history.
  *
- * The new number comes from a range that neither history has used (era.h). The range is new because
- * it is derived from the region table's version, which rose when this region recovered. */
+ * The new number comes from a range that neither history has used (era.h). The range is derived
+ * from the region table's version, and that version rose when this region recovered. */
 void region_assign_unused_key_version_after_fork(struct region_state *s, struct region_entry *e,
                                                  int64_t now_ms)
 {
@@ -217,9 +220,10 @@ key_version_range_save_before_sharing_change(const struct region_state *s, struc
 
 /* Keeps a prefix's key versions rising after its prefix rule changes.
  *
- * The range of version numbers depends on how often the home has moved (era.h), and a rule change
- * resets that count to 0. So before its first write, the region that shares the prefix records
- * `saved.takeovers` dummy moves. They look like real moves, so older releases apply them too. */
+ * The range of version numbers depends on how often the home region has moved (era.h), and a rule
+ * change resets that count to 0. The region that shares the prefix restores the count before its
+ * first write, by recording `saved.takeovers` dummy moves. These look like real moves, so older
+ * releases apply them too. */
 void key_version_range_restore_after_sharing_change(struct region_state *s,
                                                     struct saved_failover_epoch saved,
                                                     int64_t now_ms)
@@ -250,11 +254,12 @@ static bool note_version(void *context, struct span key, const struct kv_version
     return true;
 }
 
-/* Moves the prefix to a key version range above all its stored versions. Otherwise the two homes of
- * a split brain could increment the same version and get the same number.
+/* Makes the prefix take its key versions from a range above all its stored versions. Otherwise, in
+ * a split brain, both home regions could increment the same version and get the same number.
  *
- * The range is derived from the count of home moves (era.h), and that count is lost while a prefix
- * has no home. So this function records dummy moves until the range is high enough. */
+ * The range is derived from the number of times that the home region has moved (era.h). That count
+ * is lost while a prefix has no home. So this function raises the count, by recording moves that
+ * did not really happen, until the range is high enough. */
 void key_version_range_advance_to_unused(struct region_state *s,
                                          const struct region_prefix_rule *rule, int64_t now_ms)
 {
@@ -286,21 +291,22 @@ void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, in
             regions_get_key_version_range_index(r, rule->prefix) ||
             !span_equal(regions_get_home_region_status(r, rule).region, regions_local_name(r)))
             continue;
-        /* If `heir` equals `founder`, we have taken over sending the prefix's keys from a region
-         * that failed. That region may still be writing. Use a separate range of key versions, so
-         * that we never assign the same number as it does. */
+        /* `heir` equals `founder` if the region that was sending the prefix's keys has failed, and
+         * we have taken over that job. The failed region may still be accepting writes. Switch to
+         * our own range of key versions, so that the two regions never assign the same version
+         * number. */
         if (span_equal(rule->heir, rule->founder))
             start_eras(s, rule, now_ms);
         key_version_range_advance_to_unused(s, rule, now_ms);
     }
 }
 
-/* True if `rival` is the operator's latest forced move, and only an automatic tie-break has kept it
- * from winning.
+/* True if the operator's latest forced move made `rival` the home, and `rival` would have won but
+ * for an automatic tie-break by this region.
  *
- * This can happen because a region breaks a tie between two homes by recording a dummy move to
- * itself. The dummy move raises this region's count of moves, which can then equal the count of
- * `rival`. */
+ * Of two competing homes, the one with the higher count of home moves wins. A region breaks a tie
+ * by recording a dummy move to itself, which raises its count. That raised count can equal the
+ * count of `rival`, so that the two are tied. */
 static bool has_overtaken_forced_move(const struct regions *r, struct home_generation rival)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
@@ -313,10 +319,10 @@ static bool has_overtaken_forced_move(const struct regions *r, struct home_gener
            earlier && earlier + 1 == h->turn;
 }
 
-/* Builds the operation that breaks a tie between this region and `rival`, which both became the
- * home of a prefix with the same count of home moves. If the operator chose the rival last, the
- * operation hands the prefix over to the rival. Otherwise this region takes the prefix over again.
- * Either way the count rises, which ends the tie. */
+/* Builds the operation that breaks a tie between this region and `rival`. There is a tie if both
+ * became the home of a prefix and have the same count of home moves. If the operator's latest
+ * forced move chose the rival, the operation hands the prefix over to the rival. Otherwise this
+ * region takes the prefix over again. Either operation adds one move, which ends the tie. */
 static struct region_op build_tie_break(struct region_state *s, struct home_generation rival)
 {
     const struct regions *r = s->table;
@@ -334,12 +340,12 @@ static struct region_op build_tie_break(struct region_state *s, struct home_gene
     return takeover_of(r, move.prefix, rival.turn + 1, &s->out);
 }
 
-/* Breaks the tie if this region and another one became a prefix's home with the same count of home
- * moves. It records one more move, so that new writes win over the other home's delayed writes, and
- * get version numbers from a higher range.
+/* Breaks the tie if this region and another one have both become a prefix's home, and both have
+ * counted the same number of home moves. This region records one more move. Its new writes then win
+ * over writes that arrive late from the other home, and get version numbers from a higher range.
  *
- * If the tie remained, timestamps would decide between the two homes' writes. A delayed write could
- * then replace ours and lower the key's version, and we would use a version number twice. */
+ * Without this, timestamps would decide between the two homes' writes. A late write could replace
+ * ours and lower the key's version, and our next write would then reuse a version number. */
 void region_resolve_concurrent_home_takeovers(struct region_state *s, int64_t now_ms)
 {
     const struct regions *r = s->table;

@@ -2,10 +2,10 @@
  * Compaction drops deletions from the store, so tombstones are kept here until every region has
  * them. A removed entry stays in its list while a pinned snapshot may still visit it.
  *
- * Tombstones are kept longer while a region is removed from the federation, because that region may
- * still be running as the other side of a split brain. If our side later rejoins the other side,
- * our replication records since the split are discarded. The tombstones are then needed to report
- * our deletions as conflicts and to enforce our revocations. */
+ * After a region is removed from the federation, tombstones are kept longer. The removed region may
+ * still be running, as the other side of a split brain. If our side later rejoins that side, our
+ * replication records since the split are discarded. The tombstones are then needed to report our
+ * deletions as conflicts and to enforce our revocations. */
 #include "core/region/state_int.h"
 
 enum {
@@ -217,10 +217,12 @@ struct collection {
     size_t budget;
 };
 
-/* Drops the tombstones in `list` that all regions have received. If a removed region may still
- * rejoin (c->holds), the newest HOLD_MAX are kept for it, so the scan runs from newest to oldest.
- * Tombstones that record revoked access have a separate limit of HOLD_MAX, so that ordinary
- * deletions cannot displace them. */
+/* Drops the tombstones in `list` that all regions have received.
+ *
+ * If a removed region may still rejoin (c->holds), the newest HOLD_MAX tombstones are kept for that
+ * region. To find them, the scan then runs from newest to oldest. Tombstones that record revoked
+ * access are counted separately, also up to HOLD_MAX, so that ordinary deletions cannot displace
+ * them. */
 static void collect_tombstones(struct region_state *s, const struct group *list,
                                struct collection *c)
 {

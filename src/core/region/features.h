@@ -82,8 +82,8 @@ struct region_features {
      * - If a revocation deletes a version of a secret, the version counts as deleted even on a
      *   member whose clock is behind. */
     bool clock_correction;
-    /* From cluster version 22 on, tokens and certificates stay revoked when the record that
-     * revoked them is discarded (denylist.c). */
+    /* From cluster version 22 on, a revoked token or certificate stays revoked even if the
+     * replication record that carried the revocation is discarded (denylist.c). */
     bool denylists;
     /* Enables the rules of cluster version 23.
      *
@@ -119,18 +119,19 @@ struct region_features {
      * region that remains the home records one more takeover, so that its further writes win
      * over those of the other region. */
     bool breaks_home_ties;
-    /* Makes anti-entropy keep our tombstone when the source region sends an old deletion from the
-     * key's history. Without the tombstone, our deletion could lose to the source's current value
-     * without being saved as a conflict. */
+    /* Enables a rule for anti-entropy on a key that we have deleted. The source region may send an
+     * old deletion from the key's history, and then a newer value. The old deletion does not
+     * replace our tombstone. If the newer value wins, the tombstone is needed to save our deletion
+     * as a conflict. */
     bool skips_past_deletions;
     /* Makes a home region enforce pending revocations when its clock correction (restamp.c) is
      * canceled. The region cannot enforce them during the correction, because its writes are
      * paused. A correction that completes needs no such step, because it is followed by an
      * anti-entropy run, which enforces them. */
     bool revokes_after_cancel;
-    /* Enables backups for anti-entropy. If a received entry loses to one that an unfinished
-     * anti-entropy run has copied, the loser is saved. It is restored if the winner is later
-     * discarded (hidden.c). */
+    /* Enables saving of entries that lose during anti-entropy. A received entry can lose a conflict
+     * against an entry that an unfinished anti-entropy run has copied. The loser is then saved, so
+     * that it can be restored if the copied entry is later discarded (hidden.c). */
     bool saves_anti_entropy_losers;
     /* Enables a rule for the time after a prefix's list of regions changes: a put of a CRDT key is
      * refused until anti-entropy has finished copying the prefix. */

@@ -142,9 +142,9 @@ static void walk_account(struct walk *w, struct span value)
         return;
     a.disabled = a.disabled || !keeps(w, grant_id(ENABLED, SPAN_NONE, SPAN_NONE));
     for (size_t i = 0; i < a.n; i++) {
-        /* Identify an API key by both its hash and its expiry time. A rotation moves the old key's
-         * expiry earlier. The key's previous id then disappears from the account, so the rotation
-         * is replicated as a revocation. */
+        /* Compute an API key's grant id from both its hash and its expiry time. When a rotation
+         * moves the old key's expiry earlier, that key gets a new grant id. The account thus loses
+         * the previous id, which makes the rotation replicate as a revocation. */
         const struct account_key *k = &a.keys[i];
         struct siphash_key kind = { ACCOUNT_KEY, (uint64_t)k->expires_ms };
         if (keeps(w, siphash(kind, span_of(k->hash, ACCOUNT_HASH), SPAN_NONE)))
@@ -381,16 +381,16 @@ void grants_for_each_added_or_revoked(const struct region_entry *before,
     struct map old, kept, destroyed;
     bool exists = after->there == THERE_VALUE;
     struct region_entry earlier = *before;
-    /* Use the same timestamp for the old and the new entry. Otherwise a secret's version that
-     * merely expired in between would look as if the write had revoked it. */
+    /* List the grants of the old and the new entry as of the same time. Otherwise, a secret version
+     * that expired between the two writes would seem to have been revoked by the new write. */
     earlier.time_ms = after->time_ms;
     list(&earlier, track_soft_deletes && exists, arena, &was);
     list(after, track_soft_deletes, arena, &is);
     index_ids(&old, was.ids.items, was.ids.n, arena);
     index_ids(&kept, is.ids.items, is.ids.n, arena);
     index_ids(&destroyed, is.destroyed.items, is.destroyed.n, arena);
-    /* A secret's oldest versions can also disappear because they are dropped to make room for new
-     * ones. That does not count as a revocation. */
+    /* A secret's oldest versions are dropped automatically to make room for new ones. That is not a
+     * revocation, so a secret's version counts as revoked only if it was destroyed. */
     bool trims = exists && row_of(after->space, after->key) == KEYS_SECRET;
     for (size_t i = 0; i < was.ids.n; i++) {
         uint64_t id = was.ids.items[i];
@@ -420,9 +420,9 @@ bool region_entry_grants_any_access(const struct region_entry *e, struct arena *
     return any;
 }
 
-/* True if the conflict `c` is about a secret that a client has since removed. It is not enough that
- * the key is missing, because the winning write may have been discarded or may not have arrived
- * here yet. */
+/* True if the conflict `c` is about a secret that a client has since removed. A missing key alone
+ * does not prove a removal. The key can also be missing because the winning write was discarded, or
+ * has not arrived here yet. */
 static bool winning_secret_was_removed(const struct region_state *s,
                                        const struct region_conflict *c, int64_t revision)
 {
@@ -457,10 +457,9 @@ bool region_conflict_is_for_deleted_secret(const struct region_state *s,
     if (!winning_secret_was_removed(s, c, revision))
         return false;
     find_removal(s->kv, c->key, removal);
-    /* Check whether the secret was deleted before the conflict was recorded. The time of the
-     * deletion is unknown (0) if anti-entropy learned of it from a region that had already dropped
-     * the tombstone. In that case, use the flag c->after_removal that is stored with the
-     * conflict. */
+    /* Check whether the secret was deleted before the conflict was recorded. If the time of the
+     * deletion is unknown (0), use the flag c->after_removal instead. The time is unknown if
+     * anti-entropy learned of the deletion from a region that had already dropped the tombstone. */
     int64_t removed_ms = removal[0] ? kv_updated_ms(removal[0]) : 0;
     return removed_ms ? removed_ms < c->recorded_ms : c->after_removal;
 }
@@ -491,10 +490,11 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
         erase_versions(&e, kv_value(now), false, arena);
     if (!s || !winning_secret_was_removed(s, c, revision))
         return e.value;
-    /* The secret has been removed, and restoring the conflict must not bring removed data back.
-     * - If the conflict was recorded before the removal, erase all versions in the conflict's
-     *   value. The user could have seen the conflict before removing the secret.
-     * - Otherwise erase only the versions that the secret had when it was removed. */
+    /* The secret has been removed, and restoring the conflict must not undo that removal.
+     * - If the conflict was recorded first, the user could have seen it and still chose to remove
+     *   the secret. So erase all versions from the restored value.
+     * - If the removal came first, erase only the versions that the secret had when it was
+     *   removed. */
     find_removal(s->kv, c->key, removal);
     if (c->recorded_ms && !region_conflict_is_for_deleted_secret(s, c, revision))
         erase_versions(&e, c->value, true, arena);
@@ -503,10 +503,11 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
     return e.value;
 }
 
-/* True if restoring the write that lost conflict `c` could give back access that was revoked. For a
- * credential or policy this is always assumed, because a later revocation cannot be ruled out: a
- * deletion's tombstone may be gone, and a policy's text does not show whether an edit reduced
- * access. */
+/* True if restoring the write that lost conflict `c` could give back access that was revoked.
+ *
+ * For a credential or a policy, this is always assumed, because we cannot tell whether access was
+ * revoked later. The tombstone of a deletion may be gone, and a policy's text does not show whether
+ * an edit reduced access. */
 bool region_conflict_restore_may_undo_revocation(const struct region_conflict *c)
 {
     int row = row_of(c->space, c->key);

@@ -33,9 +33,11 @@ bool region_key_is_user_role_or_account(uint8_t space, struct span key);
 uint64_t grant_id_for_role_membership(
     struct span role); /* Returns the grant id for membership in the role. */
 /* Returns an id for the settings of the secret `e`, such as its version limit and custom metadata.
- * When a secret is removed, its versions and its settings are revoked by id in all regions. The id
- * is a hash of the settings. So if another region changed the settings during a split brain, they
- * have a different id and survive the removal. */
+ * The id is a hash of the settings.
+ *
+ * Removing a secret revokes the ids of its versions and settings in all regions. If another region
+ * changed the settings during a split brain, the changed settings have a different id, and so
+ * survive the removal. */
 uint64_t secret_hash_settings_for_revocation(const struct region_entry *e, struct arena *arena);
 
 bool region_entry_contains_access_grant(const struct region_entry *e, uint64_t grant_id,

@@ -1,17 +1,18 @@
 /* Saves the entries that an unfinished anti-entropy run has overwritten. If the source region is
  * lost before the run ends, the copied entries are discarded and the saved ones are restored. The
- * store's history cannot provide them: it may be compacted, and users, roles and CRDT parts have no
- * history. Writes that lost to an unconfirmed write of this region are saved too, for restamp.c.
+ * store's history cannot provide the old entries: it may be compacted, and users, roles and CRDT
+ * parts have no history. This file also saves writes that lost to an unconfirmed write of this
+ * region, because a clock correction (restamp.c) needs them.
  *
- * A saved entry is called hidden. It is stored in a struct non_kv_item that has the replication
- * timestamp of the overwriting entry. Once the key is written again, the timestamps no longer
- * match, so the item is ignored and can be dropped at any later time.
+ * A saved entry is called hidden. It is stored in a struct non_kv_item, together with the
+ * replication timestamp of the entry that overwrote it. The item is valid only while the key still
+ * has that timestamp. Once the key is written again, the item is ignored and can be dropped at any
+ * time.
  *
- * The entry to restore is the newest one that our version vector counts as applied, because no
- * replication record will deliver that entry again. Which entry that is depends on whether the run
- * finishes, because only a finished run advances the vector. An item can therefore hold two
- * entries: the one that the vector covers now, followed by a newer one that the vector will cover
- * after the run. */
+ * Replication never delivers a record again once our version vector covers it. So we must restore
+ * the newest entry that the vector covers. The vector advances only if the run finishes, and we do
+ * not know in advance whether it will. An item can therefore hold two entries: first the one that
+ * the vector covers now, then a newer one that the vector will cover if the run finishes. */
 #include "core/region/state_int.h"
 
 static struct non_kv_item *find_item(const struct region_state *s, const struct region_entry *e)

@@ -71,10 +71,12 @@ static void save_if_hidden(struct region_state *s, const struct region_entry *ar
         region_store_write_conflict(s, AUTH_GROUP, archived, marker, "revoked");
 }
 
-/* Deleting a Vault transit key leaves a marker, which makes the archived copies of the key's
- * versions unusable. This function saves each such copy as a conflict record. `key` is the store
- * key of either an archived copy or a marker. A marker's store key consists of KEYRING_DELETED, the
- * transit key's name, two slashes and a hash. */
+/* Saves archived copies of a deleted Vault transit key as conflict records. The deletion leaves a
+ * deletion marker, which makes the archived copies of the key's versions unusable.
+ *
+ * `key` is the store key of either an archived copy or a marker, and the function looks up the
+ * matching markers or copies. A marker's store key consists of KEYRING_DELETED, the transit key's
+ * name, two slashes and a hash. */
 void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct span key)
 {
     enum { HASH_DIGITS = 16 };
@@ -143,9 +145,9 @@ bool keyring_archive_keys_of_conflict_loser(struct region_state *s,
     return loss.only_keys;
 }
 
-/* True if `e` holds archived versions of a Vault transit key. Always false below cluster version
- * 24: older releases store no conflict when such an entry is deleted, and all members must compute
- * the same state. */
+/* True if `e` holds archived versions of a Vault transit key. Callers store a conflict when such an
+ * entry is deleted, which older releases do not do. All members must compute the same state, so the
+ * result is always false below cluster version 24. */
 bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
                                                const struct region_entry *e)
 {
@@ -166,9 +168,9 @@ int64_t region_parse_transit_key_min_version(struct span value, struct arena *ar
     return version;
 }
 
-/* True if changing a Vault transit key from `before` to `after` destroys some of its versions. A
- * higher min_available_version counts too, because a trim may destroy only archived versions and
- * leave the versions in the key ring unchanged. */
+/* True if changing a Vault transit key from `before` to `after` destroys some of its versions.
+ * Comparing the versions in the two key rings is not enough, because a trim may destroy only
+ * archived versions. So raising min_available_version also counts as destroying versions. */
 static bool destroys_versions(struct region_state *s, struct span before, struct span after)
 {
     return keyring_has_dropped_key_versions(before, after, &s->out) ||

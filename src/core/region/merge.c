@@ -1,9 +1,10 @@
 /* Executes the log commands of an anti-entropy comparison, which merge another region's entries
  * into this region.
  *
- * No replication records of the group are applied during a comparison. Otherwise a record could
- * recreate a deleted key, and the comparison would then skip the later record that deletes the
- * key. */
+ * No replication records of the group are applied during a comparison. When the comparison ends,
+ * all records that the other region had count as applied here too. So if a record recreated a
+ * deleted key in the meantime, the later record that deletes the key would be skipped, and the key
+ * would stay. */
 #include "core/region/reshare.h"
 
 /* ---- encoding how far a region has applied each writer's records (its "heads") ---- */
@@ -63,8 +64,9 @@ bool replication_positions_decode(struct span bytes, struct arena *arena,
 }
 
 /* True if anti-entropy may copy a peer region's data. `heads` says how far the peer has applied
- * each region's writes. The peer must have our version of the region table, and we must be allowed
- * to accept every write that it has and we lack. */
+ * each region's writes. There are two conditions:
+ * - The peer has the same version of the region table as we do.
+ * - If the peer has writes that we lack, we are allowed to accept all of them. */
 static bool heads_acceptable(const struct region_state *s, uint32_t group,
                              const struct replication_positions *heads)
 {
@@ -207,10 +209,12 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
 /* Finds the value that `discarded_write` overwrote, so that it can be restored. Tries
  * anti-entropy's backups first (hidden.c), and then the key's MVCC history.
  *
- * The history is used only if its newest version has the time and author of `discarded_write`. This
- * check is needed because the write may be missing from the history: deleting an already deleted
- * key stores no version. Earlier deletions in the history are assumed to be valid, because the
- * history does not show whether their records were discarded. */
+ * The write may be missing from the history, because deleting an already deleted key stores no
+ * version. So the history is used only if its newest version has the time and author of
+ * `discarded_write`.
+ *
+ * The history does not show whether an earlier deletion was discarded too, so such deletions are
+ * assumed to be valid. */
 bool anti_entropy_find_value_before_discarded_write(const struct region_state *s,
                                                     const struct region_entry *discarded_write,
                                                     struct region_entry *overwritten_out)
@@ -247,9 +251,10 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
         keyring_back_up_keys_destroyed_in_split_brain(s, here, theirs);
 }
 
-/* True if we have deleted the key, and `theirs` is only an earlier deletion from the key's history
- * in the source region. Such a deletion must not replace our tombstone. The source sends a newer
- * value next, and if that value wins, we need the tombstone to save our deletion as a conflict. */
+/* True if we have deleted the key, and the source region's entry `theirs` is also a deletion, but
+ * one that the source has since overwritten. We must then keep our own tombstone. The source sends
+ * its newer value next. If that value wins, our deletion is saved as a conflict, and that requires
+ * our tombstone. */
 static bool is_redundant_past_deletion(const struct region_state *s,
                                        const struct region_entry *here,
                                        const struct region_entry *theirs)
@@ -278,11 +283,10 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
     } else if (here.fate) {
         replace(s, group, &here, theirs, false);
     } else if (!here.there) {
-        /* We have neither a value nor a tombstone for the key. Store the source's write in two
-         * cases:
-         * - We have never applied that write.
-         * - We did apply it, so a later write must have deleted the key. But that deletion may have
-         *   been discarded (`gave_up`). */
+        /* We have neither a value nor a tombstone for the key. If we have never applied the
+         * source's write, store it. If we did apply it, a later write must have deleted the key, so
+         * normally the key stays deleted. But if that deletion may have been discarded (`gave_up`),
+         * store the source's write again. */
         bool gave_up =
             g->voids && !theirs->past && version_vector_dominates(&g->theirs, &g->applied);
         if (!known_here || gave_up)
@@ -343,12 +347,12 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
 
 /* ---- repair ---- */
 
-/* True if a repair should replace our copy of a key with another region's copy, `remote`. This
- * requires that we have applied the record that wrote `remote`. Our copy is then wrong in these
- * cases:
+/* True if a repair should replace our copy of a key with another region's copy, `remote`. The
+ * copies are compared only if we have applied the record that wrote `remote`. Our copy is wrong in
+ * these cases:
  * - It is older than `remote`.
- * - It is missing. A later deletion cannot explain that, because we would still have its tombstone:
- *   we have dropped none since the other region took its snapshot.
+ * - It is missing. If the key had been deleted later, we would have its tombstone, because we have
+ *   dropped no tombstones since the other region took its snapshot.
  * - It has the same timestamp but a smaller value. The greater value wins in all regions, and the
  *   smaller one is saved as a conflict. */
 bool anti_entropy_entry_needs_repair(const struct region_state *s,

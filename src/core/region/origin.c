@@ -45,19 +45,19 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
     s->rewinds++;
 }
 
-/* True if the retired writer id `e` was ours, and we may have kept writing under it without knowing
- * that the other regions no longer accept it. That happens after a disk rollback. It does not
- * happen after a restore from a backup, because a restored region stops writing at once. */
+/* True if this region may have kept writing under the writer id `e`, unaware that the other regions
+ * had retired that id. This can happen after a disk rollback. It cannot happen after a restore from
+ * a backup, because a restored region stops writing at once. */
 static bool wrote_unaware(const struct region_state *s, const struct region_retired_writer *e,
                           struct state_before_table_change before)
 {
     return e->origin == before.origin && e->origin != s->table->origin && !before.restored;
 }
 
-/* Checks whether other regions have more records of our former writer id (e->origin) than we do,
- * which means that our disk was rolled back. If so, discards our own records, except those that all
- * regions have confirmed. Records written after the rollback may have reused the sequence numbers
- * of the lost ones. */
+/* Detects a rollback of our disk: other regions have more records of our former writer id
+ * (e->origin) than we do. In that case, discards our own records, except those that all regions
+ * have confirmed. They are unsafe to keep, because records written after the rollback may have
+ * reused the numbers of the lost ones. */
 static void rewind_own_if_rolled_back(struct region_state *s, const struct region_retired_writer *e,
                                       uint64_t applied, struct state_before_table_change before)
 {
@@ -74,11 +74,11 @@ static void rewind_own_if_rolled_back(struct region_state *s, const struct regio
 
 /* Discards the records that the retired writer `e` wrote after its history forked. There are two
  * special cases:
- * - The writer id is ours, but we have forgotten that it was retired. Our disk must have been
- *   rolled back again, possibly to before the fork. So we keep only the records that all regions
- *   have confirmed.
- * - We were restored from a backup. The discarded writes are then not saved as conflicts, because
- *   the other regions already have them. */
+ * - We were still using the writer id, unaware that it had been retired. This means that our disk
+ *   was rolled back again, possibly to a point before the fork. So we go back further, and keep
+ *   only the records that all regions have confirmed.
+ * - We were restored from a backup. The other regions then already have the writes that we discard,
+ *   so we do not save them as conflicts. */
 static void rewind_to_fork(struct region_state *s, const struct region_retired_writer *e,
                            struct state_before_table_change before)
 {
@@ -94,9 +94,10 @@ static void rewind_to_fork(struct region_state *s, const struct region_retired_w
               wrote_unaware(s, e, before) && stable.number < common.number ? stable : common, fate);
 }
 
-/* Discards the records of the retired writer `e` after its agreed final record, e->last. Set
- * `unverified` if a disk rollback may have changed our copy of its earlier records too. With
- * `unverified`, only the records that all regions have confirmed are kept. */
+/* Discards the records of the retired writer `e` that come after its agreed final record, e->last.
+ *
+ * Set `unverified` if a disk rollback may have changed our copy of the earlier records too. Then
+ * only the records that all regions have confirmed are kept. */
 static void rewind_to_end(struct region_state *s, const struct region_retired_writer *e,
                           bool unverified)
 {
@@ -147,8 +148,9 @@ void region_reconfigure_replication_for_new_table(struct region_state *s,
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         anti_entropy_abort_merging_remote_entries(s, group);
-        /* Schedule tombstone collection. Some tombstones are kept only while a region is removed,
-         * and the new table may have added that region back. */
+        /* Schedule tombstone collection, because the new table may have added a removed region
+         * back. Tombstones that were kept only because of that region's removal can then be
+         * dropped. */
         s->groups[group].unswept |= s->features.disk_rollback;
     }
     for (size_t i = 0, n = s->rows.n; i < n; i++)
@@ -179,9 +181,9 @@ void region_handle_diverged_replication_log(struct region_state *s, const struct
             region_pause_writes_to_replicated_keys(s->table, REGION_END_FORKED, now_ms);
         return;
     }
-    /* Discard all our records of the retired writer id c->origin, because they differ from the
-     * records that the regions agreed to keep. The difference went unnoticed when the id was
-     * retired. */
+    /* The writer id c->origin is retired, and the regions have agreed on which of its records to
+     * keep. The records that we have under that id differ from those, which nobody noticed when the
+     * id was retired. Discard all of them now. */
     if (region_find_retired_writer_id(state_table(s), c->group, c->origin) &&
         c->chain == region_get_chain_hash_of_applied_records(s, c->group, c->origin) &&
         s->rows.n < ROWS_MAX / 2)
@@ -242,10 +244,12 @@ struct first_record {
     size_t n;
 };
 
-/* Builds this region's first replication record under a new writer id, which it gets after a
- * restore, for example. The first operation, REGION_OP_ORIGIN, lists the key prefixes for which
- * this region was the home under its old id. The remaining operations repeat any changes of home
- * region that were lost with the old id's discarded records. */
+/* Builds this region's first replication record under a new writer id. A region gets a new id after
+ * a restore, for example.
+ *
+ * The first operation, REGION_OP_ORIGIN, lists the key prefixes for which this region was the home
+ * under its old id. The remaining operations repeat the changes of home region that were lost when
+ * records of the old id were discarded. */
 static struct first_record first_record(struct region_state *s, uint32_t group,
                                         const struct writer_final_position *end,
                                         struct arena *arena)

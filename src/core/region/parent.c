@@ -147,9 +147,11 @@ void revocation_find_keys_under_mount_or_approle(const struct region_state *s,
     }
 }
 
-/* A write of the key KEYS_DISABLED_STORE usually means that a mount was disabled, but a tool that
- * copies or restores all keys writes it too. To tell the two apart, also check that none of the
- * mount's keys remain. Otherwise a restore would delete the mount's keys. */
+/* True if the write `e` disabled a Vault mount. *out then identifies the mount.
+ *
+ * Disabling a mount writes the key KEYS_DISABLED_STORE, but so does a tool that copies or restores
+ * all keys. If such a restore were mistaken for disabling, the mount's keys would be deleted. The
+ * write therefore counts only if none of the mount's keys remain. */
 bool revocation_get_vault_mount_if_write_disabled_it(const struct region_state *s,
                                                      const struct region_entry *e,
                                                      struct arena *arena,

@@ -8,10 +8,12 @@
 
 enum {
     SILENT_MS = 3000, /* a region that is silent for longer is not expected to vote */
-    /* How long a request that has a majority of votes waits for the remaining regions. It waits
-     * only while some region may be below cluster version 12. Such a region can run a put on data
-     * up to REGION_FRESH_MS old, and so miss a request that has just completed (quorum.h). The
-     * extra 100 ms allow for clock drift. */
+    /* How long a request waits for the remaining regions once a majority has voted. The extra 100
+     * ms allow for clock drift.
+     *
+     * The wait is needed only while some region may be below cluster version 12. Such a region can
+     * run a put on data that is up to REGION_FRESH_MS old. Without the wait, that put could miss a
+     * request that has just completed (quorum.h). */
     LINGER_MAX_MS = REGION_FRESH_MS + 100,
 };
 
@@ -284,8 +286,8 @@ bool region_is_caught_up_after_failover(struct region_sync *sync, uint32_t group
                      !lacks_takeover(s, group, &p->groups[group].heads.applied) &&
                      region_has_applied_version_vector(s, group, &p->groups[group].heads.applied);
     }
-    /* Confirmation by half of the regions is enough, because any majority of regions must include
-     * at least one of those that confirmed. */
+    /* Exactly half of the regions is enough. Any majority must then include at least one region
+     * that has confirmed. */
     return 2 * confirmed >= all;
 }
 
@@ -359,21 +361,22 @@ static void begin_confirm_round(struct global_quorum_state *q, int64_t now_ms)
     begin_round(q, CONFIRMS, now_ms);
 }
 
-/* Call once a GLOBAL_QUORUM request has run locally. The request then waits until a majority of
- * regions confirm that they have the records that it depends on.
+/* Call once a GLOBAL_QUORUM request has run locally. This starts the confirmation round, which
+ * waits until a majority of regions have the records that the request depends on.
  *
- * If the request skipped the catch-up round (q->early), it runs that round before the confirmation
- * round. The exception is a request that made a replicated write, whose confirmations give the same
- * guarantee: a member that confirms the write has applied everything that its own region committed
- * earlier. */
+ * If the request skipped the catch-up round (q->early), that round normally runs now, before the
+ * confirmation round. It is not needed if the request made a replicated write. A member confirms
+ * such a write only after applying everything that its own region committed earlier, which gives
+ * the same guarantee as catching up. */
 void region_global_quorum_on_request_executed(struct global_quorum_state *q, bool whole,
                                               int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
     CHECK(q->phase == RUNS);
-    /* Other regions will be asked to confirm that they have the records in our version vector, so
-     * the vector must describe the data that the request saw. Fail the request if that is
-     * uncertain, as while this member loads a checkpoint or this region is catching up. */
+    /* The next step asks other regions to confirm that they have every record in our version
+     * vector. That proves something only if the vector describes the data that the request saw.
+     * Fail the request if we cannot be sure of that, for example while this member loads a
+     * checkpoint or this region is catching up. */
     if (!whole || !may_vote(s, q->group))
         q->phase = FAILED;
     else if (q->early && !region_find_revision_by_request_id(s, q->request))

@@ -21,8 +21,7 @@
 enum {
     REGION_QUORUM_MS = 5000, /* timeout for catching up, and again for the confirmation */
     /* A GLOBAL_QUORUM write normally waits until this member has caught up with the other regions.
-     * It may skip that wait only if the replication lag behind a majority of regions is at most
-     * this long. */
+     * It may skip that wait only if this member lags a majority of regions by at most this long. */
     REGION_FRESH_MS = 1500,
 };
 
@@ -63,8 +62,9 @@ enum global_quorum_step {
     REGION_QUORUM_UNKNOWN,     /* failed after the request ran; do not return its response */
 };
 
-/* The state of one GLOBAL_QUORUM request. In region_global_quorum_request_open, `request_id` is the
- * 16-byte id of a write, or NULL. That function copies the id and requirement.key. */
+/* The state of one GLOBAL_QUORUM request, created by region_global_quorum_request_open. Its
+ * argument `request_id` is the 16-byte id of a write, or NULL. It keeps its own copies of that id
+ * and of requirement.key. */
 struct global_quorum_state;
 struct global_quorum_state *
 region_global_quorum_request_open(struct region_sync *sync, const struct region_voters *voters,
@@ -83,9 +83,10 @@ bool region_global_quorum_request_skipped_catch_up(const struct global_quorum_st
 void region_global_quorum_on_vote(struct global_quorum_state *q, struct span voting_region,
                                   uint64_t vote_request_id, struct span replication_positions);
 
-/* Call this in a region that has taken over as the home of prefixes in the group. Returns true once
- * this region has every GLOBAL_QUORUM write that the previous home regions acknowledged, and those
- * regions can no longer acknowledge new ones. */
+/* Call this after this region has taken over as the home of prefixes in the group. Returns true
+ * once both of these hold:
+ * - This region has every GLOBAL_QUORUM write that the previous home regions acknowledged.
+ * - Those regions can no longer acknowledge new writes. */
 bool region_is_caught_up_after_failover(struct region_sync *sync, uint32_t group);
 
 /* True if a write of this request may have been discarded and stored as a conflict. That happens if

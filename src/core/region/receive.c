@@ -1,15 +1,16 @@
-/* Applies the records of other regions: exactly once, in order, and after everything that the
- * writer had seen. Permissions, quotas and schemas are not checked, so applying cannot fail. */
+/* Applies the records of other regions, exactly once and in order. A record is applied only after
+ * all the records that its writer had seen. Permissions, quotas and schemas are not checked, so
+ * applying cannot fail. */
 #include "core/region/relay.h"
 #include "core/region/reshare.h"
 #include "core/region/state_int.h"
 
 /* True if the record `r` revokes access and must wait for our clock correction (restamp.c) to end.
- * Only the home region of users and roles waits, for two reasons:
- * - It cannot write during the correction, so it could not enforce the revocation.
- * - Its corrected writes would look as if they were made with knowledge of the revocation.
+ * This applies only if we are the home region of users and roles. There are two reasons to wait:
+ * - We cannot write during the correction, so we could not enforce the revocation.
+ * - Our corrected writes would wrongly look as if we had made them after seeing the revocation.
  *
- * Anti-entropy delivers the revocation afterwards. */
+ * Anti-entropy delivers the revocation after the correction. */
 static bool must_follow_restamp(const struct region_state *s, const struct region_record *r)
 {
     if (!s->table->renewing || !span_equal(region_get_key_placement(s->table, REGION_OWN_RULE).home,
@@ -45,9 +46,9 @@ enum region_outcome region_predict_outcome_of_applying_record(const struct regio
     if (r->unknown)
         return REGION_KIND;
     /* The record can be applied once this region has every write that the record's writer had seen.
-     * r->deps lists only the dependencies that are new since the writer's previous record. The
-     * older ones must be checked too: anti-entropy may have copied the writer's earlier records
-     * here without the writes that they depend on. */
+     * r->deps lists only the dependencies that are new since the writer's previous record, so check
+     * the older dependencies too. They can be missing even though we have the writer's earlier
+     * records, because anti-entropy may have copied those records without their dependencies. */
     return region_has_applied_version_vector(s, group, &r->deps) &&
                    region_has_applied_version_vector(
                        s, group, region_writer_last_known_version_vector(s, group, writer_id))
@@ -79,9 +80,9 @@ region_decide_admission_of_remote_record(const struct region_state *s,
         return REGION_WAIT;
     if (region_clock_skew_wait_ms(s, received->record->hlc, received->wall_ms))
         return REGION_WAIT_CLOCK;
-    /* If earlier records are in the Raft log but not applied yet, a gap or hash mismatch against
-     * the applied state is expected. In that case, check only that this record's dependencies have
-     * been proposed. */
+    /* Earlier records may be in the Raft log but not applied yet. `outcome` is based on the applied
+     * state, so it can then show a gap or hash mismatch that is not real. In that case, check only
+     * that this record's dependencies have been proposed. */
     if (received->proposed)
         return deps_proposed(s, received) ? REGION_PROPOSE : REGION_WAIT;
     if (outcome == REGION_DEPS)
@@ -89,12 +90,12 @@ region_decide_admission_of_remote_record(const struct region_state *s,
     return outcome == REGION_APPLIED ? REGION_PROPOSE : REGION_RESUBSCRIBE;
 }
 
-/* True if the writer of `op` had already applied `here`, our entry for the key, so that the two
- * writes are not concurrent. The writer's version vector normally shows this.
+/* True if the writer of `op` had already applied `here`, our entry for the key. The two writes are
+ * then not concurrent. The writer's version vector normally shows this.
  *
- * Returns false if the vector is ambiguous. After a disk rollback, two different records may have
- * had the sequence number of `here`, and a vector from before the recovery could refer to
- * either. */
+ * Returns false if the vector is ambiguous. After a disk rollback, the record number of `here` may
+ * have been used for two different records. A vector from before the recovery could then mean
+ * either of them. */
 static bool had_seen(const struct region_state *s, uint32_t group, const struct region_entry *op,
                      const struct region_record *r, const struct region_entry *here)
 {
@@ -131,9 +132,10 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct r
         return;
     }
     anti_entropy_back_up_losing_write_from_record(s, group, &here, op);
-    /* The incoming write `op` loses to our entry `here`. Record a conflict, unless `here` may
-     * simply be a later write that arrived first. That happens if anti-entropy copied `here` from a
-     * region that had already applied `op`. */
+    /* The incoming write `op` loses to our entry `here`, which is normally recorded as a conflict.
+     * But `here` may not be concurrent with `op` at all. Anti-entropy may have copied it from a
+     * region that had already applied `op`, so that a later write simply arrived first. Record no
+     * conflict in that case. */
     bool came_ahead =
         !entry_is_in_vector(&here, &s->groups[group].applied) &&
         op->number <= region_find_writer_replication_state(s, group, op->origin)->ahead.number;

@@ -131,10 +131,11 @@ struct region_op {
         struct {
             struct span region; /* the writer's region name */
             uint64_t old;       /* the region's previous writer id */
-            /* The number of the last replication record that was written under the writer id `old`
-             * and that all regions agree on. */
+            /* All regions agree on the replication records of the writer id `old` up to this record
+             * number. */
             uint64_t common;
-            /* hash of the records that writer `old` wrote, up to number `common` */
+            /* Chain hash of the records written under the writer id `old`, up to record number
+             * `common`. */
             uint64_t chain;
             const struct region_held *homes;
             size_t n_homes;
@@ -203,8 +204,8 @@ const struct version_vector *region_get_fully_replicated_positions(const struct 
 /* Returns the chain hash of the writer's applied records, or 0 if none is applied. */
 uint64_t region_get_chain_hash_of_applied_records(const struct region_state *s, uint32_t group,
                                                   uint64_t writer_id);
-/* Returns the version vector that the writer `writer_id` had when it wrote the last of its records
- * that this region has applied. */
+/* Of the records of `writer_id` that this region has applied, takes the last one. Returns the
+ * version vector that the writer had when it wrote that record. */
 const struct version_vector *region_writer_last_known_version_vector(const struct region_state *s,
                                                                      uint32_t group,
                                                                      uint64_t writer_id);
@@ -257,8 +258,8 @@ uint64_t region_get_sequence_number_of_causal_dependency(const struct region_sta
                                                          uint32_t group,
                                                          struct region_record_id dep);
 /* Returns how many transactions in the version vector `v` are lost for good. When a region is
- * removed or restored, the region table records the last transaction accepted from it. The region's
- * later transactions will never be applied. */
+ * removed or restored, the region table records the last transaction that was accepted from it. Any
+ * later transaction of that region is lost, because it will never be applied. */
 uint64_t region_count_permanently_lost_log_records(const struct region_state *s, uint32_t group,
                                                    const struct version_vector *v);
 
@@ -279,9 +280,10 @@ bool region_is_catching_up(const struct region_state *s, uint32_t group);
 /* True if the key's prefix is newly shared with this region, which has not yet received all of its
  * existing keys. */
 bool region_key_awaits_initial_sync(const struct region_state *s, struct span key);
-/* Returns ERR_OK if this region has a complete copy of the configs. Returns ERR_REGION_ABSENT if
- * the region has been removed from the federation and so deletes its copy, or ERR_REGION_JOINING if
- * it is new and has not received all configs yet. */
+/* Checks whether this region has a complete copy of the configs. Returns:
+ * - ERR_OK if it has;
+ * - ERR_REGION_ABSENT if it was removed from the federation, which makes it delete its copy;
+ * - ERR_REGION_JOINING if it is new and has not received all configs yet. */
 enum err region_check_has_complete_copy_of_configs(const struct region_state *s) MUST_CHECK;
 /* Returns the highest revision that may be compacted now, or INT64_MAX for no limit. An unfinished
  * anti-entropy run holds compaction back: if its source region is lost, the copied keys must revert
@@ -364,9 +366,11 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
                                              const struct region_conflict *c, int64_t revision,
                                              struct arena *arena);
 
-/* True if another region had already removed the secret when the conflict `c` was recorded here,
- * although the removal had not arrived yet. The result is computed from a tombstone that compaction
- * drops later, so the caller should save it in c->after_removal. */
+/* True if the secret's removal came before the conflict `c`: another region had already removed the
+ * secret, but the removal reached this region only after `c` was recorded.
+ *
+ * The result depends on the secret's tombstone, which compaction will drop. The caller should
+ * therefore save the result in c->after_removal. */
 bool region_conflict_is_for_deleted_secret(const struct region_state *s,
                                            const struct region_conflict *c, int64_t revision);
 

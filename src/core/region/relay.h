@@ -1,10 +1,13 @@
-/* relay: chooses the region that a leader receives a stream from, and when to propose a record.
+/* relay: decides from which region a leader receives each stream, and when the leader proposes a
+ * received record. This module does no I/O.
  *
  * A stream is the sequence of replication records of one writer. Hubs are regions that are
  * configured to pass streams on. A stream comes from the first listed hub that responds, or else
  * from the region that writes it. A hub receives only from hubs before it in the list, so hubs
- * never wait for each other. If no records arrive for one second although a third region has newer
- * ones, that region becomes the source for a while. This module does no I/O. */
+ * never wait for each other.
+ *
+ * If the source sends no records for one second, and a third region has newer ones, the third
+ * region becomes the source for a while. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -20,8 +23,8 @@ struct region_offer {
 };
 
 struct region_relay_candidates {
-    const char *hubs;   /* region names, separated by commas or spaces */
-    struct span self;   /* this region's name */
+    const char *hubs; /* region names, separated by commas or spaces */
+    struct span self; /* this region's name */
     /* The name of the region that writes the records; empty if their writer id is permanently
      * retired. */
     struct span writer;
@@ -56,8 +59,8 @@ struct region_received_record {
     uint64_t chain;  /* cumulative hash of the writer's earlier records */
     const struct region_record *record;
     int64_t wall_ms;
-    /* Returns the number of the writer's last record that is proposed or applied. The callback is
-     * NULL if every proposed record has been applied. */
+    /* Returns the number of the writer's last record that has been proposed to Raft, whether or not
+     * it is applied yet. The callback is NULL if every proposed record has been applied. */
     uint64_t (*proposed)(const void *context, uint32_t group, uint64_t origin);
     const void *context;
 };
@@ -66,16 +69,17 @@ enum region_admission {
     REGION_PROPOSE,
     REGION_WAIT,         /* wait for other records, for anti-entropy or for a table change */
     REGION_WAIT_RELEASE, /* the record has an op that this release does not know */
-    REGION_WAIT_EPOCH,   /* the record's writer had a newer region table */
+    REGION_WAIT_EPOCH,   /* the record was written under a newer region table than ours */
     REGION_WAIT_CLOCK,   /* the record's timestamp is too far ahead of the local clock */
     REGION_RESUBSCRIBE,  /* the record does not follow the writer's last applied record */
 };
 
 /* Decides whether the leader may now append another region's record to the Raft log.
  *
- * A record that could be applied now (region_predict_outcome_of_applying_record) must be admitted,
- * unless its timestamp is in the future (REGION_WAIT_CLOCK). Nothing else would deliver that
- * record, so holding it back would stall replication forever. */
+ * If the state machine could apply the record now (region_predict_outcome_of_applying_record), this
+ * function must admit it. The record has no other way into the log, so holding it back would stall
+ * replication forever. The one exception is a record whose timestamp is in the future
+ * (REGION_WAIT_CLOCK). */
 enum region_admission
 region_decide_admission_of_remote_record(const struct region_state *s,
                                          const struct region_received_record *received);

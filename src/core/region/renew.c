@@ -153,9 +153,10 @@ static struct history_position own_tail(const struct region_sync *y, uint32_t gr
     };
 }
 
-/* Says whether another region's copy of the replication records that we wrote matches our own copy.
- * BRANCH_UNKNOWN means that a fork was detected, but the chain hash needed to compare the two
- * copies has since been lost. */
+/* The result of comparing two copies of this region's replication records: ours and another
+ * region's. BRANCH_OURS means that they match, and BRANCH_OTHER that they differ. BRANCH_UNKNOWN
+ * means that a fork was detected, but we no longer have the chain hash that is needed to compare
+ * them. */
 enum branch { BRANCH_OURS, BRANCH_OTHER, BRANCH_UNKNOWN };
 
 static enum branch branch_of(const struct region_sync *y, const struct report *r)
@@ -185,10 +186,11 @@ static const struct report *furthest_report(const struct region_sync *y, uint32_
     return best;
 }
 
-/* Picks the next region to query in the search for the point where our history forked. Only a
- * region that has the surviving branch of our history qualifies, which is recognized by the last
- * record that the region reported. Regions are tried from index `from` of regions.reports on.
- * Returns false if no region is left. */
+/* Picks the next region to query in the search for the point where our history forked. The region
+ * must have the branch of our history that survives the fork. It has that branch if the last record
+ * that it reported is the branch's last record.
+ *
+ * The search starts at index `from` of regions.reports. Returns false if no region is left. */
 static bool query_next_region(struct region_sync *y, struct bisection *b, size_t from)
 {
     const struct regions *t = (*y->state)->table;
@@ -205,10 +207,13 @@ static bool query_next_region(struct region_sync *y, struct bisection *b, size_t
     return false;
 }
 
-/* Starts a binary search, in one replication group, for the point at which our own replication
- * records begin to differ from the other regions' copies of them. From that point on, their copies
- * are kept and our records are discarded. This loses less data than keeping ours, because we can
- * send our discarded writes again, but no region can resend the writes of another. */
+/* Starts a binary search, in one replication group, for the point at which our history forked. From
+ * that point on, the records that we have under our writer id differ from those that the other
+ * regions received from us.
+ *
+ * Their version of those records is kept, and ours is discarded. That loses less data than the
+ * reverse: we can send our discarded writes again, but the other regions could not resend theirs,
+ * because a region can resend only its own writes. */
 static void begin_group(struct region_sync *y, struct bisection *b)
 {
     const struct regions *t = (*y->state)->table;
@@ -236,10 +241,10 @@ static void end_group(struct region_sync *y, struct bisection *b)
     struct writer_final_position *e = &b->endings[b->group];
     e->common = (struct history_position){ b->common, e->last.chain };
     e->uncertain = b->high > b->common ? b->high : 0;
-    /* Discarded writes of users and roles are not resent after a fork (reissue.c), so their group
-     * must stay marked as holding discarded writes. Any nonzero e->uncertain keeps that mark. Use
-     * 1, the smallest such value, because all discarded records up to number e->uncertain become
-     * conflicts. */
+    /* After a fork, discarded writes of users and roles are not resent (reissue.c). So their
+     * replication group must stay marked as holding discarded writes, and any nonzero e->uncertain
+     * keeps that mark. The value also has a second effect: discarded records numbered up to
+     * e->uncertain become conflicts. Use 1 to keep that effect as small as possible. */
     if (!e->uncertain && b->group == AUTH_GROUP && t->renewing == REGION_END_FORKED &&
         regions_all_confirmed_min_cluster_version(t))
         e->uncertain = 1;
@@ -270,11 +275,11 @@ static uint64_t next_probe(const struct bisection *b, uint64_t serial)
 }
 
 /* Runs one step of the binary search for the last record on which this region and a peer agree. The
- * step compares their chain hashes at one record. If either hash has been dropped, the search moves
- * on to later records, whose hashes are more likely to exist.
+ * step compares the two regions' chain hashes at one record. If either region has dropped that
+ * hash, the search moves on to later records, whose hashes are more likely to exist.
  *
- * After a restore, we know only the hash of the backup's last record. So we assume that the whole
- * backup agrees with the peer, unless that hash differs. */
+ * After a restore from a backup, we have the hash of only one record, the backup's last. Unless the
+ * peer's hash for that record differs, we assume that the peer agrees with the whole backup. */
 static void narrow_bisection(struct region_sync *y, struct bisection *b)
 {
     const struct region_state *s = *y->state;

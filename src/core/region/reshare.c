@@ -39,10 +39,12 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
     if (!s->features.failover || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
         e->there != THERE_VALUE || keys_is_reserved(e->key))
         return false;
-    /* A key without a replication timestamp is local. A key with a timestamp can be local too: it
-     * may be left over from an earlier period in which its prefix was shared. When the prefix is
-     * shared again, such a key normally counts as local. The exception is in rule->founder, the
-     * region that shared the prefix again, which replicates its own copy. */
+    /* A key without a replication timestamp is local.
+     *
+     * A key with a timestamp can be local too. Suppose that a prefix was shared, then unshared, and
+     * is now shared again. Its keys still have timestamps from the first period. Such keys normally
+     * count as local. The exception is the region that shared the prefix again (rule->founder),
+     * because that region replicates its copy of the keys. */
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     return rule &&
            (!e->hlc || rule->type ||
@@ -80,9 +82,10 @@ bool region_conflict_loser_is_resent_duplicate(const struct region_state *s,
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, loser);
     if (is_copy(s, rule, loser))
         return winner->there && winner->hlc > loser->hlc;
-    /* We may have been removed from the federation while resending keys for an earlier prefix rule,
-     * `was`. The fallback region (was->heir) then resent them in our place. If `loser` is one of
-     * those keys, it is a duplicate, unless the fallback region has failed since. */
+    /* `was` is the prefix's rule at the time when this region was removed from the federation. If
+     * we were still resending the prefix's keys then, the fallback region (was->heir) resent them
+     * in our place. So if `loser` is one of the keys that we resent, it is a duplicate. The
+     * exception is when the fallback region has failed since then. */
     const struct region_table *former = &s->table->former.table;
     const struct region_prefix_rule *was =
         rule ? region_get_prefix_rule(former, rule->prefix) : NULL;
@@ -151,10 +154,11 @@ uint64_t region_last_acked_prefix_rule_change_time(const struct region_state *s)
     return (next ? next : state_table(s))->cut;
 }
 
-/* Pauses writes to shared keys if the region table has a rule change that this region does not
- * remember confirming. Every region confirms every rule change, so our disk must have been rolled
- * back. If we kept writing, we could replicate outdated keys before the divergence of our history
- * is detected. */
+/* Pauses writes to shared keys if this region's disk must have been rolled back.
+ *
+ * Every region confirms every change of a prefix rule. So if the region table has a change that we
+ * do not remember confirming, we have lost state. If we kept writing, we could replicate outdated
+ * keys before the fork in our history is detected. */
 void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
                                              int64_t now_ms)
 {
@@ -165,9 +169,10 @@ void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t la
             region_pause_writes_to_replicated_keys(s->table, REGION_END_FORKED, now_ms);
 }
 
-/* True if we were restored or rolled back, and rule->founder has not failed since, so that its data
- * is newer than ours. The founder is the region that resends the prefix's keys after a rule change.
- * If it did not send one of our keys, that key must have been deleted. */
+/* After a rule change, one region (rule->founder) resends the prefix's keys. Returns true if the
+ * founder's data is newer than ours. That is so if we were restored or rolled back, and the founder
+ * has not failed since. If we then have a key that the founder did not send, the key must have been
+ * deleted. */
 static bool founder_has_newer_keys(const struct region_state *s,
                                    const struct region_prefix_rule *rule)
 {
@@ -216,13 +221,13 @@ bool region_sync_encode_restored_backup_id(struct region_sync *sync, struct buf 
     return true;
 }
 
-/* True if the only failure since `backup` was taken is this region's restore from it. Failures of
- * other regions are ignored unless the prefix rule has changed. After such a change, the failed
- * region may have had the only copy of the keys.
+/* True if this region's restore from `backup` is the only failure since that backup was taken.
+ * Another region's failure is considered only if the prefix rule has changed, because that region
+ * may then have had the only copy of the keys.
  *
- * If the result is true, restored local keys below a prefix that is now shared can be replaced
- * without a conflict. They are outdated, because this region had to delete or replicate them before
- * the sharing began. */
+ * The backup may hold local keys below a prefix that was shared later. This region had to delete or
+ * replicate those keys before the sharing began, so the restored copies are outdated. If the result
+ * is true, they can be replaced without recording a conflict. */
 static bool restore_is_only_failure(const struct region_state *s, struct backup_note backup,
                                     const struct region_prefix_rule *rule)
 {

@@ -22,12 +22,15 @@ static inline bool region_has_copy_recovery(const struct region_state *s)
 {
     return s->features.denylists;
 }
-/* True if the key may be missing here because anti-entropy is still copying its prefix, whose keys
- * were resent after a change of the prefix rule. Always false below cluster version 29. */
+/* True if the key may be missing here only because it has not arrived yet. After a prefix rule
+ * changes, the prefix's keys are sent again, and this region may still be copying them by
+ * anti-entropy. Always false below cluster version 29. */
 bool region_key_awaits_copy_after_prefix_rule_change(const struct region_state *s, struct span key);
-/* True if the write `loser`, which lost to `winner`, need not be stored as a conflict. That is the
- * case if `loser` merely replicated an existing value again after a change of its prefix rule, and
- * the other regions already have that value or a newer one. */
+/* True if the write `loser`, which lost to `winner`, need not be stored as a conflict. Both of
+ * these must hold:
+ * - `loser` is not a new write. It is an existing value that was replicated again because its
+ *   prefix rule changed.
+ * - The other regions already have that value or a newer one. */
 bool region_conflict_loser_is_resent_duplicate(const struct region_state *s,
                                                const struct region_entry *loser,
                                                const struct region_entry *winner);
@@ -44,24 +47,27 @@ bool region_resent_entry_is_older_than_local(const struct region_state *s,
  *   the region table does not say whether that was before or after the rule change. */
 bool region_prefix_data_may_be_from_backup(const struct region_state *s,
                                            const struct region_prefix_rule *rule);
-/* Every region must acknowledge a change to a prefix rule. Returns the timestamp of the last such
- * change that this region has acknowledged, or UINT64_MAX if this region is not in the region
+/* Returns the timestamp of the last prefix rule change that this region has acknowledged. (Every
+ * region must acknowledge such a change.) Returns UINT64_MAX if this region is not in the region
  * table. */
 uint64_t region_last_acked_prefix_rule_change_time(const struct region_state *s);
-/* Pauses writes to shared keys if the region table has a change of a prefix rule that this region
- * does not remember confirming, which means that its disk was rolled back. Call this when a new
- * table takes effect. `last_acked_time` is what region_last_acked_prefix_rule_change_time returned
- * under the previous table. */
+/* Detects a rollback of this region's disk, and then pauses writes to shared keys. Every region
+ * must confirm a change of a prefix rule. So if the region table has a change that this region does
+ * not remember confirming, the disk was rolled back.
+ *
+ * Call this when a new table takes effect. `last_acked_time` is what
+ * region_last_acked_prefix_rule_change_time returned under the previous table. */
 void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
                                              int64_t now_ms);
 
-/* True if the discarded write `e` is not lost, because its writer resent the value after a later
- * change of the prefix rule. */
+/* True if the discarded write `e` has been replaced by a resent copy: the prefix rule changed
+ * later, and the writer then replicated the value again. The value is not lost in that case. */
 bool region_entry_was_resent_after_sharing_change(const struct region_state *s,
                                                   const struct region_entry *e);
 
 struct region_sync;
-/* True if the local value of e's key was restored from a backup, and this region deleted or shared
- * the key after that backup was taken. Replacing such a value does not create a conflict. */
+/* True if the local value of e's key is a stale leftover from a backup: this region deleted or
+ * shared the key after the backup was taken, and was later restored from that backup. Replacing
+ * such a value does not create a conflict. */
 bool region_value_is_from_stale_backup(const struct region_sync *sync,
                                        const struct region_entry *e);

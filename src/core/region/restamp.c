@@ -14,9 +14,9 @@
 
 /* ---- the floor ---- */
 
-/* True if the last heartbeat of some other region reports that the replication record `dot` is
- * applied there. The heartbeat also carries that region's highest timestamp, which is then an upper
- * bound for the record's timestamp. */
+/* True if some other region's last heartbeat reports that it has applied the replication record
+ * `dot`. That heartbeat also carries the region's highest timestamp, so the record's timestamp
+ * cannot be higher than that. */
 static bool is_reported(const struct region_sync *y, uint32_t group, struct region_record_id dot)
 {
     for (size_t i = 0; i < y->peers.n; i++) {
@@ -93,9 +93,9 @@ static bool is_intact_writer(const struct region_sync *y, uint32_t group, uint64
 }
 
 /* A clock correction needs an upper bound for all valid timestamps. Returns true if the highest
- * timestamp in the peers' heartbeats is such a bound. It is one if every record that we keep is
- * reported as applied by some heartbeat.
- * - `endings` has the last of our own records that we keep in each replication group.
+ * timestamp in the peers' heartbeats can serve as that bound. This requires that, for each record
+ * that we keep, some peer's heartbeat reports having applied it.
+ * - `endings` gives, for each replication group, the last of our own records that we keep.
  * - `fresh` means that every peer has sent a heartbeat since we stopped writing. The peers' own
  *   records then need no check.
  *
@@ -231,9 +231,11 @@ void clock_correction_clear_retimestamp_queue(struct region_sync *sync)
 /* ---- applying corrected timestamps in the state machine ---- */
 
 /* Returns the corrected timestamp for a write that got the timestamp `old` while this region's
- * clock was ahead. From cluster version 23 on, corrected timestamps come from a counter in the
- * replicated state, so that a new leader continues the same sequence. If that counter is not set,
- * returns `proposed`, the value that the leader chose. */
+ * clock was ahead.
+ *
+ * From cluster version 23 on, corrected timestamps come from the counter r->restamp_hlc. The
+ * counter is in the replicated state, so that a new leader continues the same sequence. If the
+ * counter is 0, the result is `proposed`, the timestamp that the leader chose. */
 static uint64_t next_timestamp(struct regions *r, uint64_t old, uint64_t proposed)
 {
     if (!r->restamp_hlc)
@@ -253,9 +255,9 @@ bool clock_correction_retimestamp_write(struct region_state *s, uint32_t group,
     }
     hlc = next_timestamp(s->table, e->hlc, hlc);
     if (region_find_backup_of_overwritten_entry(s, e, &rival)) {
-        /* Our write `e` may have won against `rival` only because our clock was ahead. So check by
-         * wall clock time whether `e` really came later. A time in the future proves nothing,
-         * because it comes from the wrong clock. */
+        /* Our write `e` may have won against `rival` only because our clock was ahead. Use the wall
+         * clock time of `e` to check whether it really came later. If that time is still in the
+         * future, it was read from the fast clock and proves nothing. */
         bool is_later = e->time_ms <= now_ms && e->time_ms > region_hlc_ms(rival.hlc);
         /* Our write may have won only because our clock was ahead, so let `rival` win and store
          * ours as a conflict. Never do this for a key under "confman/", because our write may

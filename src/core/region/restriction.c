@@ -1,10 +1,13 @@
 /* Finds the changes that reduce a Vault record's access, and reapplies them to concurrent versions
  * of the record (restriction.h).
  *
- * Each field has a repeat_* function, which applies only the access-reducing part of a change to a
- * given value. The same function detects restrictions: a write reduces access if applying the
- * function to the field's old value changes that value. These functions are part of the state
- * machine, so changing the table of fields requires a new cluster version. */
+ * Each field has a repeat_* function. Given a change and a value, it applies only the
+ * access-reducing part of the change to that value. The same function also detects whether a write
+ * reduces access: it is run on the field's old value, and if that value changes, the write is a
+ * restriction.
+ *
+ * These functions are part of the state machine, so changing the table of fields requires a new
+ * cluster version. */
 #include "core/region/restriction.h"
 #include "base/format.h"
 #include "base/siphash.h"
@@ -160,10 +163,10 @@ static json_t *repeat_bound(const struct change *c, json_t *current)
     return json_array_size(c->new) ? repeat_allowed(c, current) : json_incref(current);
 }
 
-/* Removes from `current`, a token role's list of allowed policies, the policies that the concurrent
- * edit `c` removed. The edit's additions are ignored, because they would grant access. If no
- * allowed policy remains, adds "default", because an empty list would allow all of the caller's
- * policies. */
+/* `current` is a token role's list of allowed policies, and `c` is a concurrent edit of that list.
+ * Returns `current` without the policies that the edit removed. Policies that the edit added are
+ * ignored, because they would grant access. If no policy remains, adds "default", because an empty
+ * list would allow all of the caller's policies. */
 static json_t *repeat_policies(const struct change *c, json_t *current)
 {
     json_t *kept = without_removed(c, current);
@@ -207,9 +210,12 @@ static json_t *repeat_claim(const struct change *c, const char *name, json_t *cu
     return out;
 }
 
-/* Reapplies an edit of a Vault role's bound JWT claims to `current`, a concurrently written version
- * of them. The edit is the difference from c->old to c->new. An unlisted claim may have any value,
- * and a claim with an empty list matches no value. */
+/* Merges two concurrent edits of a Vault role's bound claims, the claim values that a JWT needs to
+ * log in. Applies the change from c->old to c->new on top of `current`, the result of the other
+ * edit.
+ *
+ * A claim that the role does not list may have any value. A claim that is listed with no allowed
+ * values rejects every JWT. */
 static json_t *repeat_claims(const struct change *c, json_t *current)
 {
     json_t *all = json_is_object(current) ? json_copy(current) : json_object(), *wanted;
@@ -227,9 +233,11 @@ static json_t *repeat_claims(const struct change *c, json_t *current)
     return json_incref(current);
 }
 
-/* Applies the access-reducing part of the change `c` to `current`, a concurrently written version
- * of the same JSON object. Each field of the object grants access. So removed and changed fields
- * are carried over, but added fields are not. */
+/* Applies the part of the change `c` that reduces access to `current`, a concurrently written
+ * version of the same JSON object. Each field of the object grants access, so:
+ * - a field that `c` removed is removed;
+ * - a field that `c` changed gets the new value, if `current` still has the old one;
+ * - a field that `c` added is not copied. */
 static json_t *repeat_members(const struct change *c, json_t *current)
 {
     json_t *all = json_copy(current), *old;
@@ -248,8 +256,9 @@ static json_t *repeat_members(const struct change *c, json_t *current)
 /* ---- single values ---- */
 
 /* Merges two concurrent writes of a text field that restricts logins: the edit `c` and the value
- * `current`. The edit wins if `current` is empty or unchanged. An edit that empties the field never
- * wins, because that would allow every login. */
+ * `current`. The edit wins if `current` is empty or still equals the value before the edit. The
+ * exception is an edit that empties the field. It always loses, because an empty field allows every
+ * login. */
 static json_t *repeat_text(const struct change *c, json_t *current)
 {
     bool replaced = !json_string_length(current) || json_equal(current, c->old);
@@ -533,9 +542,9 @@ static void find_denying_policies(const struct region_state *s, json_t *was, jso
     json_decref(old);
 }
 
-/* Blocks all logins of a Vault role or user (`record`) if it lacks a policy in `names`. Those are
- * policies with deny rules that a concurrent write added to the role or user. To block logins,
- * token_bound_cidrs is set to match no address. Returns true if the record changed.
+/* `names` lists policies with deny rules that a concurrent write added to a Vault role or user. If
+ * the role or user (`record`) lacks one of them, this blocks all its logins, by setting
+ * token_bound_cidrs to match no address. Returns true if the record changed.
  *
  * Simply adding the missing policy would be unsafe. The policy may also grant access, and the write
  * that created it may have been discarded. */

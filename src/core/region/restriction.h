@@ -18,7 +18,8 @@
 /* The key of Vault's default policy, which applies even if it is not stored. */
 #define RESTRICTION_DEFAULT_POLICY "confman/policy/default"
 
-/* True if writes to this key are tracked for changes that reduce access (restrictions). */
+/* True if writes to this key are checked for ACL restrictions, which are changes that reduce
+ * access. */
 bool acl_key_is_tracked_for_access_reduction(const struct region_state *s, struct span key);
 /* Returns a description of how the write reduces access (a restriction), allocated in the arena.
  * Returns an empty span if it does not reduce access. */

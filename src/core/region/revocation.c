@@ -2,14 +2,16 @@
  * regions both act as the home of the same entry.
  *
  * A conflict is resolved for the whole entry, so the revocations in a losing write would be lost.
- * Therefore each revoked grant (grant.h) is also replicated as a marker: the tombstone of a key
- * that never exists. Markers are sent in replication records and by anti-entropy. Like other
- * tombstones, they are dropped once no concurrent write can arrive. If an entry has a revoked grant
- * and its writer had not seen the marker, the home region rewrites the entry without the grant.
- * That is an ordinary write, so regions converge whatever the order in which writes arrive.
+ * Therefore each revoked grant (grant.h) is also replicated separately, as a marker. A marker has
+ * the form of a tombstone, for a key that is never written. Markers are sent in replication records
+ * and by anti-entropy. Like other tombstones, they are dropped once no concurrent write can arrive.
  *
- * The marker of a deleted Vault mount or AppRole makes the home region delete the keys below it too
- * (parent.h). A marker may also hold an edit that made a Vault record stricter (restriction.h),
+ * An entry may still contain a revoked grant because its writer had not seen the marker. The home
+ * region then rewrites the entry without the grant. That is an ordinary write, so regions converge
+ * whatever the order in which writes arrive.
+ *
+ * If a Vault mount or AppRole is deleted, its marker makes the home region delete the keys below it
+ * too (parent.h). A marker may also hold an edit that made a Vault record stricter (restriction.h),
  * which the home region applies. */
 #include "base/format.h"
 #include "core/mount/mount.h"
@@ -245,9 +247,9 @@ static void note_restrictions(struct region_state *s, const struct region_entry 
 }
 
 /* Queues the marker that tells other regions that a Vault mount or AppRole was deleted (parent.h).
- * The marker is put at the front of the queue, because markers that do not fit in one replication
- * record spill into later ones. It must be in the same record as the deletions of the mount's or
- * AppRole's keys. */
+ * This marker must be in the same replication record as the deletions of the mount's or AppRole's
+ * keys. It therefore goes to the front of the queue, because markers at the back can spill into
+ * later records. */
 static void add_parent_marker(struct region_state *s, struct revocation_parent p)
 {
     add_marker(s, &(struct marker){ REGION_KEY, p.key, p.grant, SPAN_NONE });
@@ -332,9 +334,9 @@ static bool was_regranted(const struct region_state *s, const struct region_entr
 
 /* True if the region that wrote `e` certainly had not seen the revocation `marker`.
  *
- * `before` is an earlier version vector of this region, or NULL. It can prove that `e` arrived here
- * before the marker. Writes arrive in causal order, so the writer of `e` cannot have seen the
- * marker in that case. */
+ * `before` is an earlier version vector of this region, or NULL. If it covers `e` but not the
+ * marker, then `e` arrived here first. That proves that its writer had not seen the marker, because
+ * a write never arrives before the writes that its writer had seen. */
 static bool was_unseen(const struct region_state *s, const struct region_entry *e,
                        const struct region_entry *marker, const struct version_vector *before)
 {
@@ -352,10 +354,11 @@ static bool was_unseen(const struct region_state *s, const struct region_entry *
 
 /* True if the revocation `marker` must be enforced on `e`. There are two cases:
  * 1. The writer of `e` certainly had not seen the revocation.
- * 2. `e` was written by a region other than the revoker, and that region sent no REGRANTED marker
- * to show that it restored the access on purpose. The writer's version vector cannot prove that it
- * knew of the revocation: the vector may be newer than `e`, or cover writes that were still being
- * copied.
+ * 2. The writer of `e` is not the revoking region, and sent no REGRANTED marker. A region sends
+ *    that marker when it restores revoked access on purpose.
+ *
+ * Case 2 is needed because the writer's version vector cannot prove that it knew of the revocation.
+ * The vector may be newer than `e`, or cover writes that were still being copied.
  *
  * Case 2 applies only until all regions have the revocation. After that the writer may have dropped
  * `marker`, and would not know that a REGRANTED marker is needed. */
@@ -385,11 +388,11 @@ static void find_parent_markers(const struct region_state *s, const struct regio
 /* True if the key `e` belongs to a deleted Vault mount or AppRole, and the region that wrote `e`
  * did not know of the deletion. Sets *cause to the deletion's revocation marker.
  *
- * Returns false when in doubt, because a wrong guess would delete new secrets: an older release may
- * have recreated the mount without leaving a marker.
+ * Returns false when in doubt. A member of an older release may have recreated the mount without
+ * leaving a marker, and a wrong guess would then delete the new mount's secrets.
  *
- * Anti-entropy may copy `e` before the replication record that wrote it is applied here. The result
- * is false until then, because the copy alone does not show what the writer knew. */
+ * Also returns false until the replication record that wrote `e` is applied here. Anti-entropy may
+ * copy `e` earlier, but the copy alone does not show what the writer knew. */
 static bool is_orphan(const struct region_state *s, const struct region_entry *e,
                       const struct version_vector *before, struct region_entry *cause)
 {
@@ -422,9 +425,10 @@ bool revocation_parent_delete_overrides_write(const struct region_state *s,
     return deletes;
 }
 
-/* Writes a placeholder key for a deleted Vault policy. Without it, tokens that list the policy
- * would get the permissions of a role of the same name. The placeholder holds `last_text`, the
- * policy's final rules, which keep restricting those tokens (node/vault/policy.c).
+/* Writes a placeholder key for a deleted Vault policy. Tokens may still list the policy's name, and
+ * without the placeholder they would get the permissions of a role with that name. The placeholder
+ * holds `last_text`, the policy's final rules, which keep restricting those tokens
+ * (node/vault/policy.c).
  *
  * The region that deleted the policy also wrote a placeholder, but we cannot rely on that one. It
  * may hold older rules, or may have been discarded when that region was expelled. */
@@ -478,9 +482,9 @@ static void overwrite(struct region_state *s, const struct region_entry *lost,
     region_replicate_user_and_role_changes(s, next->hlc, &op, 1, &about);
 }
 
-/* True if the secret `e` must be deleted to honor a concurrent deletion. That is the case if
- * nothing in `e` is worth keeping: it has no versions left, and its settings are those of the
- * secret that was deleted. */
+/* True if the secret `e` must be deleted because of a concurrent deletion. Two things must hold:
+ * `e` has no versions left, and it has the same settings as the deleted secret. Nothing in `e` is
+ * then worth keeping. */
 static bool is_removed_secret(const struct region_state *s, const struct region_entry *e,
                               const struct map *revoked, struct arena *arena)
 {
@@ -671,9 +675,11 @@ static void create_key(struct region_state *s, struct span key, const char *valu
 }
 
 /* Applies a replicated restriction, such as a lowered TTL, to a built-in Vault auth method that has
- * no stored mount record, and creates that record. Tuning the auth method normally creates the
- * record. But if the region that tuned it was removed from the federation and its writes were
- * discarded, the record is lost and only the restriction remains. */
+ * no stored mount record, and creates that record.
+ *
+ * Normally the record exists, because the write that tuned the auth method also created it. But the
+ * tuning region may have been removed from the federation, and its writes discarded. The record is
+ * then lost, and only the restriction remains. */
 static void enforce_on_built_in_mount(struct region_state *s, struct span key, struct arena *arena)
 {
     struct region_entry e = mount_default_record_for_builtin_auth(s, key, arena), next = e,
@@ -727,9 +733,10 @@ static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
     VEC_CLOSE(&users.list, s->alloc);
 }
 
-/* True if this is the home region of confman's own keys, such as users and roles. That region
- * rewrites entries that still grant revoked access. It does so even if an operator has stopped its
- * writes, because no other region is allowed to rewrite them. */
+/* True if this region enforces revocations, by rewriting the entries that still grant revoked
+ * access. That is the job of the home region of confman's own keys, such as users and roles. It
+ * enforces them even while it is drained, because no other region is allowed to write those
+ * keys. */
 bool revocation_is_enforced_by_local_region(const struct region_state *s)
 {
     uint8_t may = region_get_key_placement(s->table, REGION_OWN_RULE).may;
@@ -760,13 +767,13 @@ static bool has_grant(const struct region_state *s, struct acl_restriction_check
                                       c->entry, m->grant, s->features.cascading_deletes, s->alloc);
 }
 
-/* Stores a REGRANTED marker if another region's write `e` restores revoked access on purpose, so
- * that we do not revoke it again. The write is deliberate if its writer had seen the revocation.
- * The writer normally sends the REGRANTED marker itself, but cannot if it has already dropped the
- * revocation marker.
+/* Another region's write `e` may restore access that was revoked. If its writer had seen the
+ * revocation, it did so on purpose. This function then stores a REGRANTED marker, so that we do not
+ * revoke the access again. The writer normally sends that marker itself, but it cannot if it has
+ * already dropped the revocation marker.
  *
- * Call this before applying the writer's next record, which overwrites the version vector that
- * shows what the writer had seen. */
+ * A version vector shows what the writer had seen. The writer's next record overwrites that vector,
+ * so call this before applying the next record. */
 static void note_received_grants(struct region_state *s, const struct region_entry *e)
 {
     const struct version_vector *seen =
@@ -792,9 +799,9 @@ static void note_received_grants(struct region_state *s, const struct region_ent
 
 /* Enforces the revocations in another region's record `r`, which has just been applied.
  *
- * Writes arrive in causal order, so those that arrived before `r` were made without knowing of its
- * revocations. The version vector `before` covers those writes. It stays empty if anti-entropy had
- * already copied the data of `r`, because the order of arrival then proves nothing. */
+ * Writes arrive in causal order. So if a write arrived before `r`, its author did not know of the
+ * revocations in `r`. The version vector `before` identifies those writes. If anti-entropy had
+ * already copied the data of `r`, the order of arrival proves nothing, and `before` stays empty. */
 static void enforce_new_markers(struct region_state *s, uint64_t origin,
                                 const struct region_record *r)
 {
@@ -837,10 +844,10 @@ void revocation_remove_revoked_grants_after_write(struct region_state *s, uint64
 
 /* True if the revocation `marker` will be resent because its replication record was discarded.
  *
- * There is an exception for a marker that disables a Vault mount or tightens a Vault setting. It is
- * not resent if the other regions already have it, which is possible after our disk was rolled
- * back. Those regions may have undone the change since. Resending the marker would then delete the
- * mount's new data, or tighten the setting again. */
+ * One kind of marker is not always resent: one that disables a Vault mount or tightens a Vault
+ * setting. After a rollback of our disk, the other regions may already have that marker, and may
+ * since have undone its change. Resending it would then delete the mount's new data, or tighten the
+ * setting again. So it is resent only if the other regions lack it. */
 bool revocation_is_waiting_to_be_replicated_again(const struct region_state *s, struct span marker)
 {
     struct region_entry e = region_find_replicated_entry_by_key(s, REGION_KEY, marker);

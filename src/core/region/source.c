@@ -23,7 +23,9 @@ struct anti_entropy_server {
     struct version_vector theirs;
     struct version_vector ours; /* our version vector at the time of the snapshot */
     bool repair;
-    bool outdated; /* the snapshot can no longer be served; see send_hidden_entry */
+    /* The peer must restart anti-entropy, because a backup that the snapshot needs may be gone
+     * (send_hidden_entry). */
+    bool outdated;
     int64_t opened_ms, requested_ms;
     unsigned bits;
     /* For each hash bucket of entries, the XOR of the peer region's digest and ours. It is 0 if the
@@ -304,18 +306,20 @@ static bool peer_lacks_entry(struct anti_entropy_server *x, const struct region_
      * base64. */
     if (entry_is_conflict(e))
         return !x->repair && e->value.len <= REGION_OPS_BYTES_MAX && conflict_missing(x, e);
-    /* Always send tombstones, because older writes to the key may still reach the peer. */
+    /* Always send tombstones. The peer may yet receive an older write to the key, and needs the
+     * tombstone to reject that write. */
     if (!comparison_uses_hash_for(e))
         return true;
     uint64_t hash = anti_entropy_hash_entry(x->id, e);
     return x->digests[comparison_bucket_index(hash, x->bits)] && !map_remove(&x->hashes, hash);
 }
 
-/* Sends a substitute for the discarded entry `e`:
- * - Normally, the key without a value. The peer then keeps its own entry.
- * - If `e` came from an unfinished anti-entropy run, our backup of the entry that `e` overwrote
- *   (hidden.c). The peer needs the backup because it adopts our version vector, and so will never
- *   receive the record that wrote the old entry.
+/* The entry `e` was discarded, so this sends the peer a substitute. Normally that is the key
+ * without a value, and the peer then keeps its own entry.
+ *
+ * If `e` came from an unfinished anti-entropy run, the substitute is our backup of the entry that
+ * `e` overwrote (hidden.c). The peer has no other way to get that entry: it adopts our version
+ * vector, which counts the entry's record as already applied.
  *
  * Backups are not part of the snapshot. If `e` has been replaced since the snapshot, its backup may
  * be gone, and the peer must start over. */
@@ -332,9 +336,12 @@ static void send_hidden_entry(struct anti_entropy_server *x, const struct region
     region_entry_encode(&sent, &x->body);
 }
 
-/* Sends our backup of an entry that an unfinished anti-entropy run has overwritten (hidden.c). The
- * peer needs the backup in case the overwriting entry is discarded. No record would deliver the old
- * entry again, because the peer adopts our version vector, which counts it as applied. */
+/* An unfinished anti-entropy run may have overwritten one of our entries, and kept the old entry as
+ * a backup (hidden.c). This function sends that backup to the peer, which needs it if the
+ * overwriting entry is later discarded.
+ *
+ * The peer cannot get the old entry in any other way. It adopts our version vector, which marks
+ * that entry's record as already applied, so the record is never sent to it. */
 static void send_backup(struct anti_entropy_server *x, const struct region_entry *item)
 {
     const struct region_state *s = x->pin->state;

@@ -127,9 +127,11 @@ static void drop_hashes(struct region_state *s, struct hash_run *run, uint64_t l
 }
 
 /* Saves the chain hash for one of this region's replication records. The hashes are kept until all
- * regions have confirmed the records. If there are too many, the oldest and the newest are kept,
- * and those in the middle are dropped. Only the hash at each peer's position is needed. A peer that
- * has long been cut off is near the oldest record, and the others are near the newest. */
+ * regions have confirmed the records.
+ *
+ * If there are too many, those in the middle are dropped, because only the hash at each peer's
+ * current position is needed. A peer that has long been cut off is near the oldest record, and the
+ * other peers are near the newest. */
 void region_save_chain_hash_at_record(struct region_state *s, struct writer_state *writer,
                                       uint64_t record_number)
 {
@@ -284,9 +286,10 @@ int64_t region_find_revision_by_request_id(const struct region_state *s, const u
 }
 
 /* True if the losing write in the conflict record `stored` may have come from the client request
- * `m`. Conflict records have no request id, so this compares the times of the writes. Several
- * requests can share a millisecond, so it also checks that the key was written at the request's
- * revision. That second check is skipped if the revision was compacted. */
+ * `m`. Conflict records have no request id, so two other things are checked:
+ * - The losing write and the request have the same time.
+ * - The key was written at the request's revision. This tells apart requests of the same
+ *   millisecond. It is skipped if that revision was compacted. */
 static bool may_be_conflict_of(const struct region_state *s, const struct request_memo *m,
                                const struct kv_version *stored, struct arena *arena)
 {
@@ -305,9 +308,9 @@ static bool may_be_conflict_of(const struct region_state *s, const struct reques
 static bool has_conflict_at(const struct region_state *s, const struct request_memo *m,
                             int64_t revision, struct arena *arena)
 {
-    /* Search with a margin for clock skew. Conflicts are sorted by the losing write's timestamp,
-     * which comes from the leader's clock. The request's time comes from the member that proposed
-     * it. */
+    /* Conflicts are sorted by the losing write's timestamp, which comes from the leader's clock.
+     * The request's time comes from another clock, that of the member which proposed it. So start
+     * the search SKEW_MS earlier, to allow for skew between the two. */
     enum { SKEW_MS = 60000, PAGE = 1000 };
     uint64_t first = m->at_ms > SKEW_MS ? region_hlc(m->at_ms - SKEW_MS) : 0;
     struct span time = arena_format_span(arena, "%lld", (long long)m->at_ms);

@@ -25,9 +25,9 @@ enum {
 enum { SPACE_HIDDEN = 0x80 };
 
 /* A replication record can be discarded after it was applied, for example when the region that
- * wrote it had a disk rollback. This enum says what happens to the keys, users and roles that the
- * record wrote. They are called void: clients can still read them, but replication treats them as
- * absent until they are replaced. These values are stored: append, never renumber. */
+ * wrote it had a disk rollback. The keys, users and roles that the record wrote then become "void":
+ * clients can still read them, but replication treats them as absent until they are replaced. This
+ * enum says what will happen to a void entry. Its values are stored: append, never renumber. */
 enum fate {
     FATE_VALID,
     FATE_DROP, /* the entry is dropped here, and the region that wrote it will replicate it again */
@@ -39,36 +39,35 @@ enum fate {
     FATE_UNSTAMPED,
 };
 
-/* The chain hash of a writer's history after each of a series of consecutive records, starting with
- * record number `first`. */
+/* The chain hashes of consecutive records of one writer. hashes[i] covers the writer's history up
+ * to and including record number `first` + i. */
 struct hash_run {
     VEC(uint64_t) hashes;
     uint64_t first;
 };
 
 /* Tracks the transactions (records) that one region writes under one writer id in one replication
- * group. These structs are stored in region_state.rows, and each replicated key has the index of
- * the one for its writer.
+ * group. These structs are stored in the array region_state.rows. Each replicated key refers to its
+ * writer by an index into that array.
  *
  * After a disk rollback, a region can reuse sequence numbers, and some of its records must then be
- * discarded. Their struct is kept, with `cut` and `fate` set, and later records get a new struct.
- * This keeps old and new records with equal numbers distinct. */
+ * discarded. The struct of the discarded records is kept, with `cut` and `fate` set, and later
+ * records get a new struct. This keeps old and new records with equal numbers distinct. */
 struct writer_state {
     uint64_t origin, chain;
     /* The version vector of the records that this writer had seen, either by applying them or by
      * copying their data through anti-entropy.
      *
-     * If `fate` is FATE_REISSUE, the field has another meaning: it covers our discarded records
-     * that other regions may already have. Their writes become conflicts, because resending them
-     * could bring back a deleted key. */
+     * If `fate` is FATE_REISSUE, the field has another meaning: it says which of our discarded
+     * records other regions may already have. The writes in those records are stored as conflicts
+     * instead of being resent, because resending them could bring back a deleted key. */
     struct version_vector seen;
     struct history_position
         ahead; /* anti-entropy has copied data up to this record, which may not be applied yet */
     /* If records were discarded (`fate` is not 0): the number of the last kept record. */
     uint64_t cut;
-    /* We have dropped the tombstones that this writer's replication records created, up to this
-     * sequence number. Valid only if `fate` is 0, which means that none of these records were
-     * discarded. */
+    /* The tombstones from this writer's records have been dropped up to this record number. Valid
+     * only if none of the writer's records were discarded (`fate` is 0). */
     uint64_t forgotten;
     /* Chain hashes of this region's own records that some region has not confirmed yet. Comparing
      * them with peers' hashes reveals a disk rollback, even if the on-disk replication log is lost.
@@ -86,11 +85,11 @@ struct non_kv_item {
     struct tree_node node;
     struct non_kv_item *prev, *next; /* links in the replication group's item list, oldest first */
     struct kv_stamp stamp;
-    /* The value of the logical clock region_state.tick when the item was added. Snapshots that were
-     * opened earlier skip the item. */
+    /* The value of the change counter region_state.tick when the item was added. Snapshots that
+     * were opened earlier skip the item. */
     uint64_t since;
-    /* When the item was removed, by the change counter region_state.tick; 0 if it was not.
-     * Snapshots that were opened earlier still see the item. */
+    /* The value of the logical clock region_state.tick when the item was removed, or 0 if it has
+     * not been removed. Snapshots that were opened earlier still see the item. */
     uint64_t until;
     int64_t time_ms;
     uint32_t key_len;
@@ -105,7 +104,8 @@ struct non_kv_item {
 
 struct group {
     struct version_vector applied, stable;
-    /* this group's writers, as indexes into region_state.rows; omits discarded histories */
+    /* The writers of this replication group, as indexes into region_state.rows. Rows that describe
+     * a writer's discarded records are left out. */
     VEC(uint32_t) rows;
     struct non_kv_item *first, *last;
     /* Some tombstones may have reached all regions, so a scan for tombstones to drop is due. */
@@ -205,9 +205,9 @@ bool region_has_applied_version_vector(const struct region_state *s, uint32_t gr
 /* True if normal replication of the group is paused. That is so while this region joins the group,
  * copies its data by anti-entropy, or switches to a new writer id. */
 bool region_is_replication_paused(const struct region_state *s, uint32_t group);
-/* True if this region may now apply other regions' records in the replication group. It may not
- * while replication is paused, with one exception: during a clock correction (restamp.c), it
- * applies records until it starts to resend its own writes. */
+/* True if this region may now apply other regions' records in the replication group. The result is
+ * false while replication is paused, except in the first part of a clock correction (restamp.c),
+ * before this region starts to resend its own writes. */
 bool region_may_apply_writes_from_other_regions(const struct region_state *s, uint32_t group);
 /* True if anti-entropy has copied some writes from another region, but the replication records that
  * made those writes do not count as applied here yet. */
@@ -318,9 +318,9 @@ void non_kv_items_free_removed(struct region_state *s); /* does nothing while a 
  * while this region is catching up with the group. */
 void region_purge_fully_replicated_tombstones(struct region_state *s, uint32_t group,
                                               int64_t now_ms);
-/* Increments s->held if the item is a tombstone that all current regions have, and that is kept
- * only in case a removed region returns. Call this for each item that is loaded from a
- * checkpoint. */
+/* Call this for each item that is loaded from a checkpoint. s->held counts the tombstones that all
+ * current regions have, and that are kept only in case a removed region returns. If the item is
+ * such a tombstone, this increments s->held. */
 void region_count_tombstone_if_kept_for_rejoin(struct region_state *s, struct non_kv_item *item);
 
 /* ---- hidden.c: backups of entries that an unfinished anti-entropy run has overwritten ---- */
@@ -330,21 +330,24 @@ void region_count_tombstone_if_kept_for_rejoin(struct region_state *s, struct no
 void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_t group,
                                                  const struct region_entry *local,
                                                  const struct region_entry *remote);
-/* Saves `loser`, a write from another region that lost to our stored entry `local`, in case `local`
- * is undone. That can happen if `local` was copied by an unfinished anti-entropy run: aborting the
- * run removes it, and `loser` should then win. A newer saved value is not replaced. */
+/* Call this when another region's write `loser` loses to our entry `local`. If an unfinished
+ * anti-entropy run copied `local` here, aborting that run would remove it, and `loser` should then
+ * win after all. This function saves `loser` for that case, unless a newer value is already
+ * saved. */
 void anti_entropy_back_up_losing_write_from_record(struct region_state *s, uint32_t group,
                                                    const struct region_entry *local,
                                                    const struct region_entry *loser);
-/* Saves `loser`, an entry from anti-entropy that lost to `winner`, so that it can be restored if
- * `winner` is discarded. The backup is made only if both of these hold:
- * - The source region has applied the record of `loser`, and we have not.
- * - Neither region has applied the record of `winner`. */
+/* Call this when anti-entropy has received the entry `loser`, and it has lost to our entry
+ * `winner`. Saves `loser`, so that it can be restored if `winner` is discarded later. It is saved
+ * only if both of these hold:
+ * - The source region has applied the replication record that wrote `loser`, and we have not.
+ * - Neither we nor the source region have applied the replication record that wrote `winner`. */
 void anti_entropy_back_up_losing_copied_entry(struct region_state *s, uint32_t group,
                                               const struct region_entry *winner,
                                               const struct region_entry *loser);
-/* `saved` holds a key's overwritten entries, as stored in SPACE_HIDDEN. Decodes into *out the
- * newest one that the version vector `applied` includes. Returns false if there is none. */
+/* `saved` holds the backup copies of a key's overwritten entries (SPACE_HIDDEN). Among the entries
+ * that the version vector `applied` includes, finds the newest and decodes it into *out. Returns
+ * false if there is none. */
 bool region_decode_newest_overwritten_entry(struct span saved, const struct version_vector *applied,
                                             struct region_entry *out);
 /* Call this when another region's write `loser` loses to our entry `local`. `local` may have won
@@ -407,14 +410,16 @@ void region_store_write_conflict(struct region_state *s, uint32_t group,
                                  const struct region_entry *winner, const char *why);
 /* Encodes the conflict between `loser` and `winner` into `out`, as the payload of a REGION_DO_ENTRY
  * command. Returns false if no data is lost, if `loser` is a CRDT part, or if the conflict is too
- * large. If `loser` is a deletion whose record was discarded, it counts as lost even if `winner`
- * has no value either. */
+ * large.
+ *
+ * A deletion whose record was discarded counts as lost data. That holds even if `winner` also
+ * leaves the key without a value. */
 bool conflict_encode_command_to_store_loser(const struct region_state *s, uint32_t group,
                                             const struct region_entry *loser,
                                             const struct region_entry *winner, struct buf *out);
-/* Stores the write `loser` as a conflict, because it still granted access that was concurrently
- * revoked. `winner` is the home region's write that removed the access, and `revoker` is the writer
- * id of the region that revoked it. */
+/* Stores the write `loser` as a conflict. It was undone because it granted access that another
+ * region revoked concurrently. `revoker` is the writer id of that region. `winner` is the write
+ * with which the home region then removed the access. */
 void conflict_save_write_undone_by_revocation(struct region_state *s,
                                               const struct region_entry *loser,
                                               const struct region_entry *winner, uint64_t revoker);
@@ -442,14 +447,16 @@ void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct
  * The deletion makes those versions unusable, so this function saves them as conflicts. Call it
  * when the anti-entropy run ends, before the version vector advances. */
 void keyring_save_deleted_keys_after_anti_entropy(struct region_state *s);
-/* True if `e` holds archived versions of a transit key, which must be saved in a conflict if a
- * concurrent deletion removes them. */
+/* True if `e` holds archived versions of a transit key. If a concurrent deletion removes such an
+ * entry, the entry must be saved as a conflict. */
 bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
                                                const struct region_entry *e);
-/* Saves `local` in the conflict list if another region's write `incoming` destroys versions of a
- * transit key while two regions may both be acting as the home region. The second home region may
- * have encrypted data with those versions. Call this when `incoming` overwrites `local` and would
- * not otherwise cause a conflict. */
+/* Preserves the versions of a transit key that are destroyed during a possible split brain, in
+ * which two regions both act as the home region. One of them may destroy versions with which the
+ * other has encrypted data. If the remote write `incoming` destroys versions at such a time, this
+ * saves our entry `local` in the conflict list.
+ *
+ * Call it when `incoming` overwrites `local` and would not otherwise cause a conflict. */
 void keyring_back_up_keys_destroyed_in_split_brain(struct region_state *s,
                                                    const struct region_entry *local,
                                                    const struct region_entry *incoming);
@@ -472,10 +479,12 @@ struct region_record_stamp region_write_replication_record(struct region_state *
  */
 void region_advance_applied_position(struct region_state *s, uint32_t group, uint64_t writer_id,
                                      const struct region_record *r, struct span bytes);
-/* Sends a key, user or role to the other regions in a new replication record. This is needed if the
- * entry was written before its prefix was shared, or if its original record was discarded because
- * the regions' histories diverged. During a clock correction (restamp.c), `hlc` is the entry's new
- * timestamp. */
+/* Sends a key, user or role to the other regions in a new replication record. This is needed in two
+ * cases:
+ * - The entry was written before its prefix was shared.
+ * - Its original record was discarded, because the regions' histories diverged.
+ *
+ * During a clock correction (restamp.c), `hlc` is the entry's new timestamp. */
 void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span key, uint64_t hlc,
                               int64_t now_ms);
 
@@ -530,9 +539,9 @@ void key_version_range_advance_to_unused(struct region_state *s,
  * start replicating as the home region. New writes then get higher version numbers than the
  * prefix's existing keys. */
 void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, int64_t now_ms);
-/* Breaks the tie if this region and another one became a prefix's home concurrently. If this region
- * has remained the home, it records one more takeover, so that its new writes win against those of
- * the other region. */
+/* Breaks the tie after this region and another one have both taken over as a prefix's home at the
+ * same time. If this region is still the home, it records an extra takeover. That makes its new
+ * writes win against the other region's writes. */
 void region_resolve_concurrent_home_takeovers(struct region_state *s, int64_t now_ms);
 
 /* ---- revocation.c ---- */
@@ -557,9 +566,9 @@ void revocation_queue_markers_for_local_write(struct region_state *s,
 void region_replicate_user_and_role_changes(struct region_state *s, uint64_t hlc,
                                             const struct region_op *ops, size_t n,
                                             const struct region_write_info *write_info);
-/* True if the region that made `losing_deletion` also deleted the Vault mount or AppRole that
- * contains the key. The deletion then takes effect although it lost to `winner`, because the home
- * region deletes all keys of that mount or AppRole. */
+/* `losing_deletion` deletes a key, but lost a conflict to the write `winner`. Returns true if the
+ * key will be deleted anyway, because the deleting region also deleted the Vault mount or AppRole
+ * that contains the key. The home region then deletes all keys of that mount or AppRole. */
 bool revocation_parent_delete_overrides_write(const struct region_state *s,
                                               const struct region_entry *losing_deletion,
                                               const struct region_entry *winner);
@@ -582,20 +591,21 @@ void revocation_erase_destroyed_secret_versions(const struct region_state *s,
  * takes effect even if it loses to another region's concurrent write. */
 bool region_deletion_overrides_concurrent_writes(const struct region_state *s,
                                                  const struct region_entry *e);
-/* A revocation is replicated as the tombstone of a special key, `marker`. Returns true if the
- * replication record that carried it was discarded, but revocation_enforce_all_and_resend_discarded
- * will send it again. */
+/* A revocation is replicated as the tombstone of a special key, `marker`. Returns true if that
+ * tombstone is waiting to be sent again, because the replication record that carried it was
+ * discarded. revocation_enforce_all_and_resend_discarded will send it. */
 bool revocation_is_waiting_to_be_replicated_again(const struct region_state *s, struct span marker);
 /* Call this after applying another region's replication record `r`. One region may have revoked
  * access, such as a user's role, while a concurrent write kept that access. If this region is the
  * home, this function removes the revoked access from the entries that `r` affects. */
 void revocation_remove_revoked_grants_after_write(struct region_state *s, uint64_t writer_id,
                                                   const struct region_record *r);
-/* Enforces revocations that conflicted with concurrent writes. In the home region, it removes all
- * access (such as a user's role) that one region revoked and a concurrent write preserved. In every
- * region, it also resends the revocations whose replication records were discarded. If an
- * anti-entropy run has just ended, `before` is this region's version vector from before that run;
- * otherwise it is NULL. */
+/* One region may revoke access, such as a user's role, while a concurrent write in another region
+ * keeps that access. If this region is the home, this function removes all such access. In every
+ * region, it also resends the revocations whose replication records were discarded.
+ *
+ * If an anti-entropy run has just ended, `before` is this region's version vector from before that
+ * run. Otherwise it is NULL. */
 void revocation_enforce_all_and_resend_discarded(struct region_state *s,
                                                  const struct version_vector *before);
 bool revocation_is_enforced_by_local_region(const struct region_state *s);
@@ -606,15 +616,15 @@ bool revocation_any_not_yet_enforced_by_home_region(const struct region_state *s
 
 /* ---- denylist.c: revoked tokens and certificates ---- */
 
-/* True if anti-entropy must keep our entry `local` although its record was discarded. That is the
- * case if `local` revokes a token or certificate, and the source region's entry `remote` revokes
- * less. */
+/* Anti-entropy normally removes an entry whose replication record was discarded. Returns true if
+ * our entry `local` must be kept instead. That is so if it revokes a token or certificate more
+ * strictly than `remote`, the source region's entry for the same key. */
 bool denylist_local_entry_is_stricter(const struct region_state *s,
                                       const struct region_entry *local,
                                       const struct region_entry *remote);
-/* Sends revocations of tokens and certificates to the other regions again, if the transactions that
- * first carried them were discarded. This region still has those revocations, because anti-entropy
- * does not remove them (denylist_local_entry_is_stricter). */
+/* Sends revocations of tokens and certificates to the other regions again. This is needed if the
+ * transaction that made a revocation was discarded. Such a revocation is still stored in this
+ * region, because anti-entropy does not remove it (denylist_local_entry_is_stricter). */
 void denylist_rereplicate_revoked_credentials(struct region_state *s);
 
 /* ---- receive.c: applying the records of other regions ---- */
@@ -653,9 +663,11 @@ enum err anti_entropy_finish_merging_remote_entries(struct region_state *s,
 void anti_entropy_abort_merging_remote_entries(struct region_state *s, uint32_t group);
 bool anti_entropy_entry_needs_repair(const struct region_state *s,
                                      const struct region_entry *remote);
-/* If the source region is lost before an anti-entropy run completes, the writes that were copied
- * from it are discarded. For such a write, `discarded_write`, this finds the value that it
- * overwrote here, so that the value can be put back. Returns false if there is none. */
+/* Finds the local value that `discarded_write` overwrote, so that the value can be put back.
+ * Returns false if there is none.
+ *
+ * `discarded_write` is a write that anti-entropy copied from another region. Such writes are
+ * discarded if that region is lost before the anti-entropy run completes. */
 bool anti_entropy_find_value_before_discarded_write(const struct region_state *s,
                                                     const struct region_entry *discarded_write,
                                                     struct region_entry *overwritten_out);
@@ -668,8 +680,9 @@ enum err anti_entropy_apply_repair_command(struct region_state *s, const struct 
 /* What this region knew just before a new version of the region table took effect. */
 struct state_before_table_change {
     uint64_t origin; /* this region's writer id */
-    /* Bit mask of the replication groups in which our copy of a retired writer id's records may
-     * differ from the other regions' copies (region_sync_find_possibly_diverged_groups). */
+    /* Bit mask of the replication groups that may have diverged. In these groups, the records that
+     * we have from a retired writer id may differ from those that the other regions have
+     * (region_sync_find_possibly_diverged_groups). */
     uint64_t unverified;
     bool restored; /* this region was restored from a backup, and has written nothing since */
 };
@@ -698,13 +711,13 @@ const struct region_prefix_rule *region_entry_find_prefix_rule(const struct regi
  * change of its prefix rule. */
 bool region_entry_written_under_old_prefix_rule(const struct region_state *s, uint32_t group,
                                                 const struct region_entry *e);
-/* True if `e` was replicated before the last change of its prefix rule. Every region that shared
- * the prefix at that time had `e`, because such a change waits until they all have the same
- * writes. */
+/* True if `e` was replicated before the last change of its prefix rule. A rule change waits until
+ * all regions that share the prefix have the same writes. So all those regions had `e` at the time
+ * of the change. */
 bool region_entry_predates_prefix_rule_change(const struct region_state *s,
                                               const struct region_entry *e);
-/* Stores as a conflict a write that was made under an earlier prefix rule and arrived after that
- * rule was replaced. */
+/* Stores the write `late` as a conflict. It was made under an earlier prefix rule, but arrived only
+ * after that rule was replaced. */
 void region_save_old_prefix_rule_write_as_conflict(struct region_state *s,
                                                    const struct region_entry *late);
 /* Call after prefix rules were replaced. Moves CRDT parts to their new replication group, and drops

@@ -41,8 +41,8 @@ struct region_settings {
     uint64_t seed; /* a random number */
     /* Once there are this many tombstones, unresponsive regions are expelled; 0 for never. */
     size_t tombstones_max;
-    /* A region must be unresponsive for this long before it is expelled because of
-     * tombstones_max. */
+    /* A region can be expelled when tombstones_max is exceeded, but only if it has been
+     * unresponsive for this long. */
     int64_t expel_after_ms;
     int64_t repair_ms;   /* interval between anti-entropy repairs; 0 for on demand only */
     size_t answer_bytes; /* size limit of a reply; 0 means REGION_ANSWER_BYTES */
@@ -59,9 +59,9 @@ struct region_sync *region_sync_open(struct alloc *alloc, struct region_state *c
 void region_sync_close(struct region_sync *sync);
 /* Records that this region was restored from a backup. Call it before any write.
  *
- * This prevents false conflicts. A prefix may have become shared after the backup was taken.
- * Replication then overwrites the backup's outdated keys under that prefix, which is not a
- * conflict. */
+ * Suppose that a prefix became shared between regions after the backup was taken. Replication will
+ * overwrite the backup's outdated keys under that prefix. Knowing about the restore lets this
+ * region avoid reporting those overwrites as conflicts. */
 void region_sync_on_backup_restored(struct region_sync *sync);
 /* The local key that stores what region_sync_on_backup_restored recorded, so that it survives
  * restarts and is included in later backups. */
@@ -85,13 +85,13 @@ void region_sync_on_anti_entropy_reply(struct region_sync *sync, struct span fro
 void region_encode_heartbeat(const struct region_state *s, struct span to, struct buf *out);
 enum err region_sync_on_heartbeat(struct region_sync *sync, struct span from, struct span beat,
                                   int64_t now_ms) MUST_CHECK; /* may return ERR_CORRUPT */
-/* Like region_sync_on_heartbeat, for a heartbeat that a third region relayed. It does not show that
- * `from` is directly reachable, so it does not cause requests to be sent there. */
+/* Like region_sync_on_heartbeat, for a heartbeat that a third region relayed. Such a heartbeat does
+ * not prove that we can reach `from` directly, so it triggers no requests to `from`. */
 enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span from,
                                           struct span beat, int64_t now_ms) MUST_CHECK;
-/* Records how fresh the last heartbeat of region `region` is: it shows that region's state at
- * `peer_state_as_of_ms` or later. Call right after region_sync_on_heartbeat, if the transit time is
- * known. */
+/* Records that the last heartbeat from `region` describes that region's state at
+ * `peer_state_as_of_ms` or later. Call right after region_sync_on_heartbeat, if the heartbeat's
+ * transit time is known. */
 void region_sync_set_peer_state_time(struct region_sync *sync, struct span region,
                                      int64_t peer_state_as_of_ms);
 void region_sync_set_rtt(struct region_sync *sync, struct span region, int64_t rtt_ms);
@@ -115,30 +115,31 @@ bool region_sync_may_accept_records_from(const struct region_sync *sync, struct 
 void region_sync_mark_peer_log_unavailable(struct region_sync *sync, struct span region,
                                            uint32_t group);
 
-/* Finds the replication groups in which our data may differ from the other regions' data, and
- * returns them as a bit mask. Call it before proposing `gossip` as REGION_DO_GOSSIP.
+/* Returns a bit mask of the replication groups in which our data may differ from the other regions'
+ * data. Call it before proposing `gossip` as REGION_DO_GOSSIP.
  *
- * The gossip message lists retired writer ids, whose histories may have forked, as after a disk
- * rollback. A retired writer's group is in the result unless one of these holds:
- * - All regions have confirmed the writer's last record.
- * - We have yet to apply that record, and the writer id is not our current one.
- * - Our chain hash for that record matches the one in the message. */
+ * The gossip message lists retired writer ids, each with its last record. Such a writer's history
+ * may have forked, as after a disk rollback. Its group is therefore in the mask, except in these
+ * cases:
+ * - All regions have confirmed the last record.
+ * - The last record has not reached us yet, and we are not writing under that id ourselves.
+ * - Our chain hash for the last record matches the one in the message. */
 uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *sync,
                                                    struct span gossip);
-/* True if adopting the region table in `gossip` would bring back deleted data or revoked access,
- * and this could not be reported.
+/* True if adopting the region table in `gossip` would silently bring back deleted data or revoked
+ * access.
  *
  * After a split brain, adopting the other side's table undoes our side's writes since the split,
- * including deletions and revocations. We can report an undone deletion or revocation only while we
- * have its tombstone, and we may have dropped that already. */
+ * including deletions and revocations. To report that a deletion or revocation was undone, we need
+ * its tombstone. If we have already dropped the tombstone, it is undone silently. */
 bool region_new_table_would_resurrect_deleted_data(const struct region_sync *sync,
                                                    struct span gossip);
 
 /* ---- operator requests ---- */
 
 /* Returns the highest hybrid logical clock timestamp that another region has applied. New writes
- * must get higher timestamps than that, even if it came from a clock that was ahead, because a
- * timestamp cannot be corrected once it has been replicated. */
+ * must get higher timestamps. This holds even if the returned timestamp came from a clock that was
+ * ahead, because a timestamp cannot be corrected once it has been replicated. */
 uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync);
 /* Schedules an anti-entropy repair against the named region, or against every region if the name is
  * empty. */
@@ -151,13 +152,13 @@ struct region_sync_status {
     bool repairing;                /* a repair is running or scheduled */
     bool no_source;                /* this region must catch up, but no other region can serve it */
     uint64_t comparisons, repairs; /* anti-entropy runs that this member has completed */
-    /* How often this region had to catch up because it lacked records that it had once confirmed,
-     * which indicates a disk rollback. */
+    /* Counts the signs of a disk rollback: the times that this region had to catch up on records
+     * whose receipt it had already confirmed. */
     uint64_t rollbacks;
     uint64_t unverified; /* anti-entropy runs that could not rule out diverged histories */
-    /* The version of the region table at the last time that this region had to replicate doubtful
-     * keys, which may come from an outdated backup. The node raises a data loss alarm whenever this
-     * value increases. */
+    /* After a prefix rule changes, this region may have to resend keys that could come from an
+     * outdated backup. This is the version of the region table when that last happened. The node
+     * raises a data loss alarm whenever the value increases. */
     uint64_t doubtful_copy_epoch;
     uint64_t entries; /* entries received by anti-entropy comparisons and repairs */
 };
@@ -177,8 +178,9 @@ struct region_peer_status {
      * The count is not reset when the peer rejoins, because the peer may have been restored from a
      * backup that lacks these records. */
     uint64_t left_behind;
-    /* True if the record counts `lost` and `left_behind` may overstate the data loss. The peer was
-     * resending existing keys, so some of the missing records may hold no new client writes. */
+    /* True if `lost` and `left_behind` may overstate the data loss. This is the case if the peer
+     * was resending existing keys, because some of the missing records may then hold only copies
+     * instead of new client writes. */
     bool counts_copies;
 };
 struct region_peer_status region_sync_get_peer_status(const struct region_sync *sync,

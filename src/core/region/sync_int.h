@@ -49,7 +49,8 @@ struct peer_group {
     bool forked_own; /* the peer's history of this region's own records differs from ours */
     bool gone;       /* the peer cannot send the next records, so anti-entropy must catch up */
     bool repair;     /* an anti-entropy repair against the peer is scheduled */
-    bool differs;    /* the last repair found wrong entries at the peer, which it must fix itself */
+    /* The last repair found wrong entries at the peer; only the peer can correct them. */
+    bool differs;
     /* The number of times that we have asked the peer to repair its wrong entries and have
      * scheduled another comparison with it. At most SYNC_RECHECKS. */
     int rechecks;
@@ -66,8 +67,8 @@ struct peer_group {
      * version `first_epoch` of the region table. */
     struct version_vector first;
     uint64_t first_epoch;
-    /* For each of the peer region's writer ids, the last record number that it reports having
-     * written. */
+    /* The last record number that the peer region says it has written, for each of its writer
+     * ids. */
     struct version_vector wrote;
     /* The peer's writer id, if the peer was resending existing keys when it last reported a write;
      * otherwise 0. Records that resend keys may hold no new client writes, so losing them does not
@@ -110,8 +111,8 @@ struct bisection {
     uint64_t version;
     uint32_t group;
     bool begun;
-    /* True once a peer's copy of our replication records was found to differ from ours, by
-     * comparing cumulative hashes. */
+    /* True once the chain hashes have shown that another region's copy of our records differs from
+     * our own. */
     bool diverged;
     /* The range of a binary search for the last replication record that is the same here and in the
      * other region. */
@@ -140,7 +141,7 @@ struct restamp {
      * timestamp that needs no correction, and increases with each corrected write. It is 0 until
      * the starting value is known. */
     uint64_t hlc;
-    uint64_t replaced_hlc; /* the original timestamp of the write that was corrected last */
+    uint64_t replaced_hlc; /* original timestamp of the most recently corrected write */
     struct tree queue;
 };
 
@@ -149,12 +150,13 @@ struct region_sync {
     struct region_state *const *state;
     struct region_io io;
     struct region_settings set;
-    /* A version vector of AUTH_GROUP that covers the revocations of access which are known to be
-     * enforced. A revocation is enforced once a home region has removed the revoked grants, and we
-     * have applied that removal.
+    /* Revocations of access are known to be enforced up to this version vector of AUTH_GROUP. A
+     * revocation is enforced once a home region has removed the revoked grants, and we have applied
+     * that removal.
      *
-     * The vector advances with the peers' heartbeats. Once we have applied and verified all records
-     * that a heartbeat lists, we raise this vector to the stable vector in that heartbeat. */
+     * The peers' heartbeats advance this vector. Each heartbeat lists records and carries the
+     * peer's stable vector. Once we have applied and verified all the listed records, we raise this
+     * vector to that stable vector. */
     struct version_vector enforced;
     /* Identifies the backup that this region was restored from. It is zero if there was no restore,
      * or once it has been stored in REGION_BACKUP_KEY. */
@@ -228,10 +230,12 @@ bool sync_lookup_chain_hash(const struct region_sync *sync, uint32_t group, uint
  */
 bool sync_peer_chain_hash_differs_from_local(const struct region_sync *sync, uint32_t group,
                                              uint64_t writer_id, struct history_position tail);
-/* Detects a fork by comparing our chain hashes with a peer region's, given in `positions`. Returns
- * the id of a writer whose history differs, or 0. If several differ, our own id is preferred.
+/* Detects a fork by comparing our chain hashes with those of a peer region, given in `positions`.
+ * Returns the id of a writer whose history differs, or 0 if there is none. If the histories of
+ * several writers differ and this region is one of them, returns this region's writer id.
  *
- * If we no longer have the hash needed to check our own history, we assume that it differs. */
+ * We may no longer have the hash that is needed to check our own history. That history is then
+ * assumed to differ. */
 uint64_t sync_find_writer_whose_log_diverged(const struct region_sync *sync, uint32_t group,
                                              const struct replication_positions *positions);
 /* True if another region can catch up by copying this region's data for the replication group. */
@@ -276,7 +280,7 @@ struct fork_check {
     struct sync_peer *source;
     uint32_t group;
     struct replication_positions theirs;
-    int64_t deadline_ms; /* deadline for reaching the region that wrote the records */
+    int64_t deadline_ms; /* when to stop waiting for the records' writer to become reachable */
     size_t next;         /* the index in theirs.items of the stream that is being verified */
     /* Number of requests sent so far for the cumulative hash of the writer being verified. */
     int attempts;

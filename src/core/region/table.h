@@ -127,9 +127,10 @@ struct region_retired_writer {
     struct span name; /* name of the region that used this writer id */
     uint8_t why;      /* why the writer id was retired (enum writer_retirement_reason) */
     uint64_t epoch;   /* the version of the region table that retired the writer id */
-    /* A bit mask of the regions that received the discarded branch when this writer's history
-     * forked. They must discard the writer's records after number `common`. Bit i stands for region
-     * i in the table version that retired the writer id. */
+    /* If this writer's history forked into two branches, one of them is discarded. This is a bit
+     * mask of the regions that had received that branch. They must discard the writer's records
+     * after record number `common`. Bit i stands for region i in the table version that retired the
+     * writer id. */
     uint32_t rewinds;
     uint64_t common, common_chain;
 };
@@ -324,14 +325,15 @@ struct region_home_status {
     struct span region; /* the region that writes below the prefix */
     struct span handed; /* the region that is about to become the home region, or empty */
     uint64_t turn;
-    /* true once the keys from before the prefix was shared are replicated, so other regions may
-     * write */
+    /* True once other regions may write below the prefix. They must first wait until the keys that
+     * existed before the prefix was shared have been replicated. */
     bool open;
 };
 struct region_home_status regions_get_home_region_status(const struct regions *r,
                                                          const struct region_prefix_rule *rule);
-/* When a prefix is shared, one region (rule->founder) must send the keys that already exist under
- * it to the other regions. True if that is this region, and it has not finished. */
+/* When sharing of a prefix begins, one region (rule->founder) must send the prefix's existing keys
+ * to the other regions. Returns true if this region is the founder and has not finished sending
+ * them. */
 bool region_must_send_existing_keys_of_shared_prefix(const struct regions *r,
                                                      const struct region_prefix_rule *rule);
 
@@ -343,7 +345,7 @@ bool regions_local_region_is_joining_group(const struct regions *r, uint32_t gro
 
 /* ---- changes ---- */
 
-/* Callbacks and values through which the table code learns about the surrounding state. */
+/* Gives the region table's code access to state outside the table, through callbacks and values. */
 struct regions_callbacks {
     void *context;
     /* Returns true if keys exist below a prefix that is about to be shared between regions. */
@@ -369,8 +371,8 @@ enum region_change_kind {
      * when `names` or `force` is set. */
     REGION_CHANGE_RULE,
     REGION_CHANGE_URLS, /* replaces a region's peer addresses */
-    /* Withdraws this region's proposal or, if there is none, the pending rule in
-     * region_table.target. */
+    /* Withdraws this region's proposed table change. If there is no proposal, cancels the prefix
+     * rule that is waiting to take effect (region_table.target). */
     REGION_CHANGE_WITHDRAW,
     /* Accepts clock skew: records with timestamps up to `id` (in ms) are no longer held back. */
     REGION_CHANGE_ACCEPT,

@@ -114,8 +114,8 @@ static enum err found_federation(struct regions *r, const struct region_change *
     return ERR_OK;
 }
 
-/* Adds a new region to the replication groups of the removed region with the same name, which it is
- * assumed to replace. Does nothing if the old region left voluntarily. */
+/* A new region with the same name as a removed one is assumed to replace it. Adds the new region to
+ * the removed region's replication groups, unless that region left voluntarily. */
 static void inherit_groups(struct draft *d, struct span name)
 {
     const struct region_table *t = &d->table;
@@ -210,9 +210,10 @@ static uint64_t last_failure(const struct region_table *t, struct span name)
 /* Returns a region table version at which `rule` was already in force, or UINT64_MAX if none is
  * known.
  *
- * The table does not store the version that introduced a rule, but it does store the version of
- * each region failure. If rule->founder equals rule->heir, the region that was resending the keys
- * for this rule has failed. That failure came after the rule took effect, so its version is
+ * The table does not store the version that introduced a rule, but it does store the version at
+ * which each region failed. A rule has a region that resends the prefix's keys (`founder`), and a
+ * replacement for that region (`heir`). If the two are equal, the original sender has failed and
+ * was replaced. That happened after the rule took effect, so the version of that failure is
  * returned. */
 static uint64_t epoch_after_change(const struct region_table *t,
                                    const struct region_prefix_rule *rule)
@@ -226,15 +227,15 @@ static uint64_t epoch_after_change(const struct region_table *t,
     return UINT64_MAX;
 }
 
-/* Chooses a replacement for a region that failed while it was copying a prefix's keys to a new
- * replication group.
+/* Chooses the region that takes over copying a prefix's keys to a new replication group, after the
+ * region that was copying them has failed.
  *
- * The candidates are the regions in both the old and the new group. The one that has gone longest
- * without a failure wins, because its data is the most likely to be intact. Its last failure must
- * be older than region table version `before`.
+ * A candidate must be in both the old and the new group, and its last failure must be older than
+ * region table version `before`. The candidate that has gone longest without a failure wins,
+ * because its data is the most likely to be intact.
  *
- * The rule's fallback region, rule->heir, wins ties. It is also the result if no region
- * qualifies. */
+ * The rule's fallback region, rule->heir, wins ties. It is also the result if there is no
+ * candidate. */
 static struct span choose_heir(const struct regions *r, const struct region_table *t,
                                const struct region_prefix_rule *rule, uint64_t before)
 {
@@ -281,10 +282,9 @@ static enum err remove_region(const struct regions *r, const struct region_chang
             (span_equal(home.region, name) || span_equal(home.handed, name)))
             return ERR_REGION_HOME;
     }
-    /* Refuse to remove a region that has the last copy of some prefix. This check runs here only
-     * once all regions are upgraded; until then, only the leader makes it. Members of an older
-     * release apply the command without the check, so the members would otherwise disagree about
-     * the result. */
+    /* Refuse to remove a region that has the last copy of some prefix. Members of an older release
+     * apply this command without that check, and all members must reach the same result. So the
+     * check runs here only once all regions are upgraded. Until then, the leader alone makes it. */
     if (t->upgraded && !c->force && region_find_prefix_losing_last_replica(t, UINT32_C(1) << at, 0))
         return ERR_REGION_LAST_COPY;
     replace_founder(r, d, name);
@@ -300,17 +300,19 @@ static enum err remove_region(const struct regions *r, const struct region_chang
     return err;
 }
 
-/* Removes regions from the table. More than half of the regions must remain, or exactly half
- * including the table's first region. This keeps the two sides of a network partition from removing
- * each other. The check is skipped with `force`, and for a region that removes itself. */
+/* Removes regions from the table.
+ *
+ * A majority of the regions must remain, so that the two sides of a network partition cannot remove
+ * each other. Exactly half is enough if that half includes the table's first region. This check is
+ * skipped with `force`, and for a region that removes itself. */
 static enum err remove_regions(const struct regions *r, const struct region_change *c,
                                struct draft *d)
 {
     const struct region_table *was = &r->now.table;
     struct span returning = region_get_name_of_region_asking_to_rejoin(r);
-    /* If a removed region has a pending attempt to rejoin, cancel the attempt by retiring the
-     * writer id that it proposed. That region may have gone down again. If it is still alive, it
-     * will try again. */
+    /* A region that was removed earlier may be in the middle of rejoining, and may have gone down
+     * again since. Cancel that attempt by retiring the writer id that the region proposed. If the
+     * region is still alive, it will try again. */
     if (returning.len && was->n_ended < REGION_ENDED_MAX) {
         d->ended[d->table.n_ended++] = (struct region_retired_writer){ .origin = r->proposer,
                                                                        .group = 1,
@@ -361,9 +363,10 @@ static enum err renew(const struct regions *r, const struct region_change *c, st
     return err;
 }
 
-/* Makes the regions choose a new last valid record for each retired writer whose agreed last record
- * is missing in this region. This is needed when the only region that had a writer's last records
- * has lost them or left. */
+/* When a writer ID is retired, the regions agree on its last valid record. This function cancels
+ * that agreement for each writer whose last record this region lacks, so that the regions agree on
+ * a new one. That is needed if the only region that had those final records has lost them or has
+ * left. */
 static enum err reopen_ended_origins(const struct regions *r, struct draft *d,
                                      const struct regions_callbacks *around)
 {

@@ -1,9 +1,10 @@
 /* Encodes and applies the gossip messages that carry the region table.
  *
- * A message holds the sender's current table and the pending proposal for the next table, if any.
- * To confirm another region's proposal, a region writes the proposal to its own Raft log and then
- * includes it in its messages. To withdraw a proposal, the proposer omits it from its messages. So
- * one message type is enough. */
+ * There is only one type of message. It holds the sender's current table and the pending proposal
+ * for the next table, if any. Confirmations and withdrawals need no messages of their own:
+ * - A region confirms another region's proposal by writing it to its own Raft log, and then
+ *   including it in its messages.
+ * - The proposer withdraws a proposal by omitting it from its messages. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 #include "base/prng.h"
@@ -182,9 +183,12 @@ static enum err check_addressing(const struct regions *r, const struct gossip *w
                : ERR_OK;
 }
 
-/* True if the gossip message has a new region table that the sender itself proposes, and that this
- * region can vote on. The table must list this region, be the next version after ours, and not have
- * been refused here already. */
+/* True if the sender of the gossip message proposes a new region table on which this region can
+ * vote. This requires that:
+ * - the proposal is the sender's own;
+ * - the new table lists this region;
+ * - its version directly follows ours, if we have a table;
+ * - we have not refused the proposal already. */
 static bool has_confirmable_proposal(const struct regions *r, const struct gossip *w)
 {
     uint64_t epoch = r ? r->now.table.epoch : 0;
@@ -213,14 +217,15 @@ static bool rejoin_must_yield(const struct regions *r, const struct gossip *w)
 
 static bool sender_has_priority(const struct regions *r, const struct gossip *w)
 {
-    /* Of two competing proposals, prefer one that removes a region. The other proposal may be stuck
-     * waiting for that region's confirmation. */
+    /* Of two competing proposals, prefer one that removes a region. A proposal that keeps the
+     * region needs that region's confirmation, and may be stuck waiting for it. */
     size_t now = r->now.table.n_regions;
     size_t theirs = w->next.n_regions < now ? w->next.n_regions : now;
     size_t ours = r->next.table.n_regions < now ? r->next.table.n_regions : now;
     bool first = theirs != ours ? theirs < ours : w->origin < r->origin;
-    /* The sender's proposal also wins if the sender is a removed region that asks to rejoin. Such a
-     * sender could not confirm our proposal, because our region table does not list it. */
+    /* The sender's proposal also wins if the sender is a removed region that asks to rejoin. Our
+     * own proposal cannot get that sender's confirmation, because our region table does not list
+     * it. */
     return first || (ours == now && region_find_index_by_name(&r->now.table, w->from) < 0 &&
                      !regions_local_region_removal_reason(r));
 }

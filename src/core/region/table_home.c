@@ -5,12 +5,12 @@
  * home region, and a generation number that increases with each move. The highest generation wins,
  * and timestamps break ties.
  *
- * Superseded moves are kept until all regions have the winner. Until then the winner can still be
- * discarded, for example if its region is expelled. An earlier move then applies again, and
- * replication would not deliver it a second time.
+ * Until all regions have the winning move, it can still be discarded, for example if its region is
+ * expelled. An earlier move then takes effect again. Replication would not deliver that move a
+ * second time, so superseded moves are kept until all regions have the winner.
  *
- * Anti-entropy also copies the superseded moves, because the receiving region skips the records
- * that carried them. */
+ * Anti-entropy also copies the superseded moves. A region that catches up this way skips the
+ * records that carried them, and would otherwise never get them. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 #include "core/keys/keys.h"
@@ -44,8 +44,9 @@ struct prefix_home *region_find_home_of_prefix(const struct regions *r, struct s
     return NULL;
 }
 
-/* Returns the generation (sequence number) of the latest move that made the writer `origin` the
- * prefix's home, or 0 if there is none. Moves after the writer's record `number` are ignored. */
+/* Moves of a prefix's home are numbered, and a move's number is its generation. Returns the
+ * generation of the latest move that made the writer `origin` the home, or 0 if there is none. Only
+ * moves up to that writer's replication record `number` are considered. */
 static uint64_t generation_at(const struct regions *r, const struct prefix_home *h, uint64_t origin,
                               uint64_t number)
 {

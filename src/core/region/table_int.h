@@ -87,7 +87,7 @@ struct regions {
     /* True if this region had authentication enabled when it last applied a command on the region
      * table. It is sent to the other regions in gossip. */
     bool auth;
-    uint64_t proof;       /* fingerprint of the seal key */
+    uint64_t proof; /* fingerprint of the seal key */
     /* Bit (id - 1) is set if another region of the replication group `id` has authentication
      * enabled. */
     uint32_t auth_groups;
@@ -102,7 +102,7 @@ struct regions {
     uint64_t proposer;  /* writer id of the region that proposed the table `next` */
     uint64_t serial;    /* serial number of the proposal `next` */
     uint64_t seen;      /* the sequence number of the gossip message that proposed `next` */
-    uint32_t confirmed; /* if we proposed the table `next`: bit i is set once its region i agrees */
+    uint32_t confirmed; /* if we proposed `next`: bit i is set once region i of that table agrees */
     uint64_t origins[REGIONS_MAX]; /* the writer ids that the confirming regions reported */
     VEC(struct report) reports;
     /* For each retired writer in the proposed region table (next.table.ended), the highest record
@@ -143,7 +143,7 @@ const struct region_prefix_rule *region_find_prefix_rule_for_key(const struct re
  * separately replicated entries. */
 uint32_t region_get_replication_group_of_key(const struct regions *r, struct span key);
 uint8_t region_get_crdt_type_of_key(const struct regions *r, struct span key);
-/* Returns the home region's state for the prefix, or NULL if none has been recorded. */
+/* Returns the record of which region is the prefix's home, or NULL if there is no such record. */
 struct prefix_home *region_find_home_of_prefix(const struct regions *r, struct span prefix);
 void region_table_activate(struct regions *r, const struct region_table *t, int64_t now_ms);
 void region_table_propose(struct regions *r, const struct region_table *t, struct arena *arena,
@@ -154,8 +154,8 @@ struct prefix_home *region_find_or_add_home_of_prefix(struct regions *r, struct 
 /* ---- switching to a new writer id ---- */
 
 uint64_t region_generate_writer_id(const struct regions *r, int64_t now_ms);
-/* True if two writer ids are numerically close enough to have belonged to one region. A region's
- * new id is always slightly greater than its old id. */
+/* True if two writer ids are so close in value that they may belong to the same region. A region's
+ * new id is always only slightly greater than its old id. */
 bool writer_ids_are_of_same_region(uint64_t a, uint64_t b);
 /* Pauses writes to shared keys until this region has a new writer id. `why` is the reason for
  * retiring the old id. */
@@ -168,8 +168,8 @@ bool region_new_writer_id_is_acked_by_all_regions(const struct regions *r);
 void region_activate_new_writer_id(struct regions *r,
                                    const struct writer_final_position *last_record_by_group,
                                    struct arena *arena);
-/* Returns the name of the removed region whose proposal to rejoin is pending here, or an empty span
- * if there is none. */
+/* A removed region can propose to rejoin. If such a proposal is pending in this region, returns the
+ * name of the removed region. Otherwise returns an empty span. */
 struct span region_get_name_of_region_asking_to_rejoin(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
 void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group);
@@ -182,16 +182,16 @@ void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group);
  * region without the keys must not become a member of both groups during the move. */
 bool region_table_would_add_replica_lacking_keys(const struct regions *r,
                                                  const struct region_table *next);
-/* True if the change `c` just adds regions to a replication group that some prefix has moved out
- * of. That is unsafe, because the new regions would wrongly be assumed to have that prefix's
- * keys. */
+/* True if the change `c` does nothing but add regions to a replication group, and some prefix used
+ * to belong to that group. Such a change is unsafe: the added regions never received that prefix's
+ * keys, but as members of its former group they would be assumed to have them. */
 bool region_change_adds_regions_to_vacated_group(const struct region_table *t,
                                                  const struct region_change *c);
 
 /* ---- home regions of prefixes ---- */
 
-/* True once the region that shared the rule's prefix has replicated all keys that it already had
- * there. */
+/* When a region starts to share a prefix, it must send the keys that it already has under that
+ * prefix. True once that is complete for the prefix of `rule`. */
 bool region_is_initial_sync_done(const struct regions *r, const struct region_prefix_rule *rule);
 void region_add_home_move_to_history(struct regions *r, struct span prefix,
                                      struct home_generation generation);
@@ -202,8 +202,8 @@ void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint
  * shown by the version vector `stable`. Does so for each prefix in the replication group. */
 void region_prune_superseded_home_moves(struct regions *r, uint32_t group,
                                         const struct version_vector *stable);
-/* Forgets the home region, and its past moves, of each key prefix that the new region table `t`
- * stops sharing or shares under a different rule. */
+/* For each key prefix that the new region table `t` no longer shares, or shares under a different
+ * rule, forgets which region is its home and how that home has moved. */
 void region_clear_home_regions_of_changed_prefixes(struct regions *r, const struct region_table *t);
 /* True if the home region move encoded in `body` was written under a prefix rule that has since
  * been replaced. */
@@ -220,7 +220,8 @@ void region_update_prefix_home_if_newer(struct regions *r, struct span prefix,
 bool region_prefix_is_in_replication_group(const struct regions *r, const struct prefix_home *home,
                                            uint32_t group);
 /* True if the key will be replicated once the proposed region table takes effect. Sets
- * *shared_by_this_region if this region is the one that shares the key's prefix, and the prefix
- * holds plain values rather than CRDTs. */
+ * *shared_by_this_region to true if both of these hold:
+ * - This region started the sharing of the key's prefix (it is the rule's founder).
+ * - The prefix holds plain values rather than CRDTs. */
 bool region_proposed_table_replicates_key(const struct regions *r, struct span key,
                                           bool *shared_by_this_region);

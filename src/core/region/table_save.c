@@ -21,7 +21,8 @@ static void save_table(struct buf *out, const struct region_owned_table *c)
 /* Encodes two lists:
  * - The current and superseded moves of each prefix's home region. Older releases ignore the
  *   superseded ones.
- * - The history of which writer became a prefix's home in which record.
+ * - The history of each prefix's homes. An item names the writer that became the home, and the
+ *   record in which it did so.
  *
  * The byte 1 precedes each item, and the byte 0 ends each list. */
 void region_encode_home_region_assignments(const struct regions *r, uint32_t group, struct buf *out)

@@ -103,6 +103,7 @@ bool crdt_describe_lost_write_as_json_op(struct region_state *s, struct region_e
 
 /* ---- typed_write.c ---- */
 
-/* Returns the CRDT that the current command wrote as `v`, with its changed parts marked. */
+/* Returns the parts of the CRDT whose key version `v` the current command has just written. The
+ * parts that the write changed are marked. */
 const struct crdt *crdt_get_parts_changed_by_write(struct region_state *s,
                                                    const struct kv_version *v, struct arena *arena);

@@ -18,9 +18,11 @@ bool crdt_parse_integer(struct span text, int64_t *out)
 
 /* ---- counters ---- */
 
-/* Sums a counter's per-writer totals. A reset of the counter records each writer's total at that
- * moment, and the recorded amount is subtracted here. If several regions have reset the same
- * writer's total, only the latest of the recorded amounts is subtracted. */
+/* Returns a counter's value in *out: the sum of its per-writer totals.
+ *
+ * A reset does not clear those totals. It records what each total was at that moment, and that
+ * amount is subtracted here. If several regions have reset the same writer's total, only the latest
+ * recorded amount is subtracted. */
 static bool sum_counter(const struct crdt *t, int64_t *out)
 {
     uint64_t sum = 0;
@@ -219,9 +221,9 @@ static void write_lost_operation(const struct crdt_part *p, struct span writer, 
     jsonw_object_end(w);
 }
 
-/* True if the CRDT part `gone` was deleted only because its region replaced it with a newer part.
- * That happens when a set element is added twice. The conflict list must hide such a deletion,
- * because an operator who applied it again would undo the newer write. */
+/* True if the CRDT part `gone` was deleted only because its region replaced it with a newer part,
+ * as happens when a set element is added twice. Such a deletion must not appear in the conflict
+ * list. An operator might restore it from there, which would undo the newer write. */
 static bool was_replaced(struct region_state *s, struct span key, const struct crdt_part *gone,
                          const struct region_entry *lost)
 {

@@ -8,13 +8,14 @@
  * evidence of a fork. */
 #include "core/region/sync_int.h"
 
-/* The most requests for one writer's chain hash during a check for forks. The first goes to the
- * region that anti-entropy copies from. The writer's own region then gets two tries, because its
- * connection may have only just come up. */
+/* How many times a check for forks may request one writer's chain hash. The first request goes to
+ * the region that anti-entropy copies from. The other two go to the writer's own region, which gets
+ * a second try because its connection may have only just come up. */
 enum { VERIFY_ATTEMPTS = 3 };
 
-/* True if every region is known to have applied the record `dot`. Each region tracks such records
- * in its stable version vector. This checks our own vector and those that peers have reported. */
+/* True if every region is known to have applied the record `dot`. A region's stable version vector
+ * covers the records that it knows all regions to have. So it is enough that `dot` is covered by
+ * our own stable vector, or by one that a peer has reported. */
 static bool is_stable(const struct region_sync *y, const struct fork_check *v,
                       struct region_record_id dot)
 {

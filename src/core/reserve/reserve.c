@@ -11,8 +11,8 @@
 
 /* Bytes by which a stored record may grow when one boolean or timestamp field changes. */
 enum { FIELD_BYTES = 32 };
-/* Size limit for a wrapped Vault response that may use the log space reserved for logins. It is
- * enough for a login response; larger responses would quickly use up that space. */
+/* Some log space is reserved for logins. A wrapped Vault response may use that space if it is at
+ * most this large. A login response fits; larger responses would quickly use up the space. */
 enum { WRAPPED_BYTES_MAX = 8 << 10 };
 /* A put of a maintenance state is exempt from prefix quotas only up to this size, which includes
  * the text of its reason. */
@@ -56,9 +56,9 @@ static bool deletes_any_key(const struct kv *kv, const struct kv_delete *d, stru
     return kv_range(kv, &range, arena, &found) == ERR_OK && found.count;
 }
 
-/* True if the write disables a built-in Vault auth method. If the method has been disabled before,
- * the result is true only if the write also deletes at least one key. Otherwise a client could use
- * up the space reserve by repeating the request. */
+/* True if the write disables a built-in Vault auth method, and may therefore use the space reserve.
+ * A request to disable the method again qualifies only if it deletes at least one key. Otherwise a
+ * client could use up the reserve by repeating the request. */
 static bool disables_mount(const struct write *w)
 {
     if (!revokes_mount_tokens(w))
@@ -96,9 +96,9 @@ static bool wraps_response(const struct write *w)
 
 /* True if the put changes an existing user, role or configuration of a Vault auth method.
  *
- * The key prefix checked here also matches the marker that a secret import writes
- * (SECRETS_IMPORT_MARK). That does not let an import use the space reserve. The import's
- * transaction also puts the secret, and a transaction qualifies only if all its puts do. */
+ * A secret import writes a marker key (SECRETS_IMPORT_MARK) under the same prefix, so that put
+ * matches too. This is harmless. A transaction may use the space reserve only if all its puts
+ * qualify, and the import's put of the secret itself does not. */
 static bool edits_auth_method(const struct write *w)
 {
     return w->old && span_starts(w->put->key, SPAN("confman/vault/data/"));
@@ -149,9 +149,9 @@ static size_t size_without_status(struct span value, struct arena *arena)
     return size;
 }
 
-/* True if the put updates a registered service instance, and nothing but its health status gets
- * larger. Eureka clients report their health by registering again. The status has a size limit, so
- * repeated reports cannot keep growing the record. */
+/* True if the put only reports the health of a registered service instance: apart from the health
+ * status, the record does not grow. Eureka clients report their health in this way, by registering
+ * again. The status has a size limit, so repeated reports cannot keep growing the record. */
 static bool reports_status(const struct write *w)
 {
     size_t rest = updates_instance(w) ? size_without_status(w->put->value, w->arena) : 0;
@@ -222,10 +222,10 @@ static bool is_being_rolled_out(const struct kv *kv, struct span key, struct are
     return false;
 }
 
-/* True if the put is redundant, because it switches off a flag that is already off. Such a put
- * still has an effect, so the result is false, if:
- * - it ends a rollout of the flag, or
- * - it switches the flag off through a further field (several fields can switch a flag off). */
+/* True if the put is redundant, because it switches off a flag that is already off. There are two
+ * exceptions, in which such a put still has an effect:
+ * - The put ends a rollout of the flag.
+ * - Several fields can switch a flag off, and the put sets one that was not set before. */
 static bool was_off(const struct write *w)
 {
     if (!w->old || !flagset_is_flag_switched_off(kv_value(w->old), w->arena))
@@ -246,7 +246,8 @@ static bool adds_no_version(const struct write *w)
 }
 
 /* True if a write to a secret only deletes, undeletes or destroys versions. Such writes need little
- * space: a version grows only once, by the timestamp of its deletion. */
+ * space. At most they add a deletion timestamp to a version, and a version has only one such
+ * timestamp. */
 static bool changes_only_versions(const struct write *w)
 {
     struct secret *s = ARENA_ARRAY(w->arena, struct secret, 2);
@@ -327,8 +328,8 @@ static bool rejects_draft(const struct write *w)
 /* The puts that a full store still accepts. The first matching row applies, and `class` is the
  * highest priority that the put can get.
  *
- * `bounded` marks puts that add only a limited amount of data per existing object, such as a flag.
- * They are also exempt from prefix quotas. */
+ * `bounded` is set if such puts can add only a limited amount of data for each object that already
+ * exists, for example for each flag. Bounded puts are also exempt from prefix quotas. */
 static const struct rule {
     enum keys_prefix_id keys;
     bool (*fits)(const struct write *w);
@@ -455,11 +456,11 @@ static bool only_reads(const struct kv_op *ops, size_t count)
 }
 
 /* Decides whether a write may use the space reserve of a full store, and with which priority
- * (class). A transaction qualifies only if all its puts do, and gets the lowest priority among
- * them.
+ * (class). A transaction may use the reserve only if each of its puts may. It gets the lowest
+ * priority among those puts.
  *
- * A write that only switches off flags that are already off does not get the emergency priority,
- * because a client could repeat it until the reserve is used up. */
+ * Switching a flag off has the emergency priority, except when all flags in the write are already
+ * off. A client could otherwise repeat the same write until the reserve is used up. */
 struct request_reserve space_reserve_compute_write_priority(const struct machine *m,
                                                             const struct request *r,
                                                             struct arena *arena)
@@ -532,10 +533,10 @@ static enum log_priority priority_of_delete(const struct kv *kv, const struct kv
 static enum log_priority priority_of_txn(const struct kv *kv, const struct kv_txn *t,
                                          enum log_priority of_puts, struct arena *arena)
 {
-    /* For a write that may use the space reserve, take the priority from the success branch, even
-     * if a compare would fail now. With the failure branch's lower priority, a full disk would
-     * refuse the write. The write should instead enter the log and fail its compare there, so that
-     * it is retried. */
+    /* If the write may use the space reserve, take the priority from the success branch, even if a
+     * compare would fail now. The failure branch has a lower priority, so a full disk would refuse
+     * the write outright. It is better to let the write enter the log and fail its compare, because
+     * it is then retried. */
     bool succeeds = of_puts != LOG_PRIORITY_OTHER || kv_compares_hold(kv, t);
     enum log_priority best = LOG_PRIORITY_OTHER;
     for (size_t i = 0; i < (succeeds ? t->n_success : t->n_failure); i++) {
@@ -553,9 +554,9 @@ static enum log_priority priority_of_txn(const struct kv *kv, const struct kv_tx
     return best;
 }
 
-/* Returns the log priority of a replication command. Applying another region's record gets
- * emergency priority. That is safe, because a region that is out of space proposes such records
- * only while an urgent one is waiting. */
+/* Returns the log priority of a replication command. A command that applies another region's record
+ * always gets emergency priority. This does not waste the emergency space: a region that is out of
+ * space proposes received records only while an urgent record is among those waiting. */
 static enum log_priority priority_of_region_command(const struct region_command *c)
 {
     if (c->kind == REGION_DO_RECORD)
@@ -602,9 +603,9 @@ enum log_priority request_priority_for_log_space_on_full_disk(const struct machi
     };
     if (is_denied(m, *r))
         return LOG_PRIORITY_OTHER;
-    /* A change of users or roles (r->goal) gets emergency priority if it may reduce access. Skip
-     * this for a write that has a reserve class, such as a service account edit. Its class already
-     * takes the role change into account. */
+    /* A change of users or roles (r->goal) gets emergency priority if it may reduce access. The
+     * exception is a write that already has a reserve class, such as a service account edit. Its
+     * priority comes from that class, which was chosen with the role change in mind. */
     if (!class && may_reduce_access(r->goal))
         return LOG_PRIORITY_EMERGENCY;
     if (r->type == REQUEST_DELETE)
@@ -658,9 +659,9 @@ enum reserve_class space_reserve_class_of_replicated_put(const struct kv *kv, st
 {
     if (might_be_emergency_write(kv, key, value, arena))
         return RESERVE_EMERGENCY;
-    /* Edits of Vault's objects may revoke access, so they get reserved space. They get only the
-     * lowest class, because a client can repeat them indefinitely. Puts of secret IDs get none:
-     * they are frequent, and a secret ID is revoked by deletion instead. */
+    /* Edits of Vault's objects may revoke access, so they may use the space reserve. They get its
+     * lowest class, because a client can repeat them indefinitely. Puts of secret IDs may not use
+     * the reserve: they are frequent, and revoking a secret ID takes a delete, not a put. */
     int keys = keys_find_reserved_prefix(key);
     if (keys == KEYS_APPROLE || keys == KEYS_POLICY || keys == KEYS_TRANSIT ||
         (keys == KEYS_VAULT && !span_starts(key, SPAN(KEYS_SECRET_IDS))))

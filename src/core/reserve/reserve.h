@@ -16,9 +16,9 @@ enum { RESERVE_BYTES = 16 << 20 };
 struct request_reserve space_reserve_compute_write_priority(const struct machine *m,
                                                             const struct request *r,
                                                             struct arena *arena);
-/* Returns how much of a full store's reserve space may be in use after a write of this class.
- * Frequent writes have lower limits, so that they cannot use up the space that a kill switch or a
- * revocation needs. */
+/* Returns the limit on the total use of a full store's space reserve, as it applies to a write of
+ * this class. Classes of frequent writes have lower limits, so that they cannot use up the space
+ * that a kill switch or a revocation needs. */
 int64_t space_reserve_limit_for_write_priority(enum reserve_class class);
 
 /* The priority of a command on a full disk, where only preallocated log space is left. Each value

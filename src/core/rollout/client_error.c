@@ -1,5 +1,6 @@
-/* Writes and checks the tag of a client's error: "[for readers of KEY] ". The key is
- * percent-encoded, and ends with "*" if it is a prefix. Tags are stored with rollouts. */
+/* Writes and checks the tag "[for readers of KEY] " in front of a client's error message. The tag
+ * restricts the message to users who may read KEY. The key is percent-encoded, and ends with "*" if
+ * it is a prefix. Tags are stored with rollouts. */
 #include "core/rollout/client_error.h"
 #include "base/text.h"
 #include "core/rollout/rollout_int.h"

@@ -16,9 +16,10 @@ struct span client_error_restrict_to_readers_of_key(struct span error, struct sp
 
 /* Returns true if the caller may read the range. `end` is empty for a single key. */
 typedef bool client_error_allows(const void *context, struct span key, struct span end);
-/* Returns `tagged_error` without the tag that client_error_restrict_to_readers_of_key added. The
- * tag names a key or prefix. If `allows` reports that the caller may not read it, the error message
- * is replaced with CLIENT_ERROR_HIDDEN. If `allows` is NULL, the message is always kept. */
+/* Returns the message in `tagged_error`, or CLIENT_ERROR_HIDDEN if the caller is not allowed to see
+ * it. The error's tag, added by client_error_restrict_to_readers_of_key, names a key or prefix, and
+ * the callback `allows` decides whether the caller may read that. If `allows` is NULL, the message
+ * is never hidden. The result does not include the tag. */
 struct span client_error_redact_unless_authorized(struct span tagged_error,
                                                   client_error_allows *allows, const void *context,
                                                   struct arena *arena);

@@ -127,8 +127,8 @@ static const char *rollback_reason(const struct step_context *x, struct span *ga
     return NULL;
 }
 
-/* Returns the effective verdict of gate i. Approval gates apply only after the wave's observation
- * period, and an operator cannot skip them. */
+/* Returns the effective verdict of gate i. An approval gate counts as passed until the wave's
+ * observation period is over (`baked`). An operator can skip any gate except an approval gate. */
 static enum rollout_verdict verdict_at(const struct step_context *x, size_t i, bool baked)
 {
     enum rollout_verdict v = x->m->gates[i].verdict;
@@ -173,8 +173,8 @@ static bool continue_rollout(struct step_context *x)
 }
 
 /* Gives the new values to more clients of the current wave, as far as the limit on concurrent
- * restarts allows. A client gets them once the hash of its labels is below the wave's threshold, so
- * this raises that threshold. */
+ * restarts allows. It does so by raising the wave's threshold: a client gets the new values once
+ * the hash of its labels is below the threshold. */
 static bool fill_wave(struct step_context *x)
 {
     struct rollout_state *s = x->s;
@@ -204,8 +204,9 @@ static void set_goal(struct step_context *x, int64_t goal)
 
 /* Resumes a wave that was paused partway, and lets it grow to its full size.
  *
- * Such a pause protects an environment that had no clients during an earlier wave. If it missed the
- * 10% wave, for example, the 50% wave first stops at 10% of its clients for observation. */
+ * A wave pauses if an environment missed an earlier wave because it had no clients then. For
+ * example, an environment missed the 10% wave. The 50% wave then first stops at 10% of that
+ * environment's clients, so that they can be observed. */
 static bool continue_wave(struct step_context *x)
 {
     set_goal(x, x->s->final_goal);
@@ -225,10 +226,11 @@ static int64_t adopt_wave(struct step_context *x, const struct rollout_region_re
     return report->goal;
 }
 
-/* Adds the other regions' canaries to the next wave. A canary is a client group that sends
- * acknowledgements; each region's report can name one.
+/* Adds the other regions' canaries to the next wave. Each region's report can name one canary,
+ * which is a client group that sends acknowledgements.
  *
- * `goal` is the wave's hash threshold. Returns it, raised if necessary to cover the canaries. */
+ * `goal` is the threshold below which a client group's hash must be for the wave to include it.
+ * Returns `goal`, raised if necessary so that the canaries are below it too. */
 static int64_t pick_remote_canaries(struct step_context *x, int64_t goal)
 {
     struct rollout_selection *all = &x->s->selection;
@@ -286,12 +288,12 @@ static bool reselect_wave(const struct step_context *x, struct rollout_state *gr
            rollout_count_client_groups_by_status(grown, x->f->census).in > x->k->in;
 }
 
-/* Limits how many replacement clients restart at once. Replacements are added to the current wave
- * when its clients have left. `grown` is the rollout's state with all replacements added. Returns
- * the client selection of `grown`, minus the replacements that must wait.
+/* When the current wave's clients have left, other clients are added to replace them. This function
+ * limits how many of these replacements restart at once. `grown` is the rollout's state with all
+ * replacements added. Returns its client selection, minus the replacements that must wait.
  *
- * A wave normally paces restarts by raising its hash threshold slowly. That does not slow down
- * replacements whose hashes are already below the threshold. */
+ * A wave normally paces restarts by raising its hash threshold slowly. That is not enough here,
+ * because a replacement's hash may already be below the threshold. */
 static struct rollout_selection limit_refill(const struct step_context *x,
                                              struct rollout_state grown)
 {

@@ -141,8 +141,8 @@ static struct rollout_gate_result evaluate_health(const struct rollout *r,
         return rollout_make_gate_result(
             worst->critical_ms >= r->plan.unhealthy_s * 1000 ? ROLLOUT_BREAKS : ROLLOUT_PENDING,
             CLIENT_FORMAT " turned critical after its change", CLIENT_ARGS(worst));
-    /* Tolerate a missing service registration for at least ROLLOUT_RECONNECT_MS, because a process
-     * acknowledges the new values shortly before it registers. */
+    /* A process acknowledges the new values shortly before it registers its service. So a missing
+     * registration fails the gate only after at least ROLLOUT_RECONNECT_MS. */
     if (unregistered >= 0)
         return rollout_make_gate_result(
             unregistered >= r->plan.away_s * 1000 && unregistered >= ROLLOUT_RECONNECT_MS

@@ -80,11 +80,11 @@ void rollout_keep_worse_gate_result(struct rollout_gate_result *worst,
         *worst = by;
 }
 
-/* Finds a canary for the next wave: a client group in this region that sends acknowledgements. A
- * wave without one would put the rollout on hold.
+/* Finds a canary for the next wave. A canary is a client group in this region that sends
+ * acknowledgements. A wave without a canary would put the rollout on hold.
  *
- * Returns the canary's hash bucket plus 1. Returns 0 if there is no canary, or if it is the wave's
- * first group and so is included anyway. */
+ * Returns the canary's hash bucket plus 1, or 0 if there is no canary. Also returns 0 if the canary
+ * is the wave's first group, because the wave includes that group anyway. */
 static int64_t find_canary(const struct rollout_state *s, const struct rollout_census *c)
 {
     struct rollout_client_group u;
@@ -114,9 +114,9 @@ struct span rollout_build_region_report(const struct rollout *shared,
     if (!is_current(own, s)) {
         if (inputs->census->silent.len && k.failed <= r->plan.errors_max)
             return SPAN_NONE;
-        /* Make the gates count the client groups that vanished since our last report as
-         * disconnected, because the new values may have crashed them. To do so, include them in
-         * s->units, the number of groups that should be connected. */
+        /* Some client groups may have vanished since our last report, perhaps because the new
+         * values crashed them. Add them to s->units, the number of groups that should be connected,
+         * so that the gates count them as disconnected. */
         int64_t fewer = own->tally.units > k.units ? own->tally.units - k.units : 0;
         rollout_state_set_client_group_counts(s, &k);
         s->units += fewer;
@@ -198,8 +198,8 @@ rollout_evaluate_gates_across_regions(const struct rollout *r, const struct roll
             &all,
             rollout_make_gate_result(ROLLOUT_BREAKS, "%lld units of all regions report errors",
                                      (long long)local_failures));
-    /* If this region stopped the rollout for a failed gate before it became the home region, keep
-     * treating that gate as failed. */
+    /* While another region was the home, this region may have stopped the rollout because a gate
+     * failed here. Now that this region is the home, that gate must still count as failed. */
     if (r->stopped)
         rollout_keep_worse_gate_result(
             &all, rollout_make_gate_result(ROLLOUT_BREAKS, "this region has stopped it"));

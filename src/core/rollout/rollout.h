@@ -75,8 +75,8 @@ enum {
     /* A rollout held or paused this long is rolled back. */
     ROLLOUT_ABANDONED_MS = 7 * 24 * 3600 * 1000,
 };
-/* A rollout wave covers the clients whose 32-bit hash is below a threshold. This threshold covers
- * all clients. */
+/* A rollout wave covers the clients whose 32-bit hash is below a threshold. ROLLOUT_BOUND_ALL is
+ * the threshold that covers all clients. */
 #define ROLLOUT_BOUND_ALL (INT64_C(1) << 32)
 #define ROLLOUT_HEADER "x-confman-client"
 
@@ -230,7 +230,7 @@ struct rollout_tracked_processes {
      * rollout is not tracking client processes for restarts and disconnects. */
     int64_t grown_ms;
     uint32_t restarts, disconnects;
-    /* Number of process restarts that started the wave's observation period over. */
+    /* How often a process restart has reset the wave's observation period. */
     uint32_t rebakes;
     /* True if this list is incomplete: some client processes have the new values but are not in
      * it. */
@@ -262,13 +262,13 @@ struct rollout_state {
     size_t n_waves; /* waves started so far */
     int64_t bounds[ROLLOUT_ALL_WAVES_MAX];
     struct rollout_selection selection;
-    /* The hash threshold that the current wave should reach. A client gets the new values once its
-     * hash is below the wave's threshold in `bounds`. If clients restart to apply new values, that
-     * threshold is raised to this goal in small steps. */
+    /* The target for the current wave's hash threshold. The threshold in effect is in `bounds`: a
+     * client gets the new values once its hash is below it. If the clients must restart to apply
+     * new values, the threshold rises to `goal` in small steps. */
     int64_t goal;
     /* The current wave's final hash threshold if the wave runs in two stages, and otherwise 0. The
-     * first stage stops at the threshold `goal` for one observation period. This lets an
-     * environment that missed the earlier waves start with only a few clients. */
+     * first stage goes up to the threshold `goal`, and stays there for one observation period. Two
+     * stages let an environment that was not in the earlier waves start with only a few clients. */
     int64_t final_goal;
     /* The connected client groups, counted when the current wave last grew: `units` had the new
      * values, and `others` did not. */
@@ -302,7 +302,7 @@ struct rollout {
     /* A key of the rollout that was overwritten directly, which cancels the rollout; empty if
      * none. */
     struct span overtaken;
-    bool stopped; /* this region reverted to the old values on its own */
+    bool stopped; /* a gate failed in this region, so this region serves the old values again */
     struct rollout_plan plan;
     struct rollout_state state;
 };
@@ -442,12 +442,12 @@ void rollout_index_apply_changes(struct rollout_index *index, const struct kv *k
                                  struct span region, const struct kv_change *changes, size_t n);
 /* Returns the active rollouts. Valid until the next change. */
 const struct rollout_set *rollout_get_active_rollouts(const struct rollout_index *index);
-/* Returns the rollouts that a write must be validated against. A direct write to one of a rollout's
- * keys ends that rollout, but the rollout stays in the active set until the leader records its end.
- * Such rollouts are left out of the result. */
+/* Returns the rollouts that a write must be validated against: the active ones, except those that
+ * have in effect already ended. A direct write to one of a rollout's keys ends the rollout, but it
+ * stays in the active set until the leader records that. */
 const struct rollout_set *rollout_active_set_excluding_ended(const struct rollout_index *index);
-/* Returns the rollouts that were active before the last rollout_index_apply_changes. The pointer
- * equals that of rollout_get_active_rollouts if they did not change. */
+/* Returns the rollouts that were active before the last rollout_index_apply_changes. If that call
+ * did not change the set, this returns the same pointer as rollout_get_active_rollouts. */
 const struct rollout_set *
 rollouts_active_before_last_index_update(const struct rollout_index *index);
 /* Returns the revision since which the set of active rollouts has not changed. */
@@ -506,8 +506,9 @@ enum rollout_client_flag {
     ROLLOUT_HAS_PROCESS = 1 << 10, /* the encoded client includes `process` and `gone_ms` */
     /* The client has a boot_id label, so `process` changes on restart. */
     ROLLOUT_HAS_BOOT_ID = 1 << 11,
-    ROLLOUT_LEFT = 1 << 12,        /* the client is gone after an orderly shutdown */
-    ROLLOUT_LEFT_LATELY = 1 << 13, /* the client shut down after the wave last gained clients */
+    ROLLOUT_LEFT = 1 << 12, /* the client is gone after an orderly shutdown */
+    /* The client has shut down since clients were last added to the wave. */
+    ROLLOUT_LEFT_LATELY = 1 << 13,
     /* The client is in the service registry and not critical. This is set for clients with the old
      * values too. */
     ROLLOUT_HEALTHY = 1 << 14,
@@ -553,7 +554,8 @@ struct rollout_census {
     size_t n, cap;
     struct span silent; /* name of a member that did not respond; empty if all did */
     uint32_t only;      /* if not 0, only clients with this environment hash are counted */
-    /* The cluster version supports capping the hash range of a wave (struct rollout_selection). */
+    /* True if the cluster version allows a wave to have an upper limit on its hash range (struct
+     * rollout_selection). */
     bool limits;
     /* Like `clients`, but also has the clients that the rollout does not count (ROLLOUT_UNCOUNTED).
      * Set by rollout_census_sort_and_dedup. */
@@ -569,8 +571,9 @@ void rollout_census_sort_and_dedup(struct rollout_census *c, struct arena *arena
 struct span rollout_plan_zone_label_name(const struct rollout_plan *p);
 
 struct rollout_counts {
-    /* Numbers of client groups (clients that switch together). `units` is the total, and `in`
-     * counts the groups with the new values. `failed` includes groups that have disconnected. */
+    /* Counts of client groups. A group is a set of clients that switch to the new values together.
+     * `units` counts all groups, and `in` those that have the new values. Groups that have
+     * disconnected are included in `failed`. */
     int64_t units, in, running, silent, pending, failed;
     /* Client groups that have disconnected since clients were last added to the wave. `away` counts
      * those with the new values, and `others_away` the rest. */
@@ -610,8 +613,9 @@ void rollout_count_client_groups_per_wave(
 size_t rollout_count_client_groups_per_zone(const struct rollout_state *s,
                                             const struct rollout_census *c,
                                             struct rollout_client_group_counts *out, size_t max);
-/* True if the first wave is too large in some guarded environment: its size is a count, without a
- * label filter, that selects more client groups than a 50% wave would. */
+/* True if the first wave is too large for some guarded environment, because it selects more of the
+ * client groups there than a 50% wave would. Only a wave whose size is given as a count, and that
+ * has no label filter, is checked. */
 bool rollout_first_wave_count_exceeds_half(const struct rollout_plan *p,
                                            const struct rollout_census *c);
 struct rollout_regions {
@@ -664,7 +668,7 @@ enum { ROLLOUT_BUILTIN_GATES = 2 };
  * observation period after each wave). */
 struct rollout_leader_state {
     size_t n_waves; /* number of started waves when the timers below were last reset */
-    int64_t bound;  /* the current wave's hash threshold when the timers were last reset */
+    int64_t bound;  /* the wave's hash threshold (rollout_current_wave_bound) at that reset */
     int64_t seen_ms, unsettled_ms, baking_ms, pending_ms, away_ms, losing_ms;
     int64_t census_ms, empty_ms, unregistered_ms;
     /* The number of client restarts in all regions, as of the leader's last evaluation. Restarts in
@@ -686,7 +690,7 @@ struct rollout_inputs {
     size_t n_regions;
     bool tracks;        /* the cluster version supports tracking individual client processes */
     struct span region; /* this cluster's region */
-    /* True if this region would keep writing its rollout reports while it is drained. */
+    /* True if draining this region would not stop it from writing its rollout reports. */
     bool survives_drain;
 };
 
@@ -734,9 +738,9 @@ struct rollout_region_report {
     /* The clients that the next wave would cover in the reporting region. If NULL, the wave covers
      * all matching clients whose hash is below `goal`. */
     const struct rollout_selection *selection;
-    /* A client group of the reporting region that sends acknowledgements. The next wave must
-     * include it, so that some client confirms the new values. Encoded as the group's hash bucket
-     * plus 1, or 0 if no group needs to be added. */
+    /* A client group that the next wave must include in the reporting region. The group sends
+     * acknowledgements, so it can confirm the new values. Encoded as the group's hash bucket plus
+     * 1, or 0 if no group needs to be added. */
     int64_t canary;
     enum rollout_verdict verdict;
     struct span why;

@@ -99,14 +99,15 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
 /* Returns the client hash at which the current wave must pause for observation, or
  * ROLLOUT_BOUND_ALL for no pause.
  *
- * A wave pauses if an environment has missed a smaller wave. Suppose the environment had no clients
- * during the 10% wave. The 50% wave then pauses at 10% of that environment's clients. */
+ * A wave pauses to make up for a smaller wave that an environment has missed. For example, an
+ * environment had no clients during the 10% wave, but has some now. The 50% wave then pauses once
+ * it has reached 10% of that environment's clients. */
 int64_t rollout_client_hash_at_which_wave_pauses(const struct rollout_plan *p,
                                                  const struct rollout_state *s,
                                                  const struct rollout_census *c);
-/* A wave gives the new values to the clients whose label hash is below a threshold. Returns the
- * highest threshold for the current wave that does not restart too many instances of one
- * application at once. */
+/* Limits the current wave so that it does not restart too many instances of one application at
+ * once. A wave reaches the clients whose label hash is below a threshold; this returns the highest
+ * safe threshold. */
 int64_t rollout_cap_wave_size_to_limit_app_restarts(const struct rollout_plan *p,
                                                     const struct rollout_state *s,
                                                     const struct rollout_census *c,

@@ -266,7 +266,7 @@ TEST(rollout_a_query_breaks_when_it_is_outside_twice_in_a_row)
                report_gate_result(ROLLOUT_GOOD) == ROLLOUT_GOING);
     EXPECT(r.state.n_log == ROLLOUT_LOG_MAX && span_is(r.state.log[0].what, "wave"));
     step(300000);
-    EXPECT(r.state.n_waves == 1); /* no new wave: the gate last passed before the bake time ended */
+    EXPECT(r.state.n_waves == 1); /* no new wave: the gate must pass again after the bake time */
     EXPECT(report_gate_result(ROLLOUT_BREAKS) == ROLLOUT_HELD &&
            report_gate_result(ROLLOUT_BREAKS) == ROLLOUT_UNDONE);
 }

@@ -226,8 +226,8 @@ static void count_restart(struct update *u, struct rollout_process *p)
 static void on_connected(struct update *u, struct rollout_process *p,
                          const struct rollout_client *c)
 {
-    /* Count a restart if a client without a boot_id label comes back after it was gone. Without
-     * that label, a reconnect cannot be told from a new process. */
+    /* If a client comes back after it was gone, only its boot_id label can show whether it merely
+     * reconnected or is a new process. If it has no such label, count a restart. */
     if ((p->left_ms || p->flags & ROLLOUT_WAS_DISCONNECTED) && !(c->flags & ROLLOUT_HAS_BOOT_ID))
         count_restart(u, p);
     p->left_ms = 0;
@@ -237,8 +237,10 @@ static void on_connected(struct update *u, struct rollout_process *p,
 }
 
 /* Records that the tracked process `p` has shut down or lost its connection. `elapsed_ms` is the
- * time since the previous census. A connection that ended before that census is ignored, because it
- * only means that the client moved to another member. */
+ * time since the previous census.
+ *
+ * A connection that had already ended before that census does not count as a disconnect. It only
+ * shows that the client has moved to another member. */
 static void on_gone(struct update *u, struct rollout_process *p, const struct rollout_client *c,
                     int64_t elapsed_ms)
 {
@@ -256,9 +258,9 @@ static void on_gone(struct update *u, struct rollout_process *p, const struct ro
     }
 }
 
-/* Merges the process at index `at` with a newer process of the same client group that has replaced
- * it, if there is one, and counts a restart. A restarted client can have two entries, because its
- * new process can connect before the old connection is noticed to be closed. */
+/* A restarted client can have two entries, because its new process can connect before the server
+ * notices that the old connection has closed. Looks for such a successor of the process at index
+ * `at`, in the same client group. If there is one, merges the two entries and counts a restart. */
 static void merge_with_successor(struct update *u, size_t at)
 {
     struct rollout_process *p = &u->items[at];
@@ -326,8 +328,8 @@ static void on_unknown(struct update *u, const struct rollout_client *c, bool an
         add(u, c, ROLLOUT_JOINED_LATER);
 }
 
-/* True if the process shut down so long ago that a new process in its client group no longer counts
- * as a restart. */
+/* A new process normally counts as a restart of a process that has left the same client group.
+ * Returns true if `p` shut down too long ago for that. */
 static bool has_left_for_good(const struct rollout_process *p, const struct rollout_plan *plan,
                               int64_t wall_ms)
 {
@@ -407,8 +409,8 @@ static void count_unit_once(int64_t *count, const struct rollout_process **last,
 }
 
 /* True if a client process was once a healthy service instance, but is now missing from the service
- * registry. The exception is a process that has neither restarted nor acknowledged the new values.
- * Such a process is treated as still starting, and a separate timeout covers it. */
+ * registry. This applies only after the process has restarted or has acknowledged the new values.
+ * Until then it is treated as still starting, and a separate timeout covers it. */
 static bool lacks_registration(const struct rollout_process *p, const struct rollout_client *c)
 {
     return p->flags & ROLLOUT_WAS_HEALTHY &&
@@ -416,9 +418,9 @@ static bool lacks_registration(const struct rollout_process *p, const struct rol
            (p->restarts || c->flags & ROLLOUT_ACKED);
 }
 
-/* True if the exit of this process would suggest a problem with the new values. False for a process
- * that appeared during the wave and was never a healthy instance, because it may just be a one-off
- * job. */
+/* True if the process is expected to keep running, so that its exit would suggest a problem with
+ * the new values. A process that appeared during the wave may be just a one-off job, so it is
+ * expected to keep running only once it has been a healthy instance. */
 static bool is_expected_to_stay(const struct rollout_process *p)
 {
     return !p->left_ms && (!(p->flags & ROLLOUT_JOINED_LATER) || p->flags & ROLLOUT_WAS_HEALTHY);

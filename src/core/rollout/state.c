@@ -218,9 +218,10 @@ const char *rollout_apply_command(const struct rollout *r, enum rollout_verb ver
         log_event(next, event);
         if (paused)
             return "it is paused: resume it first";
-        /* A hold at the gate "write" means that the rollout's next transaction was refused, which
-         * an operator cannot skip. Accept one skip request anyway, because it makes the leader
-         * check the guards again, and they may pass now. Refuse any further request. */
+        /* The rollout is held at the gate "write" when its next transaction was refused. An
+         * operator cannot skip that gate. The first skip request is still accepted, because it
+         * makes the leader check the guards again, and they may pass now. Further skip requests are
+         * refused. */
         if (r->state.skip && next->phase == ROLLOUT_HELD && span_is(next->gate, "write"))
             return "its next step is refused, and that cannot be skipped: confman rollout status "
                    "shows the reason";

@@ -1,5 +1,4 @@
-/* Rollouts in the store: their keys, the set of active rollouts, and the index that maintains
- * it. */
+/* Rollouts in the store: their keys, and the index that tracks which rollouts are active. */
 #include <stdio.h>
 #include "base/format.h"
 #include "base/number.h"
@@ -45,9 +44,9 @@ struct kv_range_result rollout_list_state_records(const struct kv *kv, int64_t r
     return kv_range(kv, &all, arena, &found) == ERR_OK ? found : (struct kv_range_result){ 0 };
 }
 
-/* True if the key still has the value that the plan was made for. For a key that did not exist when
- * the plan was made, the result is false if the key was created and deleted again after the rollout
- * started. */
+/* True if the key still has the value that the plan was made for. If the key did not exist then, it
+ * must have stayed absent since the rollout started. Creating it and deleting it again counts as a
+ * change. */
 static bool is_unchanged(const struct kv *kv, const struct rollout_change *c, int64_t started,
                          int64_t revision)
 {

@@ -1,7 +1,7 @@
 /* Determines the waves of a rollout, and the range of client hashes that each covers.
  *
- * A wave of 10% gets 10% of the actual client groups, not 10% of the hash range. With ten groups, a
- * tenth of the range would be empty about a third of the time. */
+ * A wave of 10% gets 10% of the actual client groups. Taking 10% of the hash range would be too
+ * imprecise: with ten groups, that range would contain no group about a third of the time. */
 #include "base/format.h"
 #include "base/hash.h"
 #include "core/rollout/rollout_int.h"
@@ -60,9 +60,10 @@ static int64_t bound_for_units(const struct rollout_plan *p, const struct rollou
 
 /* ---- guarded environments ---- */
 
-/* A wave's planned size applies to each environment separately, but the wave covers the same range
- * of client hashes in all of them. The range is chosen so that no environment exceeds the planned
- * size. An environment that falls short catches up gradually in later waves. */
+/* A wave has one planned size, which applies to each environment separately. It also has one range
+ * of client hashes, which all environments share. The range is chosen so that no environment
+ * exceeds the planned size. Some environments may therefore get fewer clients than planned, and
+ * catch up gradually in later waves. */
 
 /* Advances the client list's filter (c->only) to the next environment. Returns false after the last
  * one. */
@@ -105,9 +106,9 @@ static int64_t lowest_bound(const struct rollout_plan *p, const struct rollout_s
     return lowest ? lowest : bound_for_units(p, s, c);
 }
 
-/* Returns the end of the largest hash range that keeps the next wave within its planned size. For a
- * wave of 3 client groups, that is the hash of the 4th matching group in hash order. Returns
- * ROLLOUT_BOUND_ALL if all matching groups fit. */
+/* A wave selects the client groups whose hash is below a threshold. Returns the highest threshold
+ * that keeps the next wave within its planned size. For a wave of 3 client groups, that is the hash
+ * of the 4th matching group in hash order. Returns ROLLOUT_BOUND_ALL if all matching groups fit. */
 static int64_t limit_for_units(const struct rollout_wave *w, const struct rollout_state *s,
                                const struct rollout_census *c)
 {
@@ -148,12 +149,12 @@ static bool pick_units(const struct rollout_wave *w, struct rollout_state *s,
     return fits;
 }
 
-/* Selects the client groups for the next wave, in two steps. First it takes all matching groups in
- * a range of hashes. The range ends at `limit`, or earlier if an environment would exceed the
- * wave's planned size.
+/* Selects the client groups for the next wave, in two steps:
+ * 1. Select all matching groups whose hash is below `limit`. The limit is lowered first if it would
+ *    select more than the wave's planned size in some environment.
+ * 2. In each environment that is still below the planned size, add groups one by one.
  *
- * Then it adds single groups in each environment that is still below the planned size. Returns
- * false if there are too many single groups to list. */
+ * Returns false if the groups of step 2 do not fit in the list s->selection.picks. */
 static bool select_units(const struct rollout_wave *w, struct rollout_state *s,
                          const struct rollout_census *c, int64_t limit)
 {
@@ -200,10 +201,10 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
     return bound;
 }
 
-/* Returns the hash threshold at which `want` client groups have the new values, so that the current
- * wave can pause there. Only groups that match one of `waves`, a bit mask, are counted. If none of
- * the counted groups sends acknowledgements, the threshold is raised to include one that does, if
- * possible.
+/* A wave reaches the client groups whose hash is below a threshold. Returns the threshold at which
+ * the current wave should pause so that `want` groups have the new values. Only the groups that
+ * match a wave in the bit mask `waves` are counted. If possible, the threshold is raised until at
+ * least one of them is a group that sends acknowledgements.
  *
  * Returns ROLLOUT_BOUND_ALL if no pause is needed: enough groups have the values already, or the
  * threshold would cover the whole wave. */
@@ -243,9 +244,10 @@ int64_t rollout_client_hash_at_which_wave_pauses(const struct rollout_plan *p,
         for (size_t i = 0; i + 1 < s->n_waves; i++) {
             const struct rollout_wave *w = &p->waves[i];
             int64_t want = planned_units(w, count_matching_units(&one, i));
-            /* This environment may have had no clients during the earlier wave i. Make up for that
-             * by pausing the current wave at wave i's size. Use a size of one client group if wave
-             * i has no size or matches no client here. */
+            /* An environment that had no clients during the earlier wave i has missed that wave. To
+             * make up for this, the current wave pauses at the size that wave i has in this
+             * environment. If wave i has no size or matches no client here, pause at one client
+             * group. */
             int64_t bound = want && count_matching_units(&one, i)
                                 ? bound_to_reach(s, &one, UINT64_C(1) << i, want)
                                 : bound_to_reach(s, &one, UINT64_MAX, 1);
@@ -388,8 +390,9 @@ static const char *no_clients_message(const struct wave_builder *x, int64_t unna
                         (long long)unnamed);
 }
 
-/* Fills x->zones with the zones that waves can go through one by one. With several regions, the
- * default waves use the regions as zones, starting with the home region. */
+/* Fills x->zones with the zones for a rollout that proceeds zone by zone. If there are several
+ * regions and the request lists no waves, each region counts as one zone, and the home region comes
+ * first. */
 static void find_zones(struct wave_builder *x)
 {
     x->label = x->regions.n > 1 && !x->requested->n_waves
@@ -442,9 +445,10 @@ static struct span host_or_instance(const struct rollout_client *x)
     return x->host.len ? x->host : x->instance;
 }
 
-/* True if the first wave should reach only some hosts, but the plan's grouping labels ("by") cannot
- * tell the hosts apart. Either no client has those labels, or there is only one region and all its
- * clients have the same values for them. */
+/* True if the first wave should reach only some hosts, but the labels by which the plan groups
+ * clients ("by") cannot tell the hosts apart. That happens in two cases:
+ * - No client has those labels.
+ * - There is only one region, and those labels are the same on all its clients. */
 static bool hosts_are_inseparable(const struct wave_builder *b,
                                   const struct rollout_client *clients, size_t n)
 {
@@ -466,8 +470,9 @@ static bool hosts_are_inseparable(const struct wave_builder *b,
         }
         spans_hosts = spans_hosts || !span_equal(host_or_instance(x), host_or_instance(unit));
     }
-    /* Identical labels on all clients (`equal`) make the hosts inseparable only if there are no
-     * other regions. Another region's clients are not known here, and may have different labels. */
+    /* If all clients have identical labels (`equal`), waves cannot tell their hosts apart. But only
+     * this region's clients are known here. So ignore `equal` if there are other regions, whose
+     * clients may have different labels. */
     return spans_hosts && (missing || (equal && b->regions.n <= 1));
 }
 
@@ -499,8 +504,8 @@ static const char *add_for_configs(struct wave_builder *x)
     return NULL;
 }
 
-/* Makes flags start with a small wave when the plan's first wave applies only to configs. This is
- * done only for rollouts that a guard requires.
+/* Called if the plan's first wave applies only to configs. Adds a small first wave for the flags in
+ * its place, but only if a guard requires the rollout.
  *
  * The added wave has the percentage of the plan's first wave, but at most 1%. Nothing is added if
  * the next flag wave (of size `next_share`) is already that small. */
@@ -515,9 +520,9 @@ static void replace_first_wave(struct wave_builder *x, int64_t next_share)
         add_wave(x, (struct rollout_wave){ .share = share });
 }
 
-/* Adds the waves that roll out flags to end users. If the rollout also changes configs, waves with
- * a "where" or "each" filter are skipped, because the filter then selects client applications and
- * not end users. */
+/* Adds the waves that roll out flags to end users. A wave's "where" or "each" filter has another
+ * meaning if the rollout also changes configs: it selects client applications, not end users. In
+ * that case, waves with such a filter are skipped here. */
 static const char *add_for_flags(struct wave_builder *x)
 {
     static const int64_t percents[] = { 1, 10, 50 };

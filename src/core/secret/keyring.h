@@ -61,8 +61,8 @@ bool keyring_has_dropped_key_versions(struct span before, struct span after, str
 
 /* What is lost when a conflict replaces one version of a key ring with another. */
 struct keyring_loss {
-    /* An archive entry below KEYRING_NEW, with the encryption keys that only the losing ring
-     * has. */
+    /* The entry to add to the key archive, under the prefix KEYRING_NEW. It holds the encryption
+     * keys that only the losing key ring has. */
     struct keyring_entry keep;
     /* True if the two rings differ only in their encryption keys, and not in their settings.
      * Archiving the keys then loses nothing, so no conflict is reported. */

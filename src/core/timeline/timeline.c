@@ -7,8 +7,8 @@
 #include "core/rollout/client_error.h"
 #include "core/secret/secret.h"
 
-/* The kinds of key that the timeline reports, and whether their first path segment is an
- * environment or namespace. */
+/* The kinds of key that the timeline reports. `scoped` is true if the first path segment of such a
+ * key names an environment or a namespace. */
 static const struct source {
     uint8_t row;
     bool scoped;
@@ -315,9 +315,9 @@ bool timeline_did_write_add_secret_version(const struct kv *kv, const struct kv_
         read_secret(write, record) ? secret_find(record, 0) : NULL;
     if (!newest)
         return false;
-    /* If the write added the newest version, the secret's update time equals that version's
-     * creation time. Deleting a version or changing a setting would have advanced the update
-     * time. */
+    /* Did this write add the newest version? If so, the secret's update time equals that version's
+     * creation time. If the write instead deleted a version or changed a setting, the update time
+     * is later. */
     return kv_is_creation(write) ||
            (record->updated_ms == newest->created_ms && !is_reencryption(kv, write) &&
             kv_updated_ms(write) - COMMIT_MS_MAX <= newest->created_ms);

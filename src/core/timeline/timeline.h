@@ -87,8 +87,8 @@ const char *timeline_kind_name(const struct timeline_change *c);   /* for exampl
 const char *timeline_action_name(const struct timeline_change *c); /* for example "changed" */
 
 struct secret;
-/* True if this write of a secret is known to have added a version. False if the write may just have
- * changed a setting or deleted a version. The secret's previous write is not needed for the
- * decision. Also decodes the written record into *record. */
+/* True if this write of a secret certainly added a version, rather than only changing a setting or
+ * deleting a version. The check works without the secret's previous write. Also decodes the written
+ * record into *record. */
 bool timeline_did_write_add_secret_version(const struct kv *kv, const struct kv_version *write,
                                            struct secret *record);

@@ -38,8 +38,8 @@ struct watch_matcher {
     size_t n_changes;
     size_t at;      /* index of the change being matched */
     size_t matches; /* index matches found since the last match_next_run */
-    /* When reading history: the versions that have matched a watcher so far, converted to changes.
-     * They are also accessed through `changes`. */
+    /* Used when reading history. Each stored version that matches a watcher is converted to a
+     * change and appended here. `changes` then points to this array. */
     struct kv_change *past;
     size_t cap_past;
     const struct kv *kv;
@@ -98,8 +98,9 @@ static void on_group_matched(struct group *g, void *context)
     add_hit(m, g, m->at, 1);
 }
 
-/* Builds the list of t's changes that pass the watcher's filters. Each combination of key range and
- * filters needs its own list, because encoders identify a batch by its address. */
+/* Builds the list of t's changes that pass the watcher's filters. Encoders treat two lists at the
+ * same address as the same batch. So watchers may share a list only if they have the same key range
+ * and the same filters. */
 static void list_changes(struct watch_matcher *m, struct touched *t, const struct watcher *w,
                          size_t filter)
 {

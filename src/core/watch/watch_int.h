@@ -13,8 +13,9 @@ struct run {
     /* Number of history entries to read per step. It is lowered if each entry matches many
      * watchers. */
     size_t look;
-    /* The following fields are used while a revision with very many changes is read over several
-     * steps. No watcher is added to this group until that revision has been delivered. */
+    /* Collects the watchers' events while a revision with very many changes is read over several
+     * steps; NULL at other times. The fields below are used only for such a read. No watcher joins
+     * this run until that revision has been delivered. */
     /* Collects the watchers' events while a revision is read over several steps; otherwise NULL. */
     struct watch_matcher *match;
     struct kv_cursor cursor; /* where to continue reading */
@@ -40,8 +41,8 @@ struct watch_hub {
     struct entry *turn; /* the next watcher to serve in the circular list of waiting ones */
     struct run runs[RUNS];
     size_t next_run;
-    /* `n` counts all watchers. `n_behind` counts the unsynced ones among them, and `n_waiting` the
-     * unsynced ones that are waiting to read history. */
+    /* `n` is the number of watchers. `n_behind` is how many of them are unsynced. `n_waiting` is
+     * how many unsynced watchers are waiting to read history. */
     int64_t n, n_behind, n_waiting;
     uint64_t seq;
     bool keeps; /* true if an unused element of `runs` may still hold memory to free */

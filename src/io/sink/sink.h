@@ -96,13 +96,13 @@ bool kafka_produce(struct kafka *k, enum kafka_topic topic, struct span key, str
 bool kafka_commit_transaction(struct kafka *k);
 /* Returns the first and end offsets of the data topic, each summed over its partitions. */
 bool kafka_get_offset_range(struct kafka *k, int64_t *first, int64_t *end);
-/* kafka_read_topic visits committed records in order, up to the end of each partition. It starts
- * `offsets_before_end` offsets before the end, or at the beginning if that is 0. */
 struct kafka_record {
     struct span key, value;
     int32_t partition;
     int64_t written_ms;
 };
 typedef void kafka_visit(void *context, const struct kafka_record *record);
+/* Visits committed records in order, up to the end of each partition. It starts
+ * `offsets_before_end` offsets before the end, or at the beginning if that is 0. */
 bool kafka_read_topic(struct kafka *k, enum kafka_topic topic, int64_t offsets_before_end,
                       kafka_visit *visit, void *context);

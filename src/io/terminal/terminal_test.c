@@ -19,7 +19,7 @@ TEST(terminal_quotes_control_characters)
     EXPECT(escapes_to(SPAN("Z\xc3\xbcrich\t\xe2\x82\xac \xf0\x9f\x98\x80\n"),
                       "Z\xc3\xbcrich\t\xe2\x82\xac \xf0\x9f\x98\x80\n", 0));
     EXPECT(escapes_to(SPAN("\x1b]0;owned\a\r\x7f"), "\\x1b]0;owned\\x07\\x0d\\x7f", 0));
-    /* CSI as a single C1 character. */
+    /* The escape sequence introducer CSI, written as a single C1 control character. */
     EXPECT(escapes_to(SPAN("\xc2\x9b"
                            "2J \x9b"
                            "2J"),

@@ -33,8 +33,8 @@ static void wake_receiver(struct mailbox *m)
     CHECK(eventfd_write(m->bell, 1) == 0);
 }
 
-/* Resets the eventfd. This must happen before the receiver takes the posted messages, so that a
- * message posted in between wakes it again. */
+/* Resets the eventfd. The receiver must call this before it takes the posted messages. In the
+ * opposite order, a message posted between the two steps would lose its wakeup. */
 static void clear_wakeup(struct mailbox *m)
 {
     eventfd_t count;

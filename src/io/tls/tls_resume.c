@@ -1,7 +1,7 @@
 /* TLS session resumption. A resumed handshake neither presents nor verifies the peer's certificate
- * chain, so each ticket records when that chain expires and is not accepted afterwards. Other
- * changes (trusted CAs, revocations) create a new context, which cannot decrypt the old context's
- * tickets. */
+ * chain. Each ticket therefore records when that chain expires, and is not accepted afterwards. A
+ * change of the trusted CAs or the revocations also invalidates tickets: it creates a new TLS
+ * context, which cannot decrypt the tickets of the old one. */
 #include <string.h>
 #include <time.h>
 #include "io/tls/tls_int.h"
@@ -61,9 +61,9 @@ void tls_append_intermediates(const SSL *ssl, struct buf *out)
     OPENSSL_free(data);
 }
 
-/* Called when OpenSSL creates a TLS session ticket. Stores the expiry time and the intermediate CAs
- * of the client's certificate chain in the ticket. A resumed session already has this data from its
- * previous ticket. */
+/* Called when OpenSSL creates a TLS session ticket. Stores two facts about the client's certificate
+ * chain in the ticket: when it expires, and its intermediate CAs. A resumed session is skipped,
+ * because it already has this data from its previous ticket. */
 static int write_ticket(SSL *ssl, void *context)
 {
     (void)context;

@@ -23,9 +23,9 @@ union segment_cmsg {
     char buffer[CMSG_SPACE(sizeof(uint16_t))];
 };
 
-/* Control message with a datagram's destination address, so that the response is sent from that
- * address. It is needed only on a wildcard socket, where the kernel would otherwise choose the
- * source. */
+/* Control message that holds the local address to which a datagram was sent, so that the response
+ * can use it as its source address. Only a socket bound to the wildcard address needs this, because
+ * there the kernel would choose the source address itself. */
 union pktinfo_cmsg {
     struct cmsghdr head;
     char buffer[CMSG_SPACE(sizeof(struct in6_pktinfo))];
@@ -38,7 +38,7 @@ struct udp {
     /* True if several responses to one client can be sent as one message, which the kernel splits
      * into datagrams. */
     bool joins;
-    size_t n;   /* number of datagrams in the last batch */
+    size_t n; /* number of datagrams in the last batch */
     struct udp_datagram datagrams[UDP_BATCH];
     struct mmsghdr in[UDP_BATCH], out[UDP_BATCH];
     struct iovec in_buffers[UDP_BATCH], gathered[UDP_BATCH];

@@ -3,8 +3,8 @@
 #include "wire/jdoc/jdoc.h"
 
 /* Rejects "." and "..", because permissions are granted by prefix and a path must not escape its
- * prefix. Rejects auth/token/ even after a namespace, because auth/token/lookup-self would reveal
- * our own Vault token. */
+ * prefix. Also rejects auth/token/, with or without a Vault namespace before it, because
+ * auth/token/lookup-self would reveal our own Vault token. */
 const char *secret_provider_validate_path(struct span path)
 {
     for (size_t from = 0, i = 0; i <= path.len; i++) {

@@ -78,14 +78,15 @@ enum region_fault {
     REGION_FAULT_STANDBY = 128,
     /* the sender knows that another cluster is running as the same region */
     REGION_FAULT_DUPLICATE,
-    /* Not a real fault: the sender is drained, but has no fault that blocks writes, and still
-     * publishes its service catalog. This is sent as a fault so that the state can remain
-     * REGION_REPORTED_DRAINED, which older releases understand. */
+    /* Not a real fault. It says that the sender is only drained: no fault blocks its writes, and it
+     * still publishes its service catalog. A new state for this would not be understood by older
+     * releases, so the sender reports the state REGION_REPORTED_DRAINED together with this
+     * value. */
     REGION_FAULT_ONLY_DRAINED,
 };
 
-/* True if a region with this fault may be unable to write shared keys. Also true for an unknown
- * fault below REGION_FAULT_STANDBY, which a later release may send. */
+/* True if a region with this fault may be unable to write shared keys. A later release may send
+ * faults that we do not know; those below REGION_FAULT_STANDBY are assumed to block writes. */
 static inline bool region_fault_blocks_writes(uint8_t fault)
 {
     return fault >= REGION_FAULT_NO_SPACE && fault < REGION_FAULT_STANDBY;

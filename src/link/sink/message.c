@@ -72,9 +72,9 @@ void sink_encode_change_as_json(const struct feed_change *c, struct buf *out)
 /* Finds the numeric field `name` in a JSON message without parsing it. Returns the field's offset,
  * or the message's length if it is missing.
  *
- * The search runs backwards, because the config's value comes earlier in the message and may have a
- * field of the same name. Only string fields follow the numeric ones. Text inside a string cannot
- * match the quoted name, because its quotes are escaped. */
+ * The config's value comes earlier in the message, and may contain a field of the same name. So the
+ * search runs backwards from the end. Nothing after the numeric fields can match by accident: only
+ * string fields follow them, and inside a string the quotes around the name would be escaped. */
 static size_t last_field(struct span text, struct span name)
 {
     for (size_t at = text.len; at-- > 0;)

@@ -1,9 +1,9 @@
 /* Limits the total memory of the send queues of push streams.
  *
  * Once the member's memory use reaches --queue-bytes-max, a stream gets an update only when its
- * queue is empty. That alone does not limit memory, because one update can be large. So updates
- * also wait while the total size of all queues is too high, and the streams whose clients are not
- * reading are then aborted. */
+ * queue is empty. That is not enough, because one update can be large. So there is a second limit,
+ * on the total size of all queues. Above it, updates wait, and streams whose clients are not
+ * reading are aborted. */
 #include "node/call/admit.h"
 #include "node/call/call_int.h"
 
@@ -24,9 +24,9 @@ enum { WATCH_ITERATION_BYTES = 16 << 20, SUBSCRIPTION_ITERATION_BYTES = 128 << 2
 
 /* True if the send queues use at most `percent` of --queue-bytes-max.
  *
- * Other network memory (non_queue_bytes) is left out of the total, because it could keep the
- * streams paused forever. That memory is measured only once per tick, so if it grows between ticks,
- * the growth counts as queue memory. */
+ * The queues' size is estimated as all network memory minus non_queue_bytes. Counting the other
+ * memory could keep the streams paused forever, even with empty queues. non_queue_bytes is updated
+ * only once per tick, so until the next tick any growth counts as queue memory. */
 static bool queues_are_below(const struct serve *s, size_t percent)
 {
     return net_memory_used_bytes(s->net) <= s->non_queue_bytes + s->queue_bytes_max * percent / 100;
@@ -90,8 +90,9 @@ bool admit_has_space_for_new_stream(const struct node *n)
     return queues_are_below(n->state.serve, INITIAL_STATE_PERCENT);
 }
 
-/* Returns the bytes that are queued for this call alone. It subtracts the output buffer that all
- * streams of an HTTP/2 connection share, which net_stream_unsent_bytes can include. */
+/* Returns the number of bytes that are queued for this call alone. The count from
+ * net_stream_unsent_bytes can include the connection's output buffer. That buffer is subtracted
+ * here, because all streams of an HTTP/2 connection share it. */
 static size_t own_queued_bytes(const struct call *call)
 {
     size_t queued = call_queued_bytes(call);
@@ -108,8 +109,9 @@ inline void admit_record_stream_send_queue_size(struct call *call)
         call->queue_peak_bytes = queued;
 }
 
-/* Returns the memory that a push stream's send queue holds. That is the queue's peak size, because
- * a queue keeps its memory until it is empty, even after its call has ended. */
+/* Returns the memory that a push stream's send queue holds. A queue releases no memory until it is
+ * completely empty, so this is its peak size. A queue can hold memory even after its call has
+ * ended. */
 static size_t held_by_call(const struct call *call)
 {
     return call->pushes && call->conn && own_queued_bytes(call) ? call->queue_peak_bytes : 0;

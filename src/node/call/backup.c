@@ -196,9 +196,10 @@ static void backups_tick(struct node *n)
 /* ---- the overdue alarm ---- */
 
 /* True if the leader should raise the alarm for overdue backups. Both of these must hold:
- * - This member's last attempt has failed or hung. So a new leader always tries a backup first.
- * - The newest backup is older than two intervals, or the disk is too full for a backup. Waiting
- *   would not fix a full disk. */
+ * - This member's last attempt has failed or hung. A new leader therefore tries a backup before it
+ *   raises the alarm.
+ * - The newest backup is older than two intervals. This is not required if the disk is too full for
+ *   a backup, because waiting would not help. */
 static bool is_overdue(const struct backups *b)
 {
     const struct node *n = b->node;

@@ -123,9 +123,9 @@ struct call {
      * example by another region, the audit record falls back on these keys. */
     const char *audit_keys;
     bool audited; /* True once the outcome of the current attempt is in the audit log. */
-    /* True if the call keeps the service registry up to date. If a rate limit refuses such a call,
-     * it reserves capacity for the call's retry. Otherwise an application's other traffic could use
-     * up the limit and block the reports of its failed health checks. */
+    /* True if the call keeps the service registry up to date. When a rate limit refuses such a
+     * call, the limiter sets capacity aside for the retry. Otherwise an application's other traffic
+     * could keep the limit exhausted, and its failed health checks would never be reported. */
     bool maintains_registry;
     bool admitted; /* True once the call has been counted against the rate limits. */
     /* True if this member has applied every write that was committed before the call arrived. */
@@ -269,8 +269,9 @@ void call_refuse_http(struct call *call, enum err e, const char *detail);
  * call_message_end. */
 struct buf *call_message_begin(struct call *call);
 void call_message_end(struct call *call);
-/* Replaces call_message_end and call_end if the message is a large response in etcd's JSON API: a
- * worker thread converts it, and the call ends later. Otherwise returns false and does nothing. */
+/* Use this for a message that may be a large response in etcd's JSON API. If it is one, a worker
+ * thread converts it and the call ends later, so do not call call_message_end or call_end. For any
+ * other message, this returns false and does nothing. */
 bool call_try_finish_large_gateway_response(struct call *call);
 /* Returns an arena for a response that a network thread will encode later. The arena is valid for
  * this loop iteration. Returns NULL if the core thread has to encode the response itself. */
@@ -281,8 +282,9 @@ void call_send_grpc_with_deferred_encoding(struct call *call, const struct defer
  * be iterating over streams. It can fail only in confman's gRPC API, if the text does not match the
  * method's response message type. */
 enum err call_send_text(struct call *call, struct span text);
-/* Like call_send_text, for an event that many streams get. Its gRPC message is stored in `arena`,
- * and in `cache` under the address of the text, so that it is encoded only once. */
+/* Like call_send_text, for an event that is sent to many streams. The event is encoded as a gRPC
+ * message only once: the message is allocated in `arena`, and `cache` maps the address of `text` to
+ * it. */
 enum err call_send_shared_event(struct call *call, struct span text, struct map *cache,
                                 struct arena *arena);
 bool call_is_websocket(const struct call *call);

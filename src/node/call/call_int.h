@@ -28,7 +28,7 @@
 
 enum {
     WS_MESSAGE_BYTES = 4096,  /* largest message that a REST WebSocket client may send */
-    GATE_MESSAGES_MAX = 1000, /* maximum JSON messages in one request body */
+    GATE_MESSAGES_MAX = 1000, /* maximum messages in one request to etcd's JSON API */
     /* Extra bytes allowed in a request to etcd's JSON API, for the JSON syntax around the data. */
     GATE_EXTRA_BYTES = 64 << 10,
     ACCEPT_PER_TURN = 64,
@@ -184,8 +184,8 @@ struct conn {
     /* Handles WebSocket messages. If NULL, they are ignored. */
     void (*on_text)(struct call *call, struct span text);
     uint8_t client_version; /* 1-based index in metrics.clients; 0 if not reported */
-    bool pushes;            /* has carried a push stream */
-    size_t answer_bytes;    /* HTTP/1.1: bytes reserved for responses until they are sent */
+    bool pushes;            /* True once the connection has carried a push stream. */
+    size_t answer_bytes;    /* HTTP/1.1: memory reserved for responses that are not sent yet */
     uint64_t answer_owner;  /* the caller that answer_bytes counts against */
     /* queue of this connection's calls that are postponed to a later event loop iteration */
     struct postponed *postponed, *last_postponed;
@@ -306,9 +306,11 @@ void call_filter_list_by_permission(struct call *call, const struct request *r, 
 
 /* ---- pipeline.c ---- */
 
-/* True if this member can handle an unseal request. Unsealing needs no permission, so it does not
- * wait for the users and roles to catch up after a crash. Waiting could deadlock: catching up needs
- * a leader, but a member with an expired certificate cannot reach the leader while it is sealed. */
+/* True if this member can handle an unseal request. Unsealing needs no permission, so after a crash
+ * the request does not wait until the member's users and roles are up to date.
+ *
+ * Such a wait could deadlock. The member needs the leader to catch up. But if its certificate has
+ * expired, it cannot reach the leader until it is unsealed. */
 bool member_can_handle_unseal_request(const struct node *n);
 /* Retries a write whose compare failed. By now this member has applied the conflicting write, so
  * the retry is planned from newer state. The first retry usually succeeds, so it runs at once.
@@ -373,8 +375,9 @@ enum err call_rebuild_request_after_wait(struct call *call, struct request *r) M
 /* Aborts an incomplete response by resetting the stream or closing the connection. */
 void call_abort_response(struct call *call);
 void call_cleanup(struct call *call); /* releases everything except the call's memory */
-/* Counts the call's first error in the metrics. Every error response is counted when it is sent;
- * call this earlier only to give a more precise error than the response's status. */
+/* Counts the error `e` in the metrics, unless an error was already counted for this call. Sending
+ * an error response counts it automatically. Call this beforehand only if `e` is more precise than
+ * the response's status. */
 void call_count_refusal(struct call *call, enum err e);
 void call_write_text(struct call *call, struct span text); /* sends the text unmodified */
 void call_end_text_stream(struct call *call); /* ends a text stream from the server side */

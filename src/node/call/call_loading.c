@@ -23,9 +23,9 @@ static bool depends_on_state(const struct call *call)
         return false;
     if (call->method)
         return call_method_is_refused_during_snapshot_load(call->method);
-    /* An HTTP/2 request does not use the store while its body is still arriving, so loading a
-     * checkpoint need not end it. It is refused later if the load is still running when the body is
-     * complete. */
+    /* An HTTP/2 request does not use the store while its body is still arriving, so it can stay
+     * open while a checkpoint is loaded. If the load is still running when the body is complete,
+     * the request is refused then. */
     return !call->stream || call->input_over;
 }
 

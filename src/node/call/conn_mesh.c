@@ -34,8 +34,8 @@ void listen_set_mesh_ca_roots(struct node *n, struct span roots)
     for (struct conn *c = n->state.serve->conns; c; c = c->next) {
         c->from.predates_mesh_ca |= is_first;
         close_if_revoked(c);
-        /* Mark the connection, so that its mesh certificate is verified at once if a request
-         * arrives before the scheduled time. */
+        /* The connection's mesh certificate is scheduled for verification below. Also mark the
+         * connection, so that a request which arrives earlier triggers the verification at once. */
         c->from.mesh_changed = c->from.mesh;
         if (c->from.mesh && c->mesh_until_ms > at_ms) {
             c->mesh_until_ms = at_ms;

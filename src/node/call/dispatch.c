@@ -111,9 +111,9 @@ bool call_buffer_message_until_read_index(struct call *call, struct span message
 /* Waits for a read index, and then retries a gRPC message that was denied. The wait lets this
  * member apply a newly granted permission. A second denial is final.
  *
- * It then handles the lease keep-alives that arrived on the stream during the wait. The read index
- * was requested before they arrived, so it may be too old for them. If one of them is denied, it
- * therefore waits for a new read index and is retried. */
+ * Lease keep-alives may have arrived on the stream during the wait, and are handled next. They are
+ * newer than the read index, so they may rely on a permission that this member still lacks. A
+ * denied keep-alive therefore gets its own retry, after a new read index. */
 static void run_denied_messages(struct call_request *request)
 {
     struct call *call = request->call;
@@ -194,8 +194,8 @@ static bool reads_state(const struct request *r)
 static bool store_is_ready(const struct call *call, const struct request *r)
 {
     const struct node *n = call->node;
-    /* An unseal request has no request type of its own. It is the only request on the seal route
-     * that has the type REQUEST_AUTH_STATUS. */
+    /* Detect an unseal request. It has no request type of its own and uses REQUEST_AUTH_STATUS,
+     * which no other request on the seal route does. */
     if (r->type == REQUEST_AUTH_STATUS && call->rest && call->rest->route == ROUTE_SEAL_ACTION)
         return member_can_handle_unseal_request(n);
     if (r->type == REQUEST_STATUS || r->type == REQUEST_HEALTH)
@@ -226,9 +226,9 @@ static enum err store_check_stalled(struct call *call, const struct request *r)
     return local || r->type == REQUEST_WATCH_ADD ? ERR_UNHEALTHY : ERR_OK;
 }
 
-/* Validates a request to the store. Authorization is usually left to the state machine, when the
- * request is read or applied. It is always done here for anonymous requests, and for writes in a
- * single-server cluster.
+/* Validates a request to the store. Usually the state machine authorizes the request later, when it
+ * is read or applied. Anonymous requests, and writes in a single-server cluster, are always
+ * authorized here.
  *
  * Errors are reported in etcd's order: invalid keys, then permissions, then all others. */
 static enum err store_authorize(struct call *call, const struct request *r)
@@ -274,9 +274,10 @@ static void store_read(struct call *call, const struct request *r, struct span m
         store_barrier(call, message);
 }
 
-/* Starts a write to the store. A raw write (through the key-value API) first waits for a read index
- * if it is a dry run or a guard could cover it. This member checks such a write itself, so it must
- * have applied every guard and reference that was committed before the write arrived. */
+/* Starts a write to the store. This member checks a raw write (one through the key-value API)
+ * itself if it is a dry run or if a guard could cover it. The check must see every guard and
+ * reference that was committed before the write arrived, so such a write first waits for a read
+ * index. */
 static void store_write(struct call *call, const struct request *r, struct span message)
 {
     struct node *n = call->node;
@@ -373,7 +374,8 @@ void call_on_leader_lease_ttl(struct call *call, enum err e, int64_t ttl_ms)
         call_fail(call, e);
 }
 
-/* No lease has the ID 0, so the response has the TTL 0, as for any other unknown lease. */
+/* Responds to a renewal of lease ID 0. No lease has that ID, so the response has the TTL 0, as for
+ * any other unknown lease. */
 static void answer_renewal_of_lease_zero(struct call *call, enum err e)
 {
     /* Take a reference to the call, because delivering the result below releases one. */

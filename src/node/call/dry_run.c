@@ -40,9 +40,8 @@ static int rest_route(const struct call *call)
 static bool takes_several_steps(const struct call *call, const struct request *r)
 {
     int route = rest_route(call);
-    /* Writing a secret takes two proposals if its encryption keys must be created first. The
-     * proposal that creates the keys has REQUEST_BY_NODE, while the write of the secret itself does
-     * not. */
+    /* If a secret's encryption keys do not exist yet, writing the secret takes two proposals: one
+     * creates the keys, and one writes the secret. Only the first has REQUEST_BY_NODE. */
     if (route == ROUTE_SECRET || route == ROUTE_SECRETS)
         return r->auth_revision == REQUEST_BY_NODE;
     if (route == ROUTE_ACCOUNT || route == ROUTE_ROLE)
@@ -91,8 +90,8 @@ enum err call_check_write_without_proposing(struct call *call, const struct requ
     if (e != ERR_OK || answer_if_ineffective(call, r))
         return e;
     bool is_txn = r->type == REQUEST_TXN && r->plain;
-    /* A REST write of a key is a transaction too. Its caller did not write any branches, so the
-     * message for REST speaks of a precondition instead. */
+    /* A REST write of a key also runs as a transaction, but its caller knows nothing of compares
+     * and branches. So the message for REST says "precondition" instead. */
     if (is_txn && !kv_compares_hold(n->machine.kv, &r->txn))
         branch = call->rest ? "the precondition fails, so nothing would be written"
                             : "a compare fails, so the failure branch would run";

@@ -226,7 +226,7 @@ static void answer_flagd(struct call *call, const struct evaluation *e)
     call_finish(call, 0, text);
 }
 
-/* Answers the first waiting caller, and frees the evaluation after the last. */
+/* Answers the first waiting caller. If no other caller is waiting, also frees the evaluation. */
 static void answer_next(struct evaluation *e)
 {
     CHECK(e->callers.n > 0);

@@ -120,8 +120,8 @@ bool export_stream_try_begin(struct call *call, const struct reply *reply)
 }
 
 /* Ends an export with an error response, or aborts the stream if the response has already started.
- * If some data cannot be exported, that is detected before the response starts, so the client
- * always gets an error response in that case. */
+ * Data that cannot be exported never causes an abort, because it is detected before the response
+ * starts. */
 static void fail_export(struct export_stream *x, enum err e)
 {
     struct call *call = x->call;

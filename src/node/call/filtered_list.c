@@ -41,8 +41,8 @@ void call_filter_list_by_permission(struct call *call, const struct request *r, 
     }
     if (!permitted)
         return;
-    /* The state machine denied the read at its permission check, and so skipped its later checks.
-     * Run them now. */
+    /* The state machine denied the read for lack of permission, and so never checked whether an
+     * alarm or a region rule forbids it. Check that now. */
     reply->err = machine_check_read_is_available(m, r);
     if (reply->err != ERR_OK)
         return;

@@ -114,8 +114,8 @@ bool chunked_range_is_needed_for_reply(const struct call *call, const struct rep
 
 /* ---- scanning ---- */
 
-/* Starts a scan for each range of the request. Starts none if the transaction's compares now select
- * a branch with operations other than ranges. */
+/* Starts a scan for each range of the request. For a transaction, the compares are evaluated now to
+ * choose the branch. If that branch has any operation other than a range, no scan is started. */
 static enum err open_parts(struct long_range *x, const struct request *r)
 {
     struct node *n = x->call->node;
@@ -145,11 +145,12 @@ static enum err open_parts(struct long_range *x, const struct request *r)
     return e;
 }
 
-/* True if a new large read must wait for a pending compaction to free its memory. A compaction
- * cannot free memory while a large read runs, so a steady flow of reads could delay it forever.
+/* True if a new large read must wait until a pending compaction has freed the compacted versions. A
+ * compaction cannot free them while a large read runs, so a steady flow of large reads could delay
+ * it forever.
  *
- * The read does not wait if something other than large reads holds up the compaction, because
- * waiting would not help. */
+ * If the compaction is held up by something other than large reads, waiting would not help, so the
+ * read starts at once. */
 static bool has_to_wait(const struct node *n)
 {
     struct kv_stats stats;
@@ -169,8 +170,8 @@ static bool has_to_wait(const struct node *n)
 static bool measure(struct long_range *x, struct range_part *p, enum err *e)
 {
     const struct kv_range_result *r = kv_range_cursor_result(p->work);
-    /* Applying the request's limit has dropped key-value pairs whose size was already counted, so
-     * count again from the start. */
+    /* Key-value pairs beyond the request's limit have been dropped, but their size was already
+     * counted. Count again from the start. */
     if (p->measured > r->n)
         p->measured = p->size = 0;
     size_t left = r->n - p->measured;
@@ -222,7 +223,8 @@ static void answer_whole(struct long_range *x)
         reply.txn = (struct kv_txn_result){ x->succeeded, ops, x->n_parts };
     else
         reply.range = ops[0].range;
-    /* The call may outlive the read, because a worker thread converts large responses to JSON. */
+    /* Remove the read's work item before answering, because the call may outlive the read. That
+     * happens if a worker thread has to convert a large response to JSON. */
     call_pop_work_item(x->call, &x->work);
     call_answer(x->call, &reply);
     free_read(n, x);
@@ -363,7 +365,8 @@ static void found(struct long_range *x)
         call_fail(call, e);
 }
 
-/* Returns false if the read is waiting to start or for queue space. May free x. */
+/* Runs the next step of the read, and may free x. Returns false if the read has to wait, either
+ * before it can start or for space in the send queue. */
 static bool step(struct long_range *x)
 {
     struct node *n = x->call->node;

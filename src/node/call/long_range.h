@@ -2,9 +2,12 @@
  * sorted and encoded in steps, so that other requests are served meanwhile.
  *
  * A response reflects the state at the start of the read, so the read pins the store until the
- * response is encoded. A compaction during that time takes effect at once, but frees its memory
- * later. A slow client cannot delay this forever: after READING_PIN_MS, the rest of the response is
- * encoded even if the send queue is full, and new reads wait for the pending compaction. */
+ * response is encoded. A compaction during that time takes effect at once, but cannot free memory
+ * yet.
+ *
+ * A slow client cannot keep that memory pinned forever. After READING_PIN_MS, the rest of its
+ * response is encoded even if the send queue is full, and new reads wait for the pending
+ * compaction. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>

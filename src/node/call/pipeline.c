@@ -55,8 +55,8 @@ static enum err identify(struct call_request *request, struct request *who)
     struct call *call = request->call;
     const struct auth *auth = call->node->machine.auth;
     bool again = request->authenticated && auth_enabled(auth);
-    /* Authentication was enabled while this request waited. Its password was never verified, so
-     * reject it. */
+    /* Reject a request that arrived with a password while authentication was off, if authentication
+     * has been enabled during its wait. That password was never verified. */
     if (again && call->caller.basic && !call->caller.who)
         return ERR_USER_EMPTY;
     enum err e = login_set_request_author(call, who);
@@ -155,9 +155,10 @@ static bool pass_barrier(struct call_request *request, enum call_consistency con
     }
     request->stage = CALL_AT_BARRIER;
     request->barrier = consistency;
-    /* Set the final deadline for the read index. If the leader is slow but reachable, a wait of
-     * CALL_CONFIRM_MS or more can be extended to CALL_SLOW_LEADER_MS. Ordinary reads have a shorter
-     * wait, which is never extended; they use possibly stale data instead. */
+    /* Set the latest time until which the request may wait for the read index. It normally waits
+     * patience_ms. If that is at least CALL_CONFIRM_MS, the wait can be extended to
+     * CALL_SLOW_LEADER_MS while the leader is slow but reachable. The shorter wait of an ordinary
+     * read is never extended, because the read can use possibly stale data instead. */
     request->barrier_limit_ms =
         loop_now_ms(n->loop) + (patience_ms < CALL_CONFIRM_MS ? patience_ms : CALL_SLOW_LEADER_MS);
     if (consistency == CALL_AVAILABLE)
@@ -352,11 +353,12 @@ static enum err send_proposal(struct call *call, const struct request *r, bool p
 }
 
 /* True if the write is needed to start a sink process: the grant of its lease, or the put of its
- * lock key. These writes may use the space reserve, so that a kill switch still reaches the sink's
- * target when the store is full.
+ * lock key. These writes may use the space reserve. A sink can then start even when the store is
+ * full, and deliver a kill switch to its target.
  *
- * Only this member's child processes qualify, because no other client is known to run a sink.
- * Status reports do not qualify, because one per second would use up the reserve. */
+ * Only requests from this member's child processes qualify, because the server cannot tell whether
+ * any other client is a sink. A sink's status reports do not qualify, because they are written
+ * every second and would use up the reserve. */
 static bool takes_over_sink(const struct call *call, const struct request *r)
 {
     if (!call->from || !call->from->child)
@@ -366,9 +368,9 @@ static bool takes_over_sink(const struct call *call, const struct request *r)
             r->txn.success[0].type == KV_OP_PUT && r->txn.success[0].put.lease);
 }
 
-/* Proposes a write. If it returns an error, the caller must refuse the call. ERR_OK can also mean
- * that the call was already handled: forwarded to another region, or refused for the storage
- * quota. */
+/* Proposes a write. If it returns an error, the caller must refuse the call. ERR_OK means that the
+ * write was proposed, or that this function has dealt with the call in another way: by forwarding
+ * it to another region, or by refusing it because of the storage quota. */
 static enum err propose(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
@@ -394,9 +396,9 @@ static enum err propose(struct call *call, const struct request *r)
         return ERR_OK;
     if (r->type == REQUEST_COMPACT && r->compact.physical)
         call_await_physical_compaction(call);
-    /* Attach the compares that fail the write if its guard check has become outdated. This must
-     * come after any forwarding to another region, because the compares use this region's revision
-     * numbers. */
+    /* `fence` holds compares that make the write fail if the state has changed since its guards
+     * were checked. They use this region's revision numbers, so attach them only now, when the
+     * write can no longer be forwarded to another region. */
     if (fence) {
         fenced = *r;
         fenced.fence = fence;
@@ -574,9 +576,9 @@ void call_yield(struct call_request *request)
 
 void call_resume(struct call_request *request)
 {
-    /* A suspended request is normally woken by a commit. In that case it is still linearizable
-     * without a new read index. If there is no leader, the wakeup cannot have come from a commit,
-     * so require a new read index. */
+    /* A suspended request is normally woken by a commit, and then stays linearizable without a new
+     * read index. But if there is no leader, something else must have woken it. It then needs a new
+     * read index. */
     if (request->stage == CALL_WAITING && !replica_leader_id(request->call->node))
         expire_read_index(request);
     if (request->stage == CALL_RUNNING || request->stage == CALL_WAITING)

@@ -39,8 +39,9 @@
 
 enum {
     CALL_CATCH_UP_MS = 250, /* How long a CALL_AVAILABLE read waits for its read index. */
-    /* How long a CALL_AVAILABLE write waits for its read index. It also applies to a running
-     * request that turns out to need one (call_pass_or_await_read_barrier). */
+    /* How long a CALL_AVAILABLE write waits for its read index. The same limit applies if a request
+     * has already started to run and then finds that it needs a read index
+     * (call_pass_or_await_read_barrier). */
     CALL_CONFIRM_MS = 1000,
     /* While this member still receives messages from the leader, the wait for a read index is
      * extended from CALL_CONFIRM_MS up to this limit. */
@@ -57,10 +58,10 @@ enum {
  * if the write may not be retried. */
 bool call_begin_retry(struct call *call, unsigned attempts);
 
-/* Extends a wait for the quorum that has timed out, by setting `timer` again. It does so only while
- * this member still hears from the leader, which suggests that the network is just slow. It never
- * extends the wait once the loop time has reached limit_ms. Returns true if the wait was
- * extended. */
+/* Called when a wait for the quorum has timed out. Extends the wait by setting `timer` again, and
+ * returns true, if both of these hold:
+ * - This member still hears from the leader, which suggests that the network is just slow.
+ * - The loop time has not reached limit_ms. */
 bool call_extend_quorum_wait(struct node *n, struct loop_timer *timer, int64_t limit_ms);
 
 /* True if /health/ready reports the member as ready, or if the member is unready only because an
@@ -92,7 +93,7 @@ enum call_verb {
     CALL_READ,
     CALL_PUT,
     CALL_DELETE,
-    CALL_ADMIN, /* Users with the role root. */
+    CALL_ADMIN, /* Allowed only for users with the role root. */
 };
 
 /* A key of the store, or the keys from key up to range_end. */

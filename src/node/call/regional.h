@@ -1,9 +1,9 @@
 /* regional: hooks through which a call interacts with other regions. node/routing implements them.
  *
- * Most hooks are called only if this member has a list of regions (the region table), or if
- * call->regional is set. But a lagging member may not know yet that its cluster has joined other
- * regions. So these hooks are called in any case: `head`, `rest`, `message`, `local_read`,
- * `may_subscribe`, `may_stream` and `moved`. */
+ * Most hooks are called only if this member has a region table, or if call->regional is set. These
+ * are called even without either: `head`, `rest`, `message`, `local_read`, `may_subscribe`,
+ * `may_stream` and `moved`. The reason is that a lagging member may not know yet that its cluster
+ * has joined other regions. */
 #pragma once
 #include <stdbool.h>
 #include "base/err.h"
@@ -43,8 +43,8 @@ struct regional_hooks {
     /* Called before a write is proposed, to apply the rules for keys that regions share. It may
      * modify `r`. */
     bool (*propose)(struct call *call, struct request *r);
-    /* Called when a write failed with `e` as it was applied. Handles the case that the home region
-     * of the write's keys has changed meanwhile. */
+    /* Called when applying a write failed with `e`. If the cause is that the keys' home has moved
+     * to another region, or is moving, this waits for the move and routes the call again. */
     bool (*moved)(struct call *call, enum err e);
     /* Forwards the write `r`, which a login needs to make, to the home region of its keys. The
      * reply arrives later through call->waiter. */
@@ -59,8 +59,8 @@ struct regional_hooks {
     /* Called before a batch deletes `count` configs or flags. It may refuse the call as a mass
      * deletion. */
     bool (*deletes)(struct call *call, size_t count);
-    /* Returns the number of deletions of shared keys that the caller has confirmed with
-     * confirm_deletions, in the query or else in a header. */
+    /* Returns how many deletions of shared keys the caller has confirmed. The number comes from the
+     * query parameter confirm_deletions or, if that is absent, from the equivalent header. */
     int64_t (*confirmed_deletions)(const struct call *call);
     /* Validates the dry run of a request that overrides flags in one region only
      * (rest->override_region). Such a request is allowed to switch flags off and nothing else. */
@@ -94,7 +94,7 @@ void call_take_request_id(struct call *call, const struct http_request *r);
 /* A pseudo HTTP method for a relayed gRPC call, whose message is the body. The response carries the
  * gRPC status, and its body is the message or the error text. */
 #define RELAY_GRPC "GRPC"
-/* A relayed gRPC call's response status is this offset plus its gRPC status code. */
+/* The response to a relayed gRPC call has the HTTP status RELAY_GRPC_OK + the gRPC status code. */
 enum { RELAY_GRPC_OK = 1000 };
 
 struct forwarded_call {

@@ -39,8 +39,8 @@ static bool calls_step(struct node *n)
 static bool calls_run(struct node *n)
 {
     status_track_leader_loss(n);
-    /* Only long-lived calls (`standing`) can be gRPC health watches, so skip this if there are
-     * none. */
+    /* A gRPC health watch is a long-lived call. If the list of long-lived calls (`standing`) is
+     * empty, there is no watcher to notify. */
     if (n->state.serve->standing.n)
         call_notify_health_watchers(n);
     bool more = call_resume_postponed_calls_step(n);

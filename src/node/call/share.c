@@ -1,10 +1,11 @@
 /* Limits the time that one event loop iteration spends on requests.
  *
- * One read from a socket, or one read index, can release hundreds of costly requests. Once an
- * iteration has spent its share on them, further calls are postponed. Each connection keeps its
- * postponed calls in order, and the connections take turns, one call at a time. Callers take turns
- * too, so that one with hundreds of connections does not delay the others. A caller is a user, or a
- * host if the call is not authenticated yet. */
+ * Hundreds of costly requests can become ready at once, after one read from a socket or when a read
+ * index arrives. Once an iteration has spent SHARE_US on requests, further calls are postponed.
+ *
+ * Each connection keeps its postponed calls in order, and the connections take turns, one call at a
+ * time. Callers take turns too, so that a caller with hundreds of connections does not delay the
+ * others. A caller is a user, or a host if the call is not authenticated yet. */
 #include "base/check.h"
 #include "node/call/call_int.h"
 
@@ -20,8 +21,8 @@ struct postponed {
     struct call *call;
     void (*resume)(struct call *call, enum err e);
     enum err e;
-    /* The queue in which the connection waits for its turn, while this call is the connection's
-     * first postponed one. */
+    /* Set only in the first postponed call of a connection: the queue in which that connection
+     * waits for its turn. */
     struct share_queue *queue;
 };
 

@@ -1,5 +1,6 @@
-/* txn_size: limits how much data an etcd transaction reads repeatedly. Otherwise a small request
- * could block the event loop while it encodes the same values thousands of times. */
+/* txn_size: limits etcd transactions that read the same keys many times. Without the limit, a small
+ * request could make the server encode the same values thousands of times, which would block the
+ * event loop. */
 #pragma once
 #include "core/machine/machine.h"
 
@@ -12,7 +13,7 @@ enum { TXN_REPEATED_BYTES_MAX = 64 << 20 };
 bool txn_result_is_too_large(const struct kv *kv, const struct kv_txn_result *result,
                              struct alloc *alloc);
 /* Predicts, before a transaction runs, whether it would read the same keys too often (see
- * TXN_REPEATED_BYTES_MAX). The transaction's own writes are ignored. For a range that is sorted by
- * value, all values count, because the sort reads them. */
+ * TXN_REPEATED_BYTES_MAX). The prediction ignores the transaction's own writes. Sorting a range by
+ * value reads every value in it, so all of them count towards the limit. */
 bool txn_result_would_be_too_large(const struct kv *kv, const struct kv_txn *txn,
                                    struct alloc *alloc);

@@ -28,8 +28,8 @@ struct work_ops {
     void (*read)(struct call *call, enum err e);
     /* The request has been executed, or has failed with reply->err. */
     void (*replied)(struct call *call, const struct reply *reply);
-    /* Receives the reply to a proposal if the call has ended while the proposal was pending. It
-     * then runs instead of the `gone` callback. */
+    /* Called instead of `gone` if the call ended while its proposal was still pending. It runs when
+     * the reply to that proposal arrives. */
     void (*late)(struct call *call, const struct reply *reply);
     /* The call has ended. Releases everything outside the call's arena. */
     void (*gone)(struct call *call);
@@ -45,7 +45,8 @@ struct work_ops {
     bool stateless; /* the work does not read the store, so it survives a checkpoint load */
 };
 
-/* Either the first field of a feature's per-call state, or allocated in the call's arena. */
+/* A work item, which says what a call is waiting for. It is either the first field of a feature's
+ * per-call state, or is allocated by itself in the call's arena. */
 struct work {
     const struct work_ops *ops;
     struct work *below;

@@ -258,9 +258,9 @@ static bool propose_step(struct node *n, struct running *r, struct flight *f)
         if (r->flying)
             return false;
         bool from_begin = !r->from.len;
-        /* There is no stored step after r->from. A step's key is deleted when the step is written,
-         * so an earlier step whose proposal failed may still be stored. Scan again from the start.
-         * If a scan from the start finds no step, all steps have been written. */
+        /* No step remains after r->from, but one may remain before it. A step is deleted from the
+         * store only when it is applied, so a step whose proposal failed is still there. Scan again
+         * from the start. If this scan already began at the start, all steps have been applied. */
         buf_reset(&r->from);
         return !from_begin || verify_and_end(n, r, &b);
     }

@@ -97,9 +97,9 @@ struct change_author {
     struct span author;
 };
 
-/* Both functions set r->author to a user, and check that the user is allowed to make the request.
- * `context` points to a struct change_author. authorize_request_as_change_author takes the user
- * from that struct, and authorize_request_as_user from `user`. */
+/* Both functions check that a user is allowed to make the request, and set r->author to that user.
+ * The first checks the author in `context`, and the second checks `user`. In both, `context` points
+ * to a struct change_author. */
 enum err authorize_request_as_change_author(void *context, struct request *r);
 enum err authorize_request_as_user(void *context, struct span user, struct request *r);
 /* Returns the callbacks that validate a write on the author's behalf. They point to `author`. */

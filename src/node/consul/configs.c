@@ -182,10 +182,11 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
     }
     int64_t index = config_poll_last_change_revision(p, r),
             known = ahead ? 0 : (int64_t)request->index;
-    /* Report the configs as changed if a restore may have reverted them. A restore with
-     * --bump-revision brings back old values without recording a change, so the client would keep a
-     * value that no longer exists. The client may have such a value if its index (`known`) is newer
-     * than the configs' last change but older than the loaded checkpoint. */
+    /* A restore with --bump-revision brings back old values without recording a change. A client
+     * that read a newer value before the restore would never learn that the value is gone. The
+     * index of such a client (`known`) lies between the configs' last change and the revision of
+     * the loaded checkpoint. So report the configs as changed to any client whose index is in that
+     * range. */
     int64_t loaded = call->node->state.consul->waits.loaded;
     if (!c->has_waited && index < known && known < loaded)
         index = loaded;

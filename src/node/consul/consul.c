@@ -100,9 +100,9 @@ static bool datacenter_is_reachable(const struct consul_query *q)
     return span_is(name, n->params.datacenter) || span_equal(name, registry_datacenter(n));
 }
 
-/* True if the region named in ?dc, or the local region, has been removed from the federation. This
- * can happen while the request waits. Once the local region is removed, it no longer has copies of
- * the other regions' catalogs. */
+/* True if the datacenter named in ?dc can no longer be queried, which can happen while the request
+ * waits. Either that region was removed from the federation, or the local region was removed and so
+ * has lost its copies of the other regions' catalogs. */
 static bool datacenter_is_gone(const struct consul_query *q)
 {
     if (!q->call.datacenter.len)
@@ -197,8 +197,9 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
     http_answer_add_header(a, "x-consul-knownleader",
                            replica_leader_id(n) ? SPAN("true") : SPAN("false"));
     http_answer_add_header(a, "x-consul-lastcontact", decimal(q->owner, (uint64_t)age_ms));
-    /* A read of another region's catalog uses a local copy, so report it as stale. The same
-     * holds for a lookup that is served without a leader, or by a member that lags behind it. */
+    /* Report a read of another region's catalog as stale, because it is served from a local copy.
+     * Also report a default-consistency read as stale if this member has no leader or lags behind
+     * the leader. */
     bool lags =
         !replica_leader_id(n) || q->request.barrier_skipped || age_ms >= replica_lag_limit_ms(n);
     bool is_stale = is_remote(q) || (mode == CONSUL_DEFAULT && lags);
@@ -252,10 +253,12 @@ static void wait_for_change(struct consul_query *q, int64_t wait_ms)
                                   wait_ms);
 }
 
-/* Records that a client has read the catalog. The first read also makes the next rise of
- * X-Consul-Index wake the blocking queries. This is needed because the catalog node of a cluster
- * member may have changed just before this member started, and another member may be about to raise
- * the index for that change. */
+/* Records that a client has read the catalog. After the first read, the next rise of X-Consul-Index
+ * wakes all blocking queries.
+ *
+ * When the catalog node of a cluster member changes, some member raises the index, and blocking
+ * queries must then wake. If the change happened just before this member started, this member has
+ * not seen it, but the rise of the index may still be to come. */
 static void record_catalog_read(struct node *n)
 {
     if (!n->state.consul->catalog_was_read)
@@ -602,9 +605,9 @@ static void describe_lookup(struct consul_query *q)
             call_acl_resource_for_key(servers ? CALL_USER : CALL_ANYONE, SPAN(CATALOG_SERVICES));
     bool status = op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
     q->request.unmetered = servers || status;
-    /* Serve status and datacenter requests even to an anonymous client that connected before the
-     * mesh CA was loaded. Such a client must normally reconnect to present its mesh certificate,
-     * but these responses are the same for all callers. */
+    /* An anonymous client that connected before the mesh CA was loaded must normally reconnect, to
+     * present its mesh certificate. Do not require that for status and datacenter requests, because
+     * their responses are the same for all callers. */
     const struct call *call = q->owner;
     q->request.credential_optional = (status || op == CONSUL_CATALOG_DATACENTERS) &&
                                      call->from->predates_mesh_ca && !call->from->certificate.len &&
@@ -630,9 +633,10 @@ static void describe_registration(struct consul_query *q)
     q->request.consistency = q->call.entry ? CALL_STRICT : CALL_LOCAL;
 }
 
-/* True for the reads with which an agent compares its registrations with the catalog. After a start,
- * or after the cluster was restored from a backup, the agent sends no check results until a
- * comparison has succeeded. */
+/* True for the reads that an agent uses to compare its registrations with the catalog. These reads
+ * get the same priority under rate limits as registry writes, because they can hold up health
+ * reports. An agent that has just started, or whose cluster was restored from a backup, sends no
+ * check results until a comparison has succeeded. */
 static bool is_agent_sync_read(enum consul_op op)
 {
     return op == CONSUL_HEALTH_NODE || op == CONSUL_AGENT_SERVICES || op == CONSUL_AGENT_SERVICE ||
@@ -730,9 +734,9 @@ static bool is_abandoned_write(const struct consul_query *q)
 /* A `confman agent` names its node in CONSUL_NODE_HEADER. If that header is present, treats the
  * request as coming from that node. Returns false after responding with an error.
  *
- * In general any node may be named, as with /v1/catalog/register. But if the node is identified by
- * an IP address, the request must come from that address, because members send health probes
- * there. */
+ * In general any node may be named, as with /v1/catalog/register. The exception is a node that is
+ * identified by an IP address: the request must then come from that address. Otherwise a caller
+ * could make members send health probes to any address. */
 static bool adopt_agent_node(struct consul_query *q)
 {
     /* The minimum cluster version for `confman agent`. A leader that runs an older release would
@@ -913,10 +917,12 @@ static void changed(struct node *n, const struct machine_done *d)
 }
 
 /* Proposes a write that raises X-Consul-Index on all members, after the catalog node of a cluster
- * member has changed. These nodes are not in the store, so the change itself creates no revision.
+ * member has changed. Such nodes are not in the store, so changing one does not raise the revision
+ * by itself.
  *
- * etcd's clients do not expect a membership change to raise the revision. The write is therefore
- * made only if this member had received a Consul catalog query before the change. */
+ * The write raises the store's revision, which etcd's clients do not expect from a membership
+ * change. So it is made only if Consul's API is in use, that is, if this member received a catalog
+ * query before the change. */
 static void raise_index_after_member_change(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
@@ -956,9 +962,10 @@ static void installed(struct node *n)
 
 /* Wakes the blocking queries that a catalog change affects.
  *
- * If the catalog node of a cluster member has changed, this also clears the response cache and
- * answers all blocking catalog queries. Neither would notice that change by itself, because it
- * raises X-Consul-Index only later, and only with a quorum. */
+ * A change to the catalog node of a cluster member needs more: this function then also clears the
+ * response cache and answers all blocking catalog queries. The cache and the queries detect changes
+ * by X-Consul-Index, but for such a change the index is raised only later, and only if there is a
+ * quorum. */
 static void on_catalog_changed(struct node *n, const struct catalog *c)
 {
     uint64_t changes = catalog_member_list_change_count(registry_mutable_catalog(n));

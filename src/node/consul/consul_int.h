@@ -163,12 +163,14 @@ uint64_t consul_clamp_index_for_remote_region_read(const struct consul_query *q,
                                                    const struct catalog *c, uint64_t index);
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
 const struct catalog *consul_get_catalog_for_query(const struct consul_query *q);
-/* Returns `wait_ms`, capped at the time since this member last installed a checkpoint. The cap is
- * at least 1 s. Because it is the elapsed time, it roughly doubles from one wait to the next.
+/* Shortens the wait of a blocking query if this member has recently installed a checkpoint. Returns
+ * `wait_ms`, capped at the time since the installation. The cap is at least 1 s. As a result, a
+ * client's successive waits roughly double.
  *
  * A checkpoint can change a client's permissions, and thus its query's result, without changing
- * X-Consul-Index. Installing a checkpoint ends all blocking queries, and the clients retry. Without
- * the cap, a retry would block for its full wait time before it returned the new result. */
+ * X-Consul-Index. Installing a checkpoint ends all blocking queries, and the clients retry. A retry
+ * sees the same index and blocks. Without the cap, it would return the new result only after its
+ * full wait time. */
 int64_t consul_cap_blocking_wait_after_checkpoint_load(struct node *n, int64_t wait_ms);
 /* Wakes the blocking queries of users whose permissions have changed. Results are filtered by
  * permission, so they may differ now even though the data has not changed. */
@@ -240,9 +242,11 @@ struct consul_api {
     /* The catalog's count of changes to the member list, as last seen. A different count means that
      * the catalog node of a cluster member has changed. */
     uint64_t member_changes;
-    /* Blocking queries are woken when X-Consul-Index rises above this revision, which is then reset
-     * to 0. It is the store's revision at the last change to the catalog node of a cluster member,
-     * or at this member's first catalog query if that came later. */
+    /* The store's revision at the later of two events: the last change to a cluster member's
+     * catalog node, and this member's first catalog query.
+     *
+     * Once X-Consul-Index rises above this revision, the blocking queries are woken and this field
+     * is reset to 0. */
     int64_t member_change_revision;
     bool catalog_was_read; /* a client has sent this member a catalog or health query */
     /* True if this member must propose a write that raises X-Consul-Index, because the catalog node
@@ -288,9 +292,9 @@ bool consul_kv_request_has_write(const struct consul_call *c);
 /* Sets the resources and consistency in q->request. */
 void consul_kv_set_resources_to_authorize(struct consul_query *q);
 void consul_handle_kv_session_or_event_request(struct consul_query *q);
-/* Returns true if the caller has used up its fair share of the keys below `prefix`, of which at
- * most `limit` may exist. The share is used up once the caller has written at least as many keys as
- * can still be created. With a limit of 100, a sole user thus gets 50. */
+/* True if the caller has used up its fair share of the keys below `prefix`. At most `limit` such
+ * keys may exist. The share is used up once the caller has at least as many keys as there are free
+ * slots. With a limit of 100, for example, a sole user can write 50. */
 bool consul_caller_reached_key_quota(const struct consul_query *q, struct span prefix,
                                      size_t limit);
 bool consul_query_keys_may_have_changed(const struct consul_query *q);
@@ -330,7 +334,8 @@ void consul_execute_prepared_query(struct consul_query *q, const struct catalog 
 /* ---- sessions.c: the leader's cleanup after a session ends ---- */
 
 void consul_queue_cleanup_of_ended_sessions(struct node *n, const struct machine_done *d);
-/* Starts a sweep for cleanups that were lost with an earlier leader or could not be proposed. */
+/* Starts a scan for ended sessions that were never cleaned up. A cleanup is missed if the leader
+ * changed before it was done, or if it could not be proposed. */
 void consul_sessions_tick(struct node *n);
 bool consul_release_ended_session_locks_step(struct node *n);
 void consul_sessions_close(struct node *n, struct consul_sessions *s);

@@ -12,8 +12,8 @@ enum stage { NODE, SERVICE, CHECKS, FOLLOWERS, DONE };
 struct consul_registration {
     enum stage stage;
     size_t next; /* index of the next check to write */
-    /* Index at which to resume the search for instances that inherit their node's address and still
-     * have the old one. */
+    /* When a node's address changes, the instances that inherit that address must be updated too.
+     * This is the index at which the search for those instances resumes. */
     uint32_t follower;
     /* While a node is being deregistered: the session lease that was revoked last. */
     int64_t revoked;
@@ -196,9 +196,9 @@ static bool skips_node(struct call *call)
     const struct consul_entry *entry = consul_of(call)->call.entry;
     if (entry->skips_node)
         return agent_of(call) || !may_write_node(call);
-    /* A request that registers only the node always needs write permission on it, even if nothing
-     * changes. Otherwise anyone could guess the node's address or metadata, and a successful
-     * request would confirm the guess. */
+    /* A request that registers only the node always needs write permission on the node, even if
+     * nothing would change. Otherwise a caller without that permission could test guesses at the
+     * node's address or metadata: the request would succeed only for a correct guess. */
     bool writes_more = entry->has_service || entry->n_checks;
     return writes_more && !may_write_node(call) && node_is_unchanged(call);
 }
@@ -263,9 +263,9 @@ static bool put_service(struct call *call)
     return true;
 }
 
-/* Writes the request's next check for an instance that is already in the catalog. Skips checks of
- * the node and of the service being registered, which earlier stages have written. Returns false if
- * no check is left. */
+/* Writes the request's next check that belongs to an instance already in the catalog. Returns false
+ * if no such check is left. Node checks, and checks of the service that this request registers, are
+ * skipped because earlier stages have written them. */
 static bool put_check(struct call *call)
 {
     struct consul_query *q = consul_of(call);
@@ -281,12 +281,12 @@ static bool put_check(struct call *call)
     return false;
 }
 
-/* True if this request may update instance `i` to `address`, the new address of its Consul node.
- * The caller needs write permission on the instance.
+/* The Consul node of instance `i` has the new address `address`. Returns true if this request may
+ * give the instance that address too. The caller needs write permission on the instance.
  *
- * If another user's concurrent request has set `address`, that user needs write permission on the
- * instance too. That request may not have checked the permission, because the instance may not have
- * existed yet. */
+ * The address may have been set by another user's concurrent request. In that case, check here that
+ * the other user has write permission on the instance too. The instance may not have existed yet
+ * when that user's request was authorized. */
 static bool may_follow(struct call *call, const struct catalog_instance *i, struct span address)
 {
     const struct consul_query *q = consul_of(call);
@@ -330,9 +330,10 @@ static void on_followed(struct call *call, enum err e)
     next_stage(call, e == ERR_INSTANCE_NOT_FOUND ? ERR_OK : e);
 }
 
-/* After a Consul node's address has changed, starts a write for the next of its service instances
- * that still has the old address. Returns false if none is left. The search resumes where it
- * stopped and wraps around, because the list of instances may change between writes. */
+/* Used after a Consul node's address has changed. Finds the node's next service instance that still
+ * has the old address, and starts a write to update it. Returns false if none is left. The search
+ * resumes where it stopped and wraps around, because the list of instances may change between
+ * writes. */
 static bool put_follower(struct call *call)
 {
     const struct catalog_agent *a = agent_of(call);
@@ -380,9 +381,9 @@ static void next_stage(struct call *call, enum err e)
 static void on_removed(struct call *call, enum err e)
 {
     bool none = e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND;
-    /* Deregistering something that does not exist normally succeeds. The check "serfHealth" is an
-     * exception, because every node is treated as having it, even if it is not stored.
-     * Deregistering it therefore always needs write permission on the node. */
+    /* Deregistering something that does not exist normally succeeds. But every node is treated as
+     * having the check "serfHealth", even if that check is not stored. So deregistering
+     * "serfHealth" fails unless the caller has write permission on the node. */
     if (none && span_is(consul_of(call)->call.entry->check_id, CONSUL_HOST_CHECK) &&
         !may_write_node(call))
         finish(call, ERR_PERMISSION_DENIED);
@@ -475,8 +476,8 @@ static bool checks_have_instances(struct call *call)
 }
 
 /* True if the request must be refused because its node name is a special IP address (loopback,
- * link-local and so on). Such a name is dangerous because health checks assume that the
- * registration came from that address, and may probe it.
+ * link-local and so on). Such a name is dangerous: health checks take it for the address that the
+ * registration came from, and so may send probes to it.
  *
  * The name is allowed in two cases:
  * - It is the caller's own address.
@@ -527,9 +528,9 @@ static bool may_put(struct call *call, struct span id, const struct catalog_reco
                                                                 p.agent, p.id, turn)));
 }
 
-/* True if the caller may write all the instances that the registration affects. This is checked in
- * advance because the Consul node is written first, so a later refusal would leave the node
- * changed. */
+/* True if the caller may write all the instances that the registration affects. A registration
+ * writes the Consul node first and the instances afterwards. So this is checked before any write,
+ * or a refused request would still have changed the node. */
 static bool may_put_instances(struct call *call)
 {
     const struct consul_call *c = &consul_of(call)->call;
@@ -543,10 +544,10 @@ static bool may_put_instances(struct call *call)
 
 /* Authorizes a registration and starts its writes.
  *
- * The permission on the Consul node must be checked last, to keep the node's address and metadata
- * secret. A request that repeats the node's stored values needs no permission on the node. If
- * another check came afterwards and failed with a different error, that error would tell the caller
- * that it had guessed the values correctly. */
+ * The permission on the Consul node must be checked last. That check passes even without the
+ * permission if the request only repeats the node's stored address and metadata. If a later check
+ * then failed with a different error, the caller would learn that it had guessed those secret
+ * values correctly. */
 static void register_if_allowed(struct call *call)
 {
     struct http_answer a;

@@ -7,8 +7,9 @@
  * newest LISTED_MAX events are listed. The remaining keys are spare, so that concurrent writers can
  * each pick a different key without overwriting a listed event. */
 enum { LISTED_MAX = 256, SLOTS = LISTED_MAX + 64 };
-/* When the event list is full, a new event evicts the oldest. A user who owns at least half of the
- * list may not evict another user's event that is younger than this. */
+/* When the event list is full, a new event evicts the oldest. There is one exception, for a user
+ * who owns at least half of the list: that user may evict another user's event only once it is this
+ * old. */
 enum { PROTECTED_MS = 60 * 1000 };
 
 /* Returns "confman/event/NAME/", or the prefix of all events if name is empty. */

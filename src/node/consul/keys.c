@@ -122,7 +122,8 @@ static enum err read_range(const struct consul_query *q, bool filtered, struct k
     if (is_tree(q))
         r.range_end = kv_prefix_end(place, &n->turn);
     enum err e = kv_range(n->machine.kv, &r, &n->turn, out);
-    /* Keys that the caller may not read must not count against the limit. */
+    /* If the limit was exceeded, read again and skip the keys that the caller may not read, because
+     * those must not count against the limit. */
     if (e == ERR_OK && out->more && filtered)
         e = call_read_permitted_keys(&n->machine, q->request.user, &r, &n->turn, out);
     return e == ERR_OK && out->more ? ERR_ANSWER_TOO_LARGE : e;
@@ -520,8 +521,9 @@ static bool validate_session_checks(struct consul_query *q)
 }
 
 /* Keeps one user from taking all of the `limit` keys allowed below `prefix`. Returns true if the
- * caller owns at least as many keys as can still be created. That is impossible while fewer than
- * limit/2 keys exist, so the caller's keys are not counted then. */
+ * caller already owns at least as many keys as are still free. For example, with a limit of 100, a
+ * sole user is stopped at 50. Nobody can reach this quota while fewer than limit/2 keys exist, so
+ * counting the caller's keys is then skipped. */
 bool consul_caller_reached_key_quota(const struct consul_query *q, struct span prefix, size_t limit)
 {
     struct node *n = q->owner->node;
@@ -546,8 +548,8 @@ static void create_session(struct consul_query *q)
     q->session.agent = q->agent;
     if (n->machine.level >= MACHINE_LEVEL_OWNERS)
         q->session.owner = arena_copy(&q->owner->arena, q->request.user);
-    /* The session's node must be in the catalog. The caller's own node is exempt, because it enters
-     * the catalog only when the caller first registers something. */
+    /* The session's node must be in the catalog, unless it is the caller's own node. A caller's
+     * node is not added to the catalog until the caller registers something. */
     if (q->call.node.len && !span_equal(q->call.node, node_of(q, q->agent))) {
         const struct catalog_agent *agent =
             c ? catalog_find_node(c, SPAN(CATALOG_NS), q->call.node) : NULL;

@@ -161,9 +161,9 @@ static void set_checks_due(struct node *n, struct span agent, const struct kv_ve
     }
 }
 
-/* When an instance's registration or health changes, queues its checks to be tested, since sessions
- * that depend on them may have to end. This includes the checks of the replaced registration, which
- * may no longer exist. */
+/* Called when an instance's registration or health changes. Queues the instance's checks to be
+ * examined, because the sessions that depend on them may have to end. Also queues the checks of the
+ * previous registration, since the change may have removed some of them. */
 static void instance_changed(struct node *n, const struct kv_change *change)
 {
     struct arena *scratch = &index_of(n)->scratch;
@@ -197,8 +197,10 @@ void consul_session_checks_update_on_kv_changes(struct node *n, const struct mac
 
 /* ---- ending sessions ---- */
 
-/* The check ID "serfHealth" (CONSUL_HOST_CHECK) is reserved for a node's heartbeat, but earlier
- * releases let services use it. This lookup ignores such service checks. Otherwise, permission to
+/* Finds the instance that has a check on which a session depends.
+ *
+ * The check ID "serfHealth" (CONSUL_HOST_CHECK) is reserved for a node's heartbeat, but earlier
+ * releases let services use it. A service's check with that ID is ignored. Otherwise, permission to
  * write a service would give control over the node's sessions. */
 const struct catalog_instance *
 consul_find_instance_by_session_check_id(struct node *n, const struct catalog_agent *a,

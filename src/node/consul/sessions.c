@@ -47,9 +47,11 @@ void consul_queue_cleanup_of_ended_sessions(struct node *n, const struct machine
 }
 
 /* Proposes the write that releases an ended session's lock on `key`, without waiting for the
- * result. It is harmless if the proposal fails because of a concurrent write to the key. The other
- * write wakes the blocking queries too, and the next client to lock the key finishes the
- * cleanup. */
+ * result.
+ *
+ * The proposal may fail because of a concurrent write to the key, which is harmless. The concurrent
+ * write wakes the blocking queries just as ours would have, and the next client to lock the key
+ * finishes the cleanup. */
 static void release(struct node *n, struct span key)
 {
     struct consul_kv_plan p;

@@ -12,8 +12,8 @@ struct consul_topic {
     size_t tree;      /* 1 + the length of the watched key prefix; 0 for other kinds of topics */
     int64_t revision; /* revision of the last change under the prefix; 0 if unknown */
     struct consul_query *first, *last;
-    /* While the blocking queries in this list are being woken, the next one to check for a changed
-     * result. */
+    /* The position in the list while its queries are being woken: the next query to check for a
+     * changed result. */
     struct consul_query *at;
     struct consul_topic *next_due;
     bool due;
@@ -216,8 +216,8 @@ static void wake_key_topics(struct node *n, const struct kv_version *now)
             continue;
         struct consul_topic *t = wake_topic(n, CONSUL_OF_TREE, SPAN_NONE, span_of(key.data, len));
         /* Record that a key under the watched prefix has changed, so that the woken queries need
-         * not scan for it. Skip this for a prefix of the maximum length. It may have been
-         * truncated, and the key may not match the query's full prefix. */
+         * not scan for changes. Skip this if the prefix is CONSUL_TREE_MAX bytes long. It may then
+         * be the truncated form of a longer prefix, which the key may not match. */
         if (t && len < CONSUL_TREE_MAX)
             t->revision = now->mod_revision;
     }

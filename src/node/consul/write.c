@@ -95,9 +95,9 @@ static void on_written(struct call *call, enum err e)
     consul_respond(call, &a);
 }
 
-/* Deregistering a check ID of the form that Consul uses for maintenance mode normally ends the
- * maintenance. If an ordinary check is stored under that ID, this changes the request to remove
- * that check instead. */
+/* Consul represents maintenance mode as a check with a special ID, so deregistering that ID
+ * normally ends the maintenance. But an ordinary check may be stored under the same ID. In that
+ * case, this changes the request to remove the stored check instead. */
 static void prefer_stored_check(struct consul_query *q)
 {
     struct node *n = q->owner->node;

@@ -1,5 +1,5 @@
-/* Creates a data directory for a restore or import, so that an interruption never leaves one that
- * looks complete. */
+/* Creates a data directory for a restore or import. If this is interrupted, the partial directory
+ * cannot be mistaken for a complete one. */
 #include "node/disk/disk.h"
 #include <stdio.h>
 #include <string.h>

@@ -123,8 +123,8 @@ static void on_datagrams(void *context, int fd, int events)
             break;
     }
     bool paused = b->answered < b->n;
-    /* While paused, also poll for writability. The socket is writable, so the loop calls this
-     * function again in its next iteration. */
+    /* If the batch is paused, this function must run again in the next loop iteration. To arrange
+     * that, also poll for writability, which triggers at once because the socket is writable. */
     if (paused != resumed)
         loop_change(d->node->loop, fd, paused ? LOOP_READ | LOOP_WRITE : LOOP_READ);
     if (!paused)

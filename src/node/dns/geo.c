@@ -9,8 +9,8 @@
 
 enum {
     GEO_FILE_BYTES_MAX = 512 << 20,
-    /* Before the map is recompiled for new round-trip measurements, pause for the duration of the
-     * last compilation times this factor. */
+    /* Limits how often new round-trip measurements cause the GeoDNS map to be recompiled. If a
+     * compilation took time T, the next one waits for T times this factor. */
     RELEARN_PAUSE_FACTOR = 50,
 };
 

@@ -277,8 +277,10 @@ static void add_sinks_and_guards(struct survey *s, struct node *n, struct arena 
 }
 
 /* Returns an environment whose chain of parents has a cycle or is too long, or an empty span if
- * there is none. A write that would cause this is refused. It can still happen if two regions that
- * both act as the home region each set a parent, and only the combination is invalid. */
+ * there is none.
+ *
+ * Validation refuses any single write that would cause this. But two regions may both act as the
+ * home region, and each set a parent. The two writes can be valid alone and invalid together. */
 static struct span find_broken_ancestry(const struct kv *kv, struct arena *arena)
 {
     struct kv_range all = environment_get_key_range_of_all_records(arena);

@@ -9,7 +9,8 @@
 enum {
     LAG_ENTRIES_MAX = 1000,
     CLOCK_SKEW_MS_MAX = 1000,
-    /* Threshold for reporting the use of the store's size limit or of the file descriptor limit. */
+    /* A finding is reported when this percentage of the store's size limit, or of the file
+     * descriptor limit, is in use. */
     FULL_PERCENT = 80,
     SYNC_MS_MAX = 250,
     ELECTIONS_MAX = 3,
@@ -115,8 +116,9 @@ static struct votes count_votes(const struct doctor_cluster *c)
     return v;
 }
 
-/* True if a read index has confirmed the quorum, or enough voters report that they follow the
- * leader. The reports are needed because a lagging member gets no read index in time. */
+/* True if the cluster has a quorum. Normally a read index confirms that. But if this member is
+ * lagging, it gets no read index in time. So it is also sufficient that a majority of voters report
+ * that they follow the leader. */
 static bool has_quorum(const struct doctor_cluster *c)
 {
     const struct doctor_member *leader = find_member(c, c->leader);
@@ -366,9 +368,9 @@ static const char *advise_on_certificate(struct doctor_report *r, const struct d
 }
 
 /* True if member `m` is expected to renew its certificate automatically before it expires at
- * `end_s`. The doctor then gives no warning even if the expiry is near, because `m` may simply have
- * a shorter --managed-tls-ttl than this member. If renewal were failing, `m` would have reported
- * it. */
+ * `end_s`. The doctor then does not warn about a near expiry. A near expiry may only mean that `m`
+ * has a shorter --managed-tls-ttl than this member, and `m` would have reported a failing
+ * renewal. */
 static bool will_renew(const struct doctor_cluster *c, const struct doctor_member *m, int64_t end_s)
 {
     return m != c->self && end_s == m->managed_end_s && end_s < m->facts.peer_ca_end_s &&

@@ -137,9 +137,9 @@ bool enroll_decode_unexpired_pending_join(const struct node *n, const struct kv_
                                           struct enroll_pending_join *out);
 struct span enroll_get_pending_join_peer_address(const struct kv_version *pending_join);
 enum err enroll_handle_join(struct enroll_call *c);
-/* Called when a new server at `peer_url` asks to join. If the server has used a join token and is
- * not a member yet, tries to start adding it and returns a message for its log. The message may be
- * a refusal or refer the server to the leader. Otherwise returns NULL. */
+/* Called when a new server at `peer_url` asks to join. Returns NULL if that server has not used a
+ * join token, or is already a member. Otherwise tries to start adding the server, and returns a
+ * message for it to log. The message may be a refusal, or may refer the server to the leader. */
 const char *enroll_admit_member(struct node *n, struct span peer_url);
 
 /* ---- region.c ---- */
@@ -150,8 +150,8 @@ enum err enroll_validate_region_join_token_request(struct enroll_call *c) MUST_C
  * be empty. */
 enum err enroll_check_region_can_be_added(struct enroll_call *c, struct span name,
                                           struct span peer) MUST_CHECK;
-/* Decodes a stored pending join, even an expired one. Returns false if it is malformed, or is for a
- * new member of this cluster rather than for a new region. */
+/* Decodes the stored pending join of a new region, even if it has expired. Returns false if the
+ * record is malformed, or if it is the pending join of a new member of this cluster. */
 bool enroll_decode_pending_region_join(const struct kv_version *v, struct enroll_pending_join *out);
 /* True while this region has a pending proposal to add a region with this address to the region
  * table. */

@@ -24,8 +24,8 @@ static bool is_running(const struct node *n, uint64_t id)
     return id == n->header.member_id || replica_is_member_responsive(n, id);
 }
 
-/* True if the member has this peer address. The URL scheme is ignored, because members added
- * through etcd's API have one in their address. */
+/* True if the member has this peer address. A member that was added through etcd's API has
+ * "https://" in front of its address, so that prefix is ignored. */
 static bool has_address(const struct member *m, struct span peer)
 {
     struct span url = m->info.peer_url;

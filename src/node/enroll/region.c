@@ -157,9 +157,9 @@ static void advance_pending_join(struct node *n, const struct kv_version *v,
                                                 .n_urls = 1 });
 }
 
-/* Stops adding a region, because its pending join record `v` was revoked or has expired. First
- * withdraws any proposal to add the region, and only then deletes the record. After a leader
- * change, the record tells the new leader what to withdraw. */
+/* Stops adding a region, because its pending join record `v` was revoked or has expired. Any
+ * proposal to add the region is withdrawn first, and the record is deleted last. If the leader
+ * changes in between, the new leader needs the record to know what to withdraw. */
 static void abandon_pending_join(struct node *n, const struct kv_version *v,
                                  const struct enroll_pending_join *a)
 {
@@ -212,9 +212,9 @@ static bool all_regions_are_connected(struct node *n)
     return true;
 }
 
-/* Updates this region's addresses in the region table to match its members. A list that contains no
- * member's address is left alone, because the operator has chosen it, for example to use a
- * proxy. */
+/* Updates this region's address list in the region table to match the addresses of its members. If
+ * none of the listed addresses belongs to a member, the list stays unchanged. The operator must
+ * have chosen such a list on purpose, for example to use a proxy. */
 static void update_addresses(struct node *n, const struct region_table *t)
 {
     const struct cluster *cluster = replica_members(n);

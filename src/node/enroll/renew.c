@@ -13,9 +13,10 @@
 #include "node/enroll/enroll_int.h"
 
 enum { CHECK_MS_MAX = 60000, CHECKS_PER_TTL = 10, LOG_INTERVAL_MS = 600000 };
-/* A certificate whose remaining lifetime exceeds --managed-tls-ttl by more than this is assumed to
- * have been issued with a wrong clock. The margin is large because a joining member's first
- * certificate has the lifetime configured on the issuing member, 90 days by default. */
+/* If a certificate's remaining lifetime exceeds --managed-tls-ttl plus this margin, it is assumed
+ * to have been issued with a wrong clock. The margin is large because a joining member gets its
+ * first certificate from another member. That member applies its own --managed-tls-ttl, which is 90
+ * days by default. */
 enum { EXCESS_LIFETIME_S_MAX = 91 * 86400 };
 
 struct renewal {
@@ -84,9 +85,10 @@ static bool expires_soon(struct renewal *r, const struct x509_cert_info *certifi
 }
 
 /* True if the certificate expires so late that it must have been issued while the clock was ahead.
- * Returns false until another voter has confirmed the current time. Without that confirmation, a
- * member whose own clock is behind would replace a good certificate with one that has already
- * expired. */
+ *
+ * A good certificate looks the same to a member whose own clock is behind. That member would
+ * replace it with one that has already expired. So the result is false until another voter has
+ * confirmed our current time. */
 static bool lasts_too_long(struct node *n, const struct x509_cert_info *certificate)
 {
     size_t other_voters = 0;
@@ -167,9 +169,11 @@ static bool report(struct renewal *r, int64_t until_s)
     return false;
 }
 
-/* Empties the store key that records this member's certificate, so that a CA rotation cannot finish
- * until the certificate is recorded again. The key is not deleted, because a region without any
- * certificate keys is assumed not to have joined yet. */
+/* Empties the store key that records this member's certificate. This keeps a CA rotation from
+ * finishing until the member records its certificate again.
+ *
+ * Deleting the key would not be safe. It might be the region's only such key, and a region that has
+ * none is assumed not to have joined yet. */
 static void withdraw_report(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
@@ -204,9 +208,9 @@ static bool check_configured_files(struct renewal *r)
     return true;
 }
 
-/* True if TLS rejects the certificate during a CA rotation. This can happen when the new CA is
- * reissued with the same key, but with name constraints that exclude one of the certificate's
- * names. */
+/* True if a CA rotation is running and TLS rejects the certificate in `file`. This can happen if
+ * the new CA was reissued with the same key but different name constraints, and those exclude one
+ * of the certificate's names. */
 static bool is_rejected(struct renewal *r, struct span file, struct span trusted)
 {
     char why[TLS_WHY_MAX];

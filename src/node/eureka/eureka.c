@@ -105,10 +105,11 @@ static void write_cache_key(const struct eureka_query *q, struct buf *out)
     buf_span(out, q->request.user);
 }
 
-/* Returns the catalog revision under which the list of all services is cached. This is the current
- * revision, except in two cases where the previous result is returned again:
- * - A large list was encoded recently (until_ms), and should not be encoded again yet.
- * - The worker thread is encoding a list, which the waiting requests must find in the cache. */
+/* Returns the catalog revision under which the list of all services is cached. Normally this is the
+ * current revision. In two cases, the function keeps returning the same revision as before:
+ * - A large list was encoded recently, and is reused until `until_ms`.
+ * - The worker thread is encoding a list. The waiting requests will look for it in the cache under
+ *   the earlier revision. */
 static uint64_t list_revision(struct node *n, const struct catalog *c)
 {
     struct eureka_api *d = n->state.eureka;
@@ -267,9 +268,9 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
     /* Provisional writes create no revision, but must still invalidate the cached response. So mix
-     * a blocking index into the cache's `state`. Computed for revision 0, that index depends only
-     * on provisional writes. If those writes are dropped, it does not go down again until the
-     * namespace's revision advances. */
+     * the blocking index for revision 0 into the cache's `state`, because that index depends only
+     * on provisional writes. If provisional writes are dropped, that index does not return to an
+     * earlier value until the namespace's revision advances. */
     state[1] ^= catalog_blocking_query_index(c, SPAN(CATALOG_NS), SPAN_NONE, 0) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
@@ -307,8 +308,10 @@ static void run(struct call_request *request)
 }
 
 /* Decodes and submits a Eureka request. A write is authorized before its instance is looked up, so
- * a refusal does not reveal whether the instance exists. Rate limits for writes, and a heartbeat's
- * wait for a read index, are left to registry_submit_catalog_write. */
+ * a refusal does not reveal whether the instance exists.
+ *
+ * Two steps happen later, in registry_submit_catalog_write: writes are checked against the rate
+ * limits, and heartbeats wait for a read index. */
 static void decode(struct call *call)
 {
     static const struct call_ops ops = { .run = run, .refused = refused };

@@ -16,11 +16,11 @@ enum {
      * encoding a large list. The result is served from the cache for a while, even if it is
      * stale. */
     EUREKA_LONG_BYTES = 4 << 20,
-    /* If encoding a large service list took time T, the cached list is served for T times this
-     * factor. */
+    /* A large service list is served from the cache for this many times as long as it took to
+     * encode. */
     EUREKA_FREEZE_FACTOR = 20,
-    /* Upper limit for reusing a large cached service list, counted from the last time that the list
-     * was known to be up to date. */
+    /* A large cached service list is served for at most this long after it was last known to be up
+     * to date. */
     EUREKA_FREEZE_MS_MAX = 30 * 1000,
     /* While the worker thread encodes a large response, waiting requests poll the response cache at
      * this interval. */

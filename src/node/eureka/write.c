@@ -13,10 +13,11 @@ static const struct catalog_instance *find_instance(struct eureka_query *q)
                                 &q->record);
 }
 
-/* Sets q->copies to the hosts, other than `host`, from which the request's instance is registered
- * under the catalog ID `id`. An instance can have one such copy per host, because the host is part
- * of its key. Copies arise when registrations from two hosts are concurrent, or reach different
- * sides of a partition, so that both succeed. */
+/* Finds other registrations of the request's instance: those with the catalog ID `id` on a host
+ * other than `host`. Stores their hosts in q->copies.
+ *
+ * The host is part of an instance's key, so each host can have its own copy. Two hosts both succeed
+ * in registering one if they do so concurrently, or on different sides of a partition. */
 static void find_copies(struct eureka_query *q, struct span id, struct span host)
 {
     struct node *n = q->owner->node;
@@ -24,8 +25,8 @@ static void find_copies(struct eureka_query *q, struct span id, struct span host
     const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
     struct catalog_record r;
     q->n_copies = 0;
-    /* Skip the search if the request names one host, by using an ID of the form HOST:ID. The
-     * request's ID has that form if it is longer than the stored `id`. */
+    /* Skip the search if the request's ID has the form HOST:ID, and so already names one host. That
+     * form is recognized by its length: it is longer than the stored `id`. */
     if (!s || q->call.id.len > id.len)
         return;
     struct catalog_list all = catalog_service_instances_with_id(s, id, SPAN_NONE);
@@ -67,8 +68,8 @@ static enum err find_copies_after_override(struct eureka_query *q, enum err e)
 }
 
 /* True if the request has set the status UP, but a health check or node maintenance keeps the
- * instance down. Returns false if the instance has another status override, because only a
- * concurrent request can have set that. */
+ * instance down. An instance that is down because of a status override does not count: a concurrent
+ * request must have set that override. */
 static bool stays_down(struct eureka_query *q)
 {
     struct arena *arena = &q->owner->arena;
@@ -82,8 +83,8 @@ static bool stays_down(struct eureka_query *q)
            eureka_get_effective_status(i, arena, &status) && status != EUREKA_UP;
 }
 
-/* Called after each write. Continues with the instance's copy on the next host, or responds if none
- * is left. */
+/* Called after each write. The same instance may be registered on several hosts. Continues with the
+ * next such host, or responds if none is left. */
 static void finish(struct call *call, enum err e)
 {
     struct http_answer a = { .status = eureka_of(call)->call.op == EUREKA_REGISTER ? 204 : 200 };
@@ -124,9 +125,12 @@ static void explain_foreign_vip(struct eureka_query *q, struct span vip)
                           SPAN_ARG(vip));
 }
 
-/* True if this registration lost a race for a VIP address (a Eureka virtual host name) to another
- * service. Sets q->why in that case. Services that the caller may register are ignored. A
- * transaction compare cannot detect the race, because a VIP address has no key in the store. */
+/* Called after a registration has committed. True if another service claimed one of its VIP
+ * addresses (Eureka's virtual host names) first, in which case q->why is set. Services that the
+ * caller is also allowed to register do not count as rivals.
+ *
+ * A compare in the transaction could not detect this race, because a VIP address has no key in the
+ * store. */
 static bool lost_claim(struct eureka_query *q)
 {
     struct node *n = q->owner->node;
@@ -238,12 +242,13 @@ static bool owns_vip(struct node *n, const struct catalog_service *s, struct spa
     return owns;
 }
 
-/* Returns the index of the first VIP address in `set` that is taken, or set->n if none is. An
- * address is taken if another service uses it, and the caller is not allowed to register that
- * service. If the caller's service already uses the address too, it is taken only if the other
- * service has a rightful claim to it (see owns_vip).
+/* Returns the index of the first VIP address in `set` that is taken, or set->n if none is. Sets
+ * q->claimed to the addresses that are new to the caller's service.
  *
- * Sets q->claimed to the addresses that the caller's service does not use yet. */
+ * Only a service that the caller is not allowed to register can make an address taken:
+ * - A new address is taken if such a service uses it.
+ * - An address that the caller's service already uses is taken only if such a service has a
+ *   rightful claim to it (see owns_vip). */
 static size_t find_taken_vip(struct eureka_query *q, const struct eureka_vip_set *set)
 {
     enum { FEW_VIPS = 8 };
@@ -264,9 +269,9 @@ static size_t find_taken_vip(struct eureka_query *q, const struct eureka_vip_set
     }
     arena_open(&scratch, &n->alloc);
     catalog_iterate_services(c, SPAN(CATALOG_NS), &walk);
-    /* Usually the registration has only a few VIP addresses, and its service already uses them all.
-     * It is then faster to skip the search of each service's records and call only owns_vip, which
-     * rarely has to read a record. */
+    /* Searching every service's records for the VIP addresses is slow. Skip that search in the
+     * usual case: the registration has only a few addresses, and its own service already uses them
+     * all. The loop then calls only owns_vip, which rarely has to read a record. */
     bool search_records = q->claimed.len || set->n > FEW_VIPS;
     while (first && (s = catalog_next_service(&walk)) != NULL) {
         uint64_t used =
@@ -283,9 +288,11 @@ static size_t find_taken_vip(struct eureka_query *q, const struct eureka_vip_set
     return first;
 }
 
-/* Adds the VIP addresses in `list` to `set`. Skips an address if the caller may register a service
- * of that name. Returns false if `list` has too many addresses. Also returns false if an address is
- * the name of another service, and then sets *taken to it. */
+/* Adds to `set` the VIP addresses in `list` that need a further check. An address needs none if the
+ * caller may register a service of that name.
+ *
+ * Returns false if `list` has too many addresses. Also returns false if an address that needs a
+ * check is the name of an existing service, and sets *taken to that address. */
 static bool collect_vips(struct eureka_query *q, struct span list, struct eureka_vip_set *set,
                          struct span *taken)
 {
@@ -392,9 +399,9 @@ static void begin_register(struct eureka_query *q)
 
 /* ---- changing an existing instance ---- */
 
-/* Answers a heartbeat with "not found", which makes the client register again. It first waits for a
- * read index and runs the request again, because the client may just have registered through
- * another member. */
+/* Answers a heartbeat with "not found", which makes the client register again. But the client may
+ * just have registered through another member, and this member may not have applied that yet. So
+ * the request first waits for a read index and runs once more. */
 static void refuse_renewal(struct eureka_query *q, const char *why)
 {
     if (call_pass_or_await_read_barrier(&q->request, CALL_AVAILABLE))
@@ -448,8 +455,8 @@ static enum err set_override(struct call *call, const struct catalog_instance *s
     info.overridden = wanted_override(eureka_of(call));
     info.forced_up = info.overridden == EUREKA_UP;
     enum err e = build_unique_record(eureka_of(call), &info, write->agent);
-    /* Keep the stored status of the TTL check that represents the Eureka lease, so that an override
-     * does not revive an expired instance. */
+    /* Keep the stored status of the TTL check that represents the Eureka lease. Otherwise setting a
+     * status override could make an expired instance healthy again. */
     struct catalog_check *lease = &eureka_of(call)->record.checks[0];
     struct catalog_record old;
     catalog_read_instance_record(stored, &call->arena, &old);
@@ -466,9 +473,9 @@ static bool changes_override_up(struct eureka_query *q, const struct catalog_ins
     return eureka_stored_status_override_is_up(i, &q->owner->arena);
 }
 
-/* Stores or removes Eureka's status override UP, with which an operator forces an instance to count
- * as up. The override is stored if the request asks for UP while the instance reports another
- * status. It is removed if the request asks for anything other than UP. */
+/* Stores or removes Eureka's status override "UP", which lets an operator force an instance to
+ * count as up. If the request sets the status "UP" and the instance itself reports another status,
+ * the override is stored. If the request does not set "UP", the override is removed. */
 static void override_up(struct call *call, enum err e)
 {
     struct eureka_query *q = eureka_of(call);
@@ -488,8 +495,9 @@ static void override(struct eureka_query *q, const struct catalog_instance *i)
     request.on = q->call.op == EUREKA_OVERRIDE && q->call.status != EUREKA_UP;
     if (request.on)
         request.text = span_text(eureka_status_text(q->call.status));
-    /* Setting or clearing the status override UP takes a second write, which needs a quorum. If
-     * that write will follow, require a quorum for this first write as well. */
+    /* If the status override UP must be set or cleared, a second write follows this one. The second
+     * write cannot be accepted without a quorum, so in that case require a quorum for this one
+     * too. */
     request.strict = !request.on && changes_override_up(q, i);
     registry_submit_catalog_write(q->owner, &request, request.on ? finish : override_up);
 }
@@ -549,8 +557,10 @@ static void change_next_copy(struct eureka_query *q)
 }
 
 /* Applies the request to the remaining copies of an instance that is registered from several hosts.
- * A write that changes nothing completes at once and calls this function recursively. The inner
- * call then returns and the outer call's loop continues, so that the stack does not grow. */
+ *
+ * This function is called again when each copy's write completes. A write that changes nothing
+ * completes at once, so that call is nested. To keep the stack from growing, a nested call only
+ * sets next_copy_due, and the outer call's loop handles the next copy. */
 static void change_copies(struct eureka_query *q)
 {
     q->next_copy_due = true;

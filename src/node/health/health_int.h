@@ -37,8 +37,8 @@ struct heartbeats {
     /* The earliest time at which any member began to record heartbeats. If no member has seen a
      * heartbeat for a check, the check's TTL is counted from this time. */
     int64_t known_ms;
-    /* While there is no quorum: when to next probe the ports of instances with overdue
-     * heartbeats. */
+    /* Without a quorum, the ports of instances with overdue heartbeats are probed. This is when the
+     * next such probes are due. */
     int64_t ports_due_ms;
     struct loop_timer timer;
 };
@@ -60,11 +60,13 @@ enum { PROBES_MAX = 1000 }; /* concurrent probes */
 
 struct probe;
 struct tls_context;
-/* Starts the check at index `check_index` of an instance. With port_only, only tests whether the
- * instance's port accepts connections. health_probe_report_result_if_needed receives the outcome,
- * possibly before this returns. Must not be called while PROBES_MAX probes are running. Returns
- * false, with no outcome, while the first DNS lookup of the target's host name is running;
- * port_only needs no lookup. */
+/* Starts the check at index `check_index` of an instance. With port_only, it only tests whether the
+ * instance's port accepts connections. The outcome is passed to
+ * health_probe_report_result_if_needed, possibly before this function returns. Do not call this
+ * while PROBES_MAX probes are running.
+ *
+ * If the first DNS lookup of the target's host name is still running, returns false and reports no
+ * outcome. That cannot happen with port_only, which needs no lookup. */
 bool probe_begin(struct node *n, const struct catalog_instance *i, size_t check_index,
                  bool port_only);
 void probe_cancel_all(struct node *n);

@@ -218,9 +218,10 @@ static void dial_redirect(void *context)
 {
     struct probe *p = context;
     const char *why = probe_resolve_target(p);
-    /* If `status_only` is set, the check's output must not quote responses, so it must not name the
-     * redirect's destination either. probe_resolve_target has just set the flag for the
-     * destination. If it failed, the flag still applies to the host that sent the redirect. */
+    /* With `status_only`, the check's output must not quote the target's responses, and that
+     * includes a redirect's destination. If probe_resolve_target succeeded, it has set
+     * `status_only` for the destination. If it failed, `status_only` still has its value for the
+     * host that sent the redirect. */
     struct span to = p->words.status_only ? SPAN("another address") : p->target.authority;
     if (p->resolving)
         loop_timer_set(p->node->loop, &p->lookup,

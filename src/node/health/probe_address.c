@@ -115,9 +115,9 @@ static bool may_probe_home(const struct probe_owner *o)
 bool probe_target_belongs_to_instance(const struct probe_owner *o, struct span name,
                                       struct catalog_address *a)
 {
-    /* A loopback target stands for the instance's own host. A host name that this member has
-     * resolved to loopback is treated that way only if the instance runs on this member's host,
-     * because other hosts may resolve the name differently. */
+    /* If a check's target is a loopback address, probe the instance's own host instead. Do the same
+     * for a host name that resolves to loopback here, but only if the instance runs on this
+     * member's host. On another host, the name may resolve to a different address. */
     if (means_this_host(a) && may_probe_home(o) && (!name.len || o->is_local)) {
         /* Keep the target's address family, because a local instance may listen on only one of
          * 127.0.0.1 and ::1. */
@@ -174,11 +174,11 @@ static const char *find_port_address(const struct probe_owner *o, struct catalog
     return usable || may_probe_home(o) ? NULL : "members do not probe this kind of address";
 }
 
-/* True if the user root alone determined the probed address. This requires that:
+/* True if no user other than root could influence the probed address. All of these must hold:
  * - Root registered the check.
  * - The probe has followed no redirect.
- * - The target is not "localhost" or similar on a node that was registered by name. Such a target
- *   means the node's address, which another user can change. */
+ * - If the node was registered by name, the target is not "localhost" or similar. Such a target
+ *   stands for the node's address, which another user can change. */
 static bool target_was_chosen_by_root(const struct probe *p)
 {
     struct catalog_address literal;
@@ -189,10 +189,11 @@ static bool target_was_chosen_by_root(const struct probe *p)
            !(own_host && p->owner.is_named);
 }
 
-/* True if the check's output may quote the response from address `a`. Without this restriction, a
- * user could register a check in order to read any server that this member can reach. Quoting is
- * allowed for the address from which the check was registered, but not for an address that the user
- * merely declared for the instance or node. */
+/* True if the check's output may quote the response from address `a`.
+ *
+ * Quoting is restricted so that a user cannot register a check in order to read any server that
+ * this member can reach. It is allowed for the address from which the check was registered. It is
+ * not enough that the user declared `a` as the address of the instance or node. */
 static bool may_show_response(const struct probe *p, const struct catalog_address *a)
 {
     struct catalog_address source;

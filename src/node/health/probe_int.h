@@ -36,8 +36,8 @@ struct probe {
     struct probe_options words;
     struct probe_owner owner;
     struct tcp_address address;
-    /* The probed address if the root user chose it; otherwise all zeros. The check's output is
-     * allowed to quote responses from an address that root chose. */
+    /* If the root user chose the address to probe, this is that address, and the check's output may
+     * quote its responses. Otherwise this is all zeros. */
     struct catalog_address root_choice;
     struct arena arena;
     struct loop_timer timer;
@@ -57,8 +57,9 @@ void probe_finish(struct probe *p, enum catalog_status status, bool no_response,
 /* Copies the addresses of the instance and its node to p->owner, so that they stay valid if the
  * instance changes during the probe. */
 void probe_copy_instance_addresses(struct probe *p, const struct catalog_instance *i);
-/* Sets p->address to the address of p->target, and p->words.status_only. Returns NULL, or the
- * reason why it cannot be probed; sets p->resolving if that reason is temporary. */
+/* Resolves p->target and stores the result in p->address. Also sets p->words.status_only if the
+ * check's output must not quote responses from that address. Returns NULL, or the reason why the
+ * target cannot be probed. Sets p->resolving if that reason is temporary. */
 const char *probe_resolve_target(struct probe *p);
 /* True if `*a`, the address that a health check wants to probe, belongs to the checked instance.
  * `name` is the host name that resolved to `*a`, or empty if the check gave an IP address. An

@@ -266,8 +266,8 @@ static struct contact *contact_of(struct probers *p, uint64_t id)
     return spare;
 }
 
-/* True if member `id` should be assigned health checks. A member that already has checks keeps them
- * until the leader has not heard from it for PROBERS_SILENT_MS. */
+/* True if member `id` should be assigned health checks. A member that already has checks loses them
+ * only after the leader has had no message from it for PROBERS_SILENT_MS. */
 static bool should_probe(struct node *n, uint64_t id)
 {
     struct health_checks *d = n->state.health;
@@ -339,9 +339,9 @@ static bool is_vacated(struct node *n, const struct catalog_address *a)
 
 /* Returns the address to store for member `i` in the list of probers.
  *
- * If the member's address has changed, starts moving its host's service instances to the new
- * address. The old address is returned until all have moved, and also if the member's host name
- * cannot be resolved. */
+ * If the member's address has changed, this starts moving the service instances of the member's
+ * host to the new address. It keeps returning the old address until all have moved. It also returns
+ * the old address if the member's host name cannot be resolved. */
 static struct catalog_address address_of(struct node *n, size_t i)
 {
     const struct catalog *c = n->state.health->catalog;

@@ -18,13 +18,13 @@ enum {
      * share one key, so simultaneous writes would conflict. */
     HEARTBEAT_STAGGER_MS = 30,
     HEARTBEAT_PROBE_MS = 2000, /* time allowed for a TCP probe of an instance's port */
-    /* The longest time for which an overdue TTL check is kept from expiring because the instance's
-     * port still accepts connections. */
+    /* An overdue TTL check does not expire while the instance's port still accepts connections.
+     * This is the longest that its expiry is postponed. */
     HEARTBEAT_HELD_MS = 10 * 60 * 1000,
     HEARTBEAT_EXPIRE_US = 2000, /* time budget per loop iteration for expiry */
     HEARTBEAT_PAGE = 2000,      /* instances scanned per message of heartbeat ages */
     HEARTBEAT_QUEUE = 4 << 20,  /* limit on the bytes of heartbeat ages queued for a new leader */
-    PORT_PROBES_MAX = 200,      /* port probes started at once without a quorum */
+    PORT_PROBES_MAX = 200,      /* most port probes started per round while there is no quorum */
     PORT_PROBES_MS = 200,       /* interval between rounds of port probes without a quorum */
 };
 
@@ -202,9 +202,9 @@ bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_fr
 
 /* ---- the leader: expiring checks ---- */
 
-/* True if the leader can reach the member that received the check's last heartbeat. If that member
- * is unreachable, missing heartbeats do not show that the instance has failed: it may just be
- * unable to reach that member too. */
+/* True if the leader can reach the member that received the check's last heartbeat. If the leader
+ * cannot, then the instance may be unable to reach that member too. Missing heartbeats then do not
+ * prove that the instance has failed. */
 static bool receiver_is_reachable(struct node *n, const struct catalog_check_timer *t)
 {
     const struct heartbeats *h = &n->state.health->heartbeats;
@@ -301,8 +301,9 @@ static void handle_overdue(struct node *n, struct catalog_check_timer *t)
     } else if (!i->port) {
         if (!held)
             (void)postpone_expiry(n, i, t);
-        /* The write that postpones the expiry may be refused or lost. So look at this check again
-         * after HEARTBEAT_RETRY_MS, without waiting for the postponement to end. */
+        /* postpone_expiry proposes a write, which may be refused or lost. So if it was just called,
+         * examine this check again after HEARTBEAT_RETRY_MS. Otherwise wait until the postponement
+         * ends. */
         bool rechecks = !held && most > HEARTBEAT_RETRY_MS;
         catalog_timer_postpone(d->catalog, t, now + (rechecks ? HEARTBEAT_RETRY_MS : most - held));
     } else {

@@ -102,8 +102,8 @@ static enum err parse_members(const struct params *p, struct raft_member *out, s
     return ERR_OK;
 }
 
-/* Returns the first address in advertise-peer, or else listen-peers. An invalid address is only a
- * warning, because a sole member works without one. */
+/* Returns the first address in advertise-peer or, failing that, in listen-peers. An invalid address
+ * causes only a warning, because a cluster of one member works without a peer address. */
 static struct span sole_member_address(const struct params *p)
 {
     char first[PARAM_TEXT_MAX];

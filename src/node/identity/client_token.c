@@ -167,10 +167,11 @@ enum err client_token_authenticate(struct node *n, struct span text, struct span
     return ERR_OK;
 }
 
-/* Fills in the origin of an old Vault token. The origin is the credential with which the token was
- * obtained; tokens from before cluster version 10 do not record it, so the most likely one is used.
- * Returns false if the token is left unchanged, as it is for AppRole logins and for orphan tokens
- * that an administrator created. */
+/* Guesses the origin of an old Vault token, and stores it in `t`. The origin is the credential with
+ * which the token was obtained. Tokens from before cluster version 10 do not record it.
+ *
+ * Returns false if `t` is left unchanged. That is the case, for example, for AppRole logins and for
+ * orphan tokens that an administrator created. */
 static bool infer_origin(struct node *n, struct bearer_token *t)
 {
     const struct auth *auth = n->machine.auth;
@@ -240,9 +241,10 @@ static bool flush(struct node *n, struct txn *txn)
     return accepted;
 }
 
-/* True if an ancestor of the token is past its expiry but still stored. The token must then not be
- * deleted yet, because a renewal of the ancestor may be about to commit. Only the transaction that
- * deletes the ancestor has a compare that would detect such a renewal. */
+/* True if an ancestor of the token has expired but is still stored. A renewal of that ancestor may
+ * be about to commit, which would make the token valid again. So the token must not be deleted
+ * before the ancestor. The ancestor's deletion has a compare that detects such a renewal, but the
+ * token's own deletion does not. */
 static bool awaits_deletion_of_ancestor(struct node *n, struct bearer_token t)
 {
     for (int i = 0; i < CLIENT_TOKEN_GENERATIONS_MAX; i++) {

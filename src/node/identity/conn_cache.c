@@ -50,10 +50,11 @@ enum err login_require_reconnect_for_mesh_cert(struct call *call, const struct r
         !call->caller.certificate || r->type == REQUEST_AUTHENTICATE || r->type == REQUEST_HEALTH)
         return ERR_OK;
     from->must_reconnect = true;
-    /* Refuse the request, so that the client reconnects and can present a mesh certificate. There
-     * are two exceptions:
-     * - A Vault request, whose token is checked later.
-     * - REQUEST_AUTH_STATUS, which needs no login. Unsealing and /v1/me also have this type. The
-     *   web UI needs the 401 from /v1/me to show its sign-in dialog. */
+    /* Refuse the request, so that the client reconnects and can present a mesh certificate. Two
+     * kinds of request are let through:
+     * - A Vault request, because its token is checked later.
+     * - A request of type REQUEST_AUTH_STATUS, because it needs no login. Unsealing and /v1/me also
+     *   have this type. A request for /v1/me must not be refused here, because the web UI needs a
+     *   401 from it to show the sign-in dialog. */
     return call_vault(call) || r->type == REQUEST_AUTH_STATUS ? ERR_OK : ERR_UNHEALTHY;
 }

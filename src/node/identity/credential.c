@@ -36,9 +36,9 @@ uint64_t credential_password_fingerprint(const struct node *n, struct span user)
 int64_t credential_verified_token_expiry_ms(struct call *call, struct span token)
 {
     int64_t expiry_ms = login_token_expiry_ms(call->node, token);
-    /* If the token looks like an OIDC JWT, expiry_ms was extended by OIDC_SKEW_S to allow for the
-     * OIDC issuer's clock. Take that extension back, unless the token was really verified with an
-     * OIDC issuer's key. */
+    /* login_token_expiry_ms adds OIDC_SKEW_S to the expiry of any token that looks like an OIDC
+     * JWT, to allow for skew of the issuer's clock. Subtract it again if the token was not in fact
+     * verified with an OIDC issuer's key. */
     if (expiry_ms && !call->caller.signing_key && oidc_token_looks_like_jwt(call->node, token))
         expiry_ms -= OIDC_SKEW_S * 1000;
     return expiry_ms;
@@ -134,9 +134,10 @@ struct span credential_get_account_key_id(struct node *n, const struct bearer_to
     return k ? arena_copy(&n->turn, span_of(k->id, ACCOUNT_ID)) : SPAN_NONE;
 }
 
-/* Returns the expiry time that the Vault token `t` inherits from the service account key with which
- * it was obtained, or 0 if there is none. Returns BEARER_ENDED if that key is gone or the account
- * is disabled. Disabling an account invalidates all its tokens, however they were obtained. */
+/* A Vault token that was obtained with a service account key expires with that key. Returns that
+ * expiry time for the token `t`, or 0 if there is none. Returns BEARER_ENDED if the key is gone or
+ * the account is disabled. Disabling an account invalidates all its tokens, however they were
+ * obtained. */
 static int64_t account_end_ms(struct node *n, const struct bearer_token *t)
 {
     struct account a;
@@ -153,8 +154,8 @@ int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t)
 {
     const struct bearer_origin *o = &t->origin;
     bool session = o->kind == BEARER_ORIGIN_SESSION || o->kind == BEARER_ORIGIN_JWT;
-    /* Changing the user's password invalidates the Vault token. A token obtained with a client
-     * certificate is affected only if the user had a password when the token was issued. */
+    /* Changing the user's password invalidates the Vault token. There is one exception: a token
+     * that was obtained with a client certificate, while the user had no password, stays valid. */
     if ((session || o->kind == BEARER_ORIGIN_PASSWORD || o->password.len) &&
         !span_equal(o->password, password_fingerprint(n, t->user, &n->turn)))
         return BEARER_ENDED;

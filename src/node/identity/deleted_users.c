@@ -18,10 +18,11 @@ static void record(struct node *n, struct span user, int64_t revision)
         map_set(&n->state.identity->deleted_users, hash_bytes(user, 0), (void *)(intptr_t)revision);
 }
 
-/* Updates the index of deleted users from entry `i` of the auth journal. The index holds a revision
- * for each such user, and the user's older tokens are invalid. The revision is set when the user is
- * deleted, and again when the user is recreated. The second update invalidates the token of a login
- * that raced with the deletion and stored its token afterwards. */
+/* Updates the index of deleted users from entry `i` of the auth journal. The index maps each
+ * deleted user to a revision, and the user's tokens from before that revision are invalid.
+ *
+ * The revision is set when the user is deleted, and again when the user is recreated. The second
+ * update is needed because a login can race with the deletion and store its token just after it. */
 static void record_line(struct node *n, size_t i)
 {
     struct journal_entry line = journal_get_entry(n->machine.journal, i);

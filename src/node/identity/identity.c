@@ -21,9 +21,10 @@ static bool open(struct node *n)
 
 /* True if the journal is certain to contain every auth change made within the last token TTL.
  *
- * Recent entries can be missing for two reasons. The journal drops entries when it is full. It also
- * drops entries that are JOURNAL_DAYS_MAX older than its newest entry, and a wrong clock may have
- * dated that entry far in the future. */
+ * Recent entries can be missing for two reasons:
+ * - The journal drops entries when it is full.
+ * - The journal drops entries that are JOURNAL_DAYS_MAX older than its newest entry. If a wrong
+ *   clock dated that entry far in the future, even recent entries are dropped. */
 static bool journal_covers_token_lifetime(const struct node *n)
 {
     const struct journal *j = n->machine.journal;

@@ -218,8 +218,8 @@ void login_identify_refused_caller(struct call *call);
 void login_recheck_before_first_message(struct call *call);
 /* True if the token has a revocation record that is in effect, as after a logout (revoke.h). */
 bool token_is_revoked(struct node *n, struct span token);
-/* True if the call's credential must still be checked against up-to-date state, because another
- * member may have revoked it. */
+/* True if the call's credential must still be checked against up-to-date state. The credential may
+ * have been revoked through another member, and this member may not have applied that yet. */
 bool login_needs_credential_recheck(const struct call *call);
 /* Rechecks the call's credential against this member's applied state. Returns ERR_AUTH_TOKEN if it
  * was revoked; from then on login_set_request_author fails for this call too. */
@@ -294,16 +294,17 @@ int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t);
 /* Returns bytes that identify the call's credential but contain no secret, allocated in the call's
  * arena. They are empty if the call has no credential that this cluster could revoke. */
 struct span credential_encode_id_for_revocation_check(struct call *call);
-/* True if the credential that `reference` identifies has been revoked, or had already expired when
- * `user` presented it at presented_at_ms (Unix milliseconds). A later expiry is not a
- * revocation. */
+/* True if the credential that `reference` identifies has been revoked. Also true if it had already
+ * expired at presented_at_ms (Unix milliseconds), the time when `user` presented it. A credential
+ * that expired only after that time does not count as revoked. */
 bool credential_id_is_revoked(struct node *n, struct span user, struct span reference,
                               int64_t presented_at_ms);
 /* Like credential_encode_id_for_revocation_check, for the check by the home region. Empty for Vault
  * tokens and certificates, which only the region that accepted them can verify. */
 struct span credential_id_for_forwarding(struct call *call);
-/* While `keep` is true, the leader keeps the revocation records of expired tokens, unless there are
- * too many. They show whether a token was revoked before it expired (credential_id_is_revoked). */
+/* While `keep` is true, the leader does not delete a token's revocation record when the token
+ * expires, unless there are too many records. credential_id_is_revoked uses such a record to tell
+ * whether an expired token had been revoked first. */
 void revocations_keep_expired(struct node *n, bool keep);
 
 /* ---- client_token.c: Vault tokens (core/bearer) ---- */

@@ -79,10 +79,12 @@ bool login_throttle_count_password_attempt(struct login_throttle *t, struct logi
     if (!max)
         return true;
     uint32_t of_user = count_guesses(t, g.who, now_ms);
-    /* Trying the same password again does not count as a new attempt. A repeat is still refused
-     * once the user is over the limit. Otherwise an attacker could test any number of guesses while
-     * the real user logs in: the correct guess would repeat the real user's password, so it would
-     * be the only guess that is not throttled. */
+    /* Repeating a password that was already tried does not count as a new attempt. But once the
+     * user is over the limit, refuse repeats too.
+     *
+     * Otherwise an attacker could test any number of guesses while the real user logs in. Each
+     * wrong guess would be throttled, but the correct one would get through as a repeat of the real
+     * user's password. */
     if (count_guesses(t, g.what, now_ms))
         return of_user <= max;
     if (count_guesses(t, g.where, now_ms) >= max * THROTTLE_ADDRESS_FACTOR &&

@@ -95,9 +95,9 @@ static void fail(struct oidc_exchange *x, const char *what)
     x->why = arena_format(&x->arena, "%s: %.*s", what, SPAN_ARG(description));
 }
 
-/* The client's authentication method (header or form) is registered at the issuer and may differ
- * from what discovery advertises. If the secret is rejected, this retries once with the other
- * method and returns true. */
+/* If the issuer has rejected the client secret, retries once with the other way of sending it, and
+ * returns true. The secret can go in a header or in the form. The issuer expects the way that was
+ * registered for this client, which may differ from what its discovery document advertises. */
 static bool retry_other_method(struct oidc_exchange *x, struct span url,
                                void (*done)(struct job *job))
 {

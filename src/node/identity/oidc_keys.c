@@ -324,9 +324,9 @@ static const struct oidc_checker *find_signer(const struct oidc *o, const struct
     return NULL;
 }
 
-/* Verifies the token's signature. Sets *again if it failed and fetching the issuer's keys again
- * might help. That is also the case for a wrong signature, because an issuer may replace a key but
- * keep its ID. */
+/* Verifies the token's signature. On failure, sets *again if fetching the issuer's keys again might
+ * help. It might help even if the token's key ID is known and only the signature is wrong, because
+ * an issuer may replace a key but keep its ID. */
 static enum oidc_fault verify_signature(struct oidc *o, struct caller *caller, struct span token,
                                         struct jwt_parts *parts, struct span *signer, bool *again,
                                         const char **why)

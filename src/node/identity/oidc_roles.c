@@ -1,9 +1,9 @@
 /* Decides which roles an OIDC token grants and revokes, using rules that map claims to roles.
  *
- * A user has one set of roles, but can hold several valid tokens with different claims. A record in
- * the key "confman/revoked/USER" therefore says which rules the newest token matched. The record is
- * used only to stop a token from granting or revoking a role. No role is granted from the record
- * alone, because the write that updates it can fail and leave it outdated.
+ * A user has one set of roles, but can hold several valid tokens whose claims disagree. To decide
+ * between them, the key "confman/revoked/USER" records which rules the newest token matched. This
+ * record can stop a token from granting or revoking a role. It never grants a role by itself,
+ * because it may be outdated if a write to it has failed.
  *
  * The record starts with its expiry in Unix milliseconds. For each rule, a space and
  * "RULE,ISSUED,UNTIL" follow (see struct rule_state). Earlier releases read and write only the
@@ -22,8 +22,8 @@ enum { REFRESH_S = OIDC_SKEW_S };
 struct rule_state {
     int64_t id;
     int64_t issued_s; /* "iat" of the newest token that had the rule's claim; 0 if none had */
-    /* 0 if the newest token with the rule's claim did not match the rule. Otherwise, the time at
-     * which the last of the matching tokens expires. */
+    /* When the last token that matched the rule expires. It is 0 if the newest token that has the
+     * rule's claim did not match. */
     int64_t until_s;
 };
 
@@ -95,8 +95,10 @@ static void propose_record(const struct oidc *o, const struct record *r)
 }
 
 /* Records in `s` whether an OIDC token's claims `c` match role mapping rule `i`. Returns true if
- * `s` must be stored. If a newer token has given the opposite result, `s` normally keeps that
- * result. If `decides` is set, this token overwrites it anyway. */
+ * `s` must be stored.
+ *
+ * `s` may already hold the opposite result from a newer token. That result is kept, unless
+ * `decides` is set or the claim came from the userinfo endpoint. */
 static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t i, bool decides,
                        int64_t now_s)
 {
@@ -109,9 +111,9 @@ static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t
          * userinfo endpoint. Userinfo claims are current, however old the token is. */
         if (!decides && !c->from_userinfo[i])
             return false;
-        /* An older token is overriding the result of a newer one. Move the stored issue time past
-         * the newer token's "iat", so that the newer token cannot undo this change when it is next
-         * verified. */
+        /* This older token is about to override the result of a newer token. The stored issue time
+         * is still the newer token's "iat". Add a second to it, so that the newer token counts as
+         * outdated on its next use and cannot undo this change. */
         if (s->issued_s < now_s)
             s->issued_s++;
     }
@@ -144,12 +146,12 @@ static bool drop_assumed_matches(const struct oidc *o, struct record *r, struct 
     return changed;
 }
 
-/* Updates the user's record of matched role mapping rules from a token's claims. Returns true if
- * the record must be stored.
+/* Updates the record of which role mapping rules the user matches, using a token's claims. Returns
+ * true if the record must be stored.
  *
  * The token may lack the claim that a rule tests. In an interactive login, this means that the user
- * has no value for the claim. With a bearer token, the rule keeps its recorded state, because
- * issuers omit claims for some clients. */
+ * has no value for the claim. In a bearer token it proves nothing, because issuers omit claims for
+ * some clients. The rule then keeps its recorded state. */
 static bool merge_token(const struct oidc *o, struct record *r, const struct oidc_claims *c,
                         bool by_login)
 {

@@ -88,9 +88,9 @@ bool login_credential_is_revoked(struct call *call, struct span user)
     c->maybe_renewed = c->lost && !c->basic && !c->ticket &&
                        replica_staleness_ms(n) >= HEALTHY_STALENESS_MS &&
                        credential_may_have_been_renewed(n, c->said);
-    /* Schedule the next recheck for when the credential expires. If `user` is empty, expiry_ms
-     * ignores the expiry of a signed token and may be too late. In that case, store it only if the
-     * credential is already invalid. */
+    /* Schedule the next recheck for when the credential expires. If `user` is empty, the expiry of
+     * a signed token was not considered, so expiry_ms may be later than the real expiry. It is then
+     * used only if the credential is already invalid. */
     if (user.len || c->lost)
         c->recheck_at_ms = expiry_ms ? expiry_ms : INT64_MAX;
     if (c->lost && c->long_lived)
@@ -120,8 +120,9 @@ static bool shortens_vault_token(const struct kv_change *change)
            bearer_sooner(before.expires_ms, after.expires_ms) != before.expires_ms;
 }
 
-/* True if this key change can invalidate a credential, or make it expire sooner. That includes
- * changes to Vault policies: a new "deny" rule makes a token invalid outside Vault's API. */
+/* True if this change to a store key can invalidate a credential, or make it expire sooner. A
+ * change to a Vault policy can, because a token with a "deny" rule is not accepted outside Vault's
+ * API. */
 static bool may_revoke(const struct node *n, const struct kv_change *change)
 {
     const struct kv_version *v = change->now;

@@ -13,8 +13,8 @@
 #define EVENTS_PATH "/ofrep/v1/events"
 enum { DAY_S = 24 * 3600, MAC = 32 };
 
-/* Computes a ticket's MAC. Returns false if there is no signing key, because root has no
- * password. */
+/* Computes a ticket's MAC. The signing key is the hash of root's password, so this returns false if
+ * root has no password. */
 static bool sign(struct node *n, struct span environment, struct span text, uint8_t mac[MAC])
 {
     struct span hash;
@@ -84,9 +84,10 @@ static bool decode(struct arena *arena, struct span text, struct span *out)
     return good;
 }
 
-/* Returns when the credential recorded in the ticket expires or has expired: 0 if never,
- * BEARER_ENDED if it is invalid for another reason. A session's idle timeout is checked only when a
- * stream is being opened, because a session with an open stream is not idle. */
+/* Returns the expiry time of the credential recorded in the ticket, which may be in the past.
+ * Returns 0 if the credential never expires, and BEARER_ENDED if it is invalid for a reason other
+ * than expiry. A session's idle timeout is checked only when a stream is being opened, because a
+ * session with an open stream is not idle. */
 static int64_t origin_expiry_ms(struct call *call, struct span user, struct span text, bool opening)
 {
     struct node *n = call->node;

@@ -1,12 +1,12 @@
 /* user_age: records the auth revision at which each user was last deleted or got a new password. A
- * signed token stays valid unless it was issued before its user's recorded revision. Changes to
- * other users and roles thus do not affect it.
+ * signed token is invalid if it was issued before the revision that is recorded for its user.
+ * Changes to other users and to roles do not affect the token.
  *
- * The table is in memory, and covers only the changes since this member started. login.c checks
- * older tokens differently:
- * - A token with a password ID must match the ID of the user's current password.
- * - Any other token is rejected if a user or role changed between its issue and this member's
- *   start. */
+ * The table is in memory, and covers only the changes since this member started. For a token that
+ * was issued before that start, login.c uses these rules instead:
+ * - If the token contains a password ID, that must be the ID of the user's current password.
+ * - If it contains none, it is rejected if any user or role changed after the token was issued and
+ *   before this member started. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

@@ -187,9 +187,9 @@ static bool begin(struct node *n)
     return true;
 }
 
-/* Reloads the mesh CA when the cluster version changes, because the stored CA is ignored below
- * MESH_LEVEL. This matters after a restore from an etcd-format backup, which contains the CA but
- * starts at the lowest cluster version. */
+/* Reloads the mesh CA when the cluster version changes. A restore from an etcd-format backup needs
+ * this. The restored store contains the CA, but the cluster starts at the lowest cluster version,
+ * and ignores the stored CA until it reaches MESH_LEVEL. */
 static bool on_iteration(struct node *n)
 {
     if (n->state.mesh->level != n->machine.level)

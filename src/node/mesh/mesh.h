@@ -29,8 +29,8 @@ bool mesh_serial_is_revoked(struct node *n, struct span serial);
 /* True if the service has an instance in any region. If `tag` is not empty, the instance must have
  * that tag. Also returns true while the regions' catalogs are still loading. */
 bool mesh_is_service_registered(struct node *n, const struct mesh_name *name, struct span tag);
-/* Appends the JSON field "mesh":{...} and a comma to a message for a service's subscribers, unless
- * the service has no traffic config and the mesh has no CA. include_caller_rules is true if the
- * subscriber is allowed to read the service's caller rules. */
+/* Appends the JSON field "mesh":{...} and a comma to a message for a service's subscribers. The
+ * field is written only if the service has a traffic config or the mesh has a CA. Pass
+ * include_caller_rules if the subscriber is allowed to read the service's caller rules. */
 void mesh_append_service_settings_json(struct node *n, const struct mesh_name *service,
                                        bool include_caller_rules, struct buf *out);

@@ -5,7 +5,8 @@
 #include "base/map.h"
 #include "core/region/region.h"
 
-/* Many routes can have the same target, so `counts` caches the results for one response. */
+/* Counts the healthy instances of a route's target. Many routes can have the same target, so
+ * `counts` caches the results while one response is built. */
 static int64_t count_healthy(struct node *n, struct map *counts, struct mesh_name name,
                              struct span tag)
 {

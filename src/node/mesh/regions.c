@@ -94,12 +94,15 @@ static enum err sign_lists(struct node *n, struct ca_region_record *r,
     return ERR_OK;
 }
 
-/* Returns the revocation lists of all trusted issuers.
+/* Returns the certificate revocation lists of all trusted issuers.
  *
- * A region's stored lists lack recent revocations while that region is unreachable, and just after
- * it has rejoined. Every region can decrypt the other regions' signing keys, so this member signs
- * up-to-date lists and keeps them in memory. A sealed member cannot sign. It returns the stored
- * lists, because sidecars would refuse all certificates of an issuer that has no list. */
+ * Each region stores the lists of its own issuers. Those lists lack recent revocations while the
+ * region is unreachable, and just after it has rejoined. This member therefore signs up-to-date
+ * lists itself, and keeps them in memory. It can do that because every region can decrypt the other
+ * regions' signing keys.
+ *
+ * A sealed member cannot sign, and returns the stored lists even if they are outdated. With no list
+ * at all, sidecars would refuse every certificate of that issuer. */
 struct span mesh_get_current_crls(struct node *n, struct arena *wiped)
 {
     struct mesh *m = n->state.mesh;

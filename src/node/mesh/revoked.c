@@ -1,8 +1,10 @@
-/* Keeps certificate revocations from getting lost between regions. The CA's record holds all
- * revoked serial numbers in one value. Some can disappear when a conflicting write from another
- * region replaces that value, or when the losing value of a conflict is restored. So each
- * revocation is also stored in its own key, confman/mesh/revoked/SERIAL. The home region copies
- * missing serial numbers from these keys back into the record. */
+/* Keeps certificate revocations from getting lost between regions.
+ *
+ * The CA's record holds all revoked serial numbers in one value. Serial numbers can therefore
+ * disappear when another version replaces that value: either a conflicting write from another
+ * region, or the restored loser of a conflict. So each revocation is also stored in its own key,
+ * confman/mesh/revoked/SERIAL. The home region copies missing serial numbers from these keys back
+ * into the record. */
 #include "base/format.h"
 #include "base/number.h"
 #include "node/mesh/mesh_int.h"
@@ -44,9 +46,9 @@ static bool adopt_key(void *context, struct span key, const struct kv_version *v
     struct span serial = span_from(key, keys_prefix(KEYS_MESH_REVOKED).len);
     if (ca_is_serial_revoked(a->authority, serial))
         return true;
-    /* Add the missing serial number to the CA's revocation list. Do so even if the revocation seems
-     * to have expired, because the clock may be wrong. If it has expired and the list is full,
-     * delete its key instead. */
+    /* This serial number is revoked, but is missing from the CA's revocation list, so add it. Add
+     * even a revocation that seems to have expired, because the clock may be wrong. The exception
+     * is a full list: an expired revocation is then deleted from the store instead. */
     if (number_read(kv_value(v), &until_ms) &&
         (until_ms / 1000 > now_s || a->authority->n_revoked < AUTHORITY_REVOKED_MAX)) {
         a->added += ca_revoke_serial(a->authority, serial, now_s, true);

@@ -64,9 +64,9 @@ static void end_with_error(struct mesh_stream *s, int code, const char *why)
 
 /* ---- pushing ---- */
 
-/* Looks up a host name for xDS. XDS_HOST_PENDING makes a new client wait for the lookup. It is
- * returned only during the first RESOLVER_PENDING_MS, so that a slow lookup cannot hold up the
- * client. */
+/* Looks up a host name for xDS. The result XDS_HOST_PENDING makes a new client wait for the lookup.
+ * That result is returned only during the lookup's first RESOLVER_PENDING_MS, which limits how long
+ * the client waits. */
 static enum xds_host find_host(void *node, struct span name, struct catalog_address *out)
 {
     enum resolver_status status =
@@ -187,8 +187,8 @@ static void handle_held_messages(struct mesh_stream *s)
     buf_close(&held);
 }
 
-/* Opens the xDS session, once per stream. The request then stays pending, so that the stream is
- * closed when its credential expires or is revoked. */
+/* Opens the stream's xDS session; runs once per stream. The request is left pending afterwards, so
+ * that the request pipeline can close the stream when its credential expires or is revoked. */
 static void open_session(struct call_request *request)
 {
     struct mesh_stream *s = request->context;

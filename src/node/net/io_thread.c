@@ -91,8 +91,9 @@ static void run_stream_command(const struct net_batch *b, const struct record *r
         io_thread_stream_add_to_queued_byte_count(s, r->data.len);
     } else if (r->kind == ORDER_WRITE_DEFERRED || r->kind == ORDER_MESSAGE_DEFERRED) {
         send_deferred(&s->local, r);
-        /* Add the core thread's estimate of the response's size, not the encoded size. The core
-         * thread has counted the estimate, and both threads' byte counts must agree. */
+        /* Add the core thread's estimate of the response's size, not the actual encoded size. The
+         * core thread has added that estimate to its own count of queued bytes, and the two
+         * threads' counts must agree. */
         io_thread_stream_add_to_queued_byte_count(s, r->deferred->bytes);
     } else if (r->kind == ORDER_CHECK_STALL) {
         net_stream_evict_if_slow_reader(&s->local, (enum net_eviction)r->number);

@@ -35,7 +35,7 @@ struct net_conn {
      * has no socket. */
     struct net_thread *thread;
     struct io_thread_conn *thread_conn; /* the network thread's handle for the connection */
-    struct map streams;         /* the HTTP/2 streams by id; only with a network thread */
+    struct map streams;                 /* the HTTP/2 streams by id; only with a network thread */
     /* Bytes passed to the network thread, and bytes that it has sent; only with a network
      * thread. */
     int64_t written, taken;
@@ -154,8 +154,8 @@ void net_adopt_socket(struct net *net, struct net_conn *c, const struct net_sock
 /* Sends the queued responses and closes finished connections, at the end of a loop iteration.
  * Returns true if more work is ready. */
 bool net_flush(struct net *net);
-/* True if the last net_flush sent output itself, or a network thread reported sent output between
- * the last two flushes. */
+/* True if output was sent recently: either by the last net_flush itself, or by a network thread
+ * that reported it between the last two flushes. */
 bool net_did_last_flush_send_data(const struct net *net);
 void net_tick(struct net *net);                    /* called every second; enforces timeouts */
 void net_stop_accepting_requests(struct net *net); /* stops accepting new requests */

@@ -97,8 +97,10 @@ struct transport {
     /* A clock, in seconds, for timing out clients that do not read. It advances by at most one
      * second per attempt to send, so a pause of this thread does not count against the client. */
     uint32_t stall_clock;
-    /* When the socket last accepted data or had nothing to send, and when data was last sent on any
-     * HTTP/2 stream that is checked for a slow reader. Both times are values of `stall_clock`. */
+    /* Two times on `stall_clock`, used to detect a client that does not read:
+     * - socket_progress_at: when the socket last accepted data, or had nothing to send.
+     * - stream_progress_at: when data was last sent on any HTTP/2 stream that is subject to this
+     *   check. */
     uint32_t socket_progress_at, stream_progress_at;
     /* When the current timeout period began. For HTTP/1.1 that is the accept or the end of the last
      * request; for HTTP/2 and WebSocket, the last input, ping or close frame. */

@@ -54,7 +54,9 @@ enum order_kind {
     ORDER_STOP,
     ORDER_END,
     ORDER_RECALL,
-    ORDER_ANSWER, /* The record's second_flag is set if the network thread must encode the body. */
+    /* Sends a response. The record's second_flag is set if the network thread must encode the
+     * body. */
+    ORDER_ANSWER,
     ORDER_BEGIN_CHUNKS,
     ORDER_BEGIN_WEBSOCKET,
     ORDER_FORGET_REQUEST,
@@ -131,7 +133,8 @@ struct net_batches {
     struct net_batch *open; /* the batch being filled; NULL if there is nothing to send */
     struct net_batch *spares;
     int n_spares;
-    /* Batches wipe their freed memory if this allocator does. They never allocate from it. */
+    /* This allocator serves only as a setting: if it wipes freed memory, the batches do too.
+     * Nothing is allocated from it. */
     const struct alloc *like;
 };
 

@@ -142,8 +142,8 @@ void net_stream_evict_if_slow_reader(struct net_stream *s, enum net_eviction evi
      * - The socket itself has unsent output.
      * - The client is reading the backlog of another checked stream on the same connection. */
     size_t unsent = h2_stream_queued(s->h2);
-    /* Ask the HTTP/2 layer whether data was sent. The queue's length is not enough to tell, because
-     * new updates may have replaced the sent bytes. */
+    /* Ask the HTTP/2 layer whether data was sent. An unchanged queue length does not prove a stall,
+     * because new updates may have added as many bytes as were sent. */
     bool progressed = h2_stream_take_progress(s->h2);
     if (progressed && s->checked_bytes)
         t->stream_progress_at = t->stall_clock;

@@ -287,7 +287,8 @@ static bool send_output(struct transport *t, size_t most)
         }
         done += (size_t)sent;
         t->unproven = true;
-        /* The peer is reading, so it is alive even if our reads are paused. */
+        /* The send succeeded, so the peer is reading and must be alive. This also works while we
+         * have paused reading from it. */
         if (was_full && (t->ws || t->h2))
             transport_restart_keepalive_timeout(t);
     }

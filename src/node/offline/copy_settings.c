@@ -1,7 +1,6 @@
 /* Keeps a test copy (`snapshot restore --copy`) from using the production cluster's files and
- * addresses. Every setting that names a file that the server writes, or an address that it
- * advertises, must be handled here. Subsystems that only act on external systems check node_is_copy
- * instead. */
+ * addresses. Two kinds of setting must be handled here: files that the server writes, and addresses
+ * that it advertises. Subsystems that only act on external systems check node_is_copy instead. */
 #include <stdio.h>
 #include <string.h>
 #include "node/disk/disk.h"

@@ -56,8 +56,8 @@ static enum err check_hash(const struct database *d, struct span *file, char *wh
 }
 
 /* Decides whether to accept a file without a checksum. A copy of etcd's member/snap/db never has
- * one, and is accepted. A backup that has lost its checksum is refused. Such a backup is recognized
- * by confman's reserved keys, or by a size that is not a multiple of SECTOR. */
+ * one, and is accepted. A backup should have one, and is refused. The file is taken to be a backup
+ * if it contains confman's reserved keys, or if its size is not a multiple of SECTOR. */
 static enum err check_missing_hash(const struct database *d, const struct machine *m, char *why)
 {
     if (!d->skip_hash && (d->size_bytes % SECTOR || store_has_keys_that_etcd_file_would_omit(m)))

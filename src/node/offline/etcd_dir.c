@@ -112,9 +112,11 @@ static bool is_revoked_later(const struct reader *r, size_t at, int64_t lease, s
     return false;
 }
 
-/* True if applying the log entry at position `at` would leave the database unchanged, so that it
- * does not count as a missing change. Such entries are normal after the database's applied index,
- * because etcd 3.4 advances that index only when a key or a user changes. */
+/* True if applying the log entry at position `at` would leave the database unchanged. Such an entry
+ * does not count as a change that the database is missing.
+ *
+ * etcd 3.4 advances the database's applied index only when a key or a user changes. So even an
+ * up-to-date database can have entries without effect after that index. */
 static bool has_no_effect(const struct reader *r, size_t at, struct arena *arena)
 {
     struct request q;

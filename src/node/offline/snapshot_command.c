@@ -322,9 +322,11 @@ static bool is_given(int argc, char **argv, const char *option)
 }
 
 /* When restoring a test copy, clears the peer addresses that come from the settings file or the
- * environment, since those may be production's. Addresses from the command line are kept. Returns
- * false if --initial-cluster would have to be cleared, because each restored member would then form
- * a cluster of its own. */
+ * environment, since those may be production's. Addresses from the command line are kept.
+ *
+ * The exception is --initial-cluster. If it were cleared, each restored member would form a cluster
+ * of its own. So if it is set but does not come from the command line, this returns false
+ * instead. */
 static bool drop_production_peers(struct params *p, int argc, char **argv)
 {
     if (p->settings_for_copy)

@@ -41,9 +41,9 @@ static enum err refuse(struct takeover *t, const char *what)
 
 /* Writes a data directory for a single-member cluster.
  *
- * The membership includes the directory's random ID (its incarnation), which marks the member as
- * having started before. Otherwise the next start would check --initial-cluster and --join, which
- * still describe the old cluster. */
+ * The member's entry in the membership gets the directory's random ID (its incarnation), so that
+ * the member looks as if it had started before. Otherwise its next start would count as the first,
+ * and would check --initial-cluster and --join. Those flags still describe the old cluster. */
 static enum err write_sole_member(struct takeover *t, uint64_t cluster, uint64_t member,
                                   struct span peer_url)
 {
@@ -193,10 +193,11 @@ static const char etcd_refusal[] =
     "is etcd's own data directory, and not a fresh one from `etcdutl snapshot restore`. Convert it "
     "with `confman import etcd`, or start one member alone with --force-new-cluster";
 
-/* Reads etcd's log, and checks that its data directory may be converted. Without
- * --force-new-cluster, the directory must be freshly restored. If etcd has run in the directories,
- * its members may have stopped at different revisions, and their converted directories could not
- * form one cluster. */
+/* Reads etcd's log, and checks that its data directory may be converted.
+ *
+ * Unless --force-new-cluster is given, the directory must be freshly restored, and etcd must not
+ * have run in it. The members of an etcd cluster that has run may have stopped at different
+ * revisions. Their converted directories could then not form one cluster. */
 static enum err check_etcd_log(void *context, uint64_t index)
 {
     struct takeover *t = context;
@@ -258,9 +259,9 @@ static bool was_forced(const char *dir)
     return found;
 }
 
-/* Creates or removes the marker file that makes --force-new-cluster take effect only once.
- * Otherwise a flag left in the settings would split this member off at its next start, and both
- * clusters would accept writes. */
+/* Creates or removes the marker file that makes --force-new-cluster take effect only once. The flag
+ * may be left in the settings by mistake. Without the marker, the next restart would split this
+ * member off into a new cluster, and both clusters would accept writes. */
 static enum err record_force(const struct params *p, char *why)
 {
     char path[STORAGE_PATH_MAX];

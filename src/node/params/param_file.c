@@ -194,9 +194,11 @@ static enum err read_text(struct params *p, const char *path, struct span text, 
     return e == ERR_OK ? read_mapping(&f, &root) : e;
 }
 
-/* Parses the file as YAML, or as JSON with comments if that fails. YAML comes first for
- * compatibility with earlier releases. The order matters because YAML can accept a JSON comment as
- * part of an unquoted value. */
+/* Parses the file as YAML. If that fails, parses it as JSON with comments.
+ *
+ * Some files are valid in both formats but mean different things, because YAML can read a JSON
+ * comment as part of an unquoted value. YAML is tried first for compatibility with earlier
+ * releases. */
 static enum err read_yaml_or_json(struct params *p, const char *path, struct span text,
                                   struct arena *arena, char *why)
 {

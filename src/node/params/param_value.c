@@ -137,9 +137,9 @@ static bool lists_addresses_or_outputs(const struct param *row)
            strcmp(row->name, "log-outputs") == 0;
 }
 
-/* If a file or directory named `value` exists, uses `value` as a literal path, adds a warning and
- * returns true. Earlier releases treated "null", "none" and "~/x" as relative paths, so this
- * member's files may be stored there. */
+/* Handles a path setting with the special value "null", "none" or "~/x". Earlier releases treated
+ * these as ordinary relative paths, so this member's files may be stored under that name. If such a
+ * file or directory exists, uses `value` as a literal path, adds a warning and returns true. */
 static bool keep_literal_path(struct params *p, const struct param *row, const char *value,
                               const char *where)
 {

@@ -1,9 +1,9 @@
 /* Caches the secrets of the external Vault by path, and suspends the calls that wait for one.
  *
- * A secret without a lease is cached for reference-vault-cache-s. A leased secret is served for two
- * thirds of its lease, so that the reader has time to use it, and is renewed after one third.
- * Failures are cached briefly too. Times come from loop_lasting_ms, which keeps running during
- * suspend. */
+ * A secret without a lease is cached for reference-vault-cache-s. A leased secret is renewed after
+ * one third of its lease. It is served only during the first two thirds, so that the reader has
+ * time to use it. Failures are cached briefly too. Times come from loop_lasting_ms, which keeps
+ * running while the machine sleeps. */
 #include <stdio.h>
 #include "api/rest/rest.h"
 #include "base/check.h"
@@ -71,9 +71,11 @@ static bool is_late(const struct call *call)
     return llabs(loop_wall_ms(call->node->loop) - call->rest->now_ms) > PROVIDER_WAIT_MS;
 }
 
-/* Suspends the call until Vault has answered for this entry; returns false if it cannot wait.
- * Requests to Vault run in order, so a call that needs several uncached paths waits only for the
- * last. */
+/* Suspends the call until Vault has responded for the cache entry `e`. Returns false if the call
+ * cannot wait.
+ *
+ * A call that needs several uncached paths comes here once for each, and ends up waiting only for
+ * the last one. That is enough, because requests to Vault run in order. */
 static bool wait_for(struct vault_cache *p, struct call *call, const struct entry *e)
 {
     if (call->work->ops != &waiting) {
@@ -259,8 +261,8 @@ enum err vault_cache_get_nonblocking(struct node *n, struct referenced_secret *s
 enum err vault_cache_get(struct call *call, struct referenced_secret *s)
 {
     struct node *n = call->node;
-    /* Accept a cached secret that was valid when the call began, because fetching the call's other
-     * secrets may have taken a while. */
+    /* The call may have waited a while for its other secrets, and this secret's cache entry may
+     * have expired meanwhile. Accept the entry if it was still valid when the call began. */
     s->waited_ms = is_late(call) ? PROVIDER_WAIT_MS : loop_wall_ms(n->loop) - call->rest->now_ms;
     enum err e = vault_cache_get_nonblocking(n, s);
     if (s->pending)

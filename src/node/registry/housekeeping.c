@@ -1,6 +1,7 @@
 /* The leader's cleanup of the service registry, run each second. It hides and later removes
  * instances that have been critical for too long, and deletes old tombstones. It also stores a hash
- * of each namespace's list of services, whose change wakes blocking queries on that list. */
+ * of each namespace's list of services. Storing a new hash wakes the blocking queries on that
+ * list. */
 #include "node/identity/identity.h"
 #include "node/registry/partition.h"
 

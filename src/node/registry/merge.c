@@ -68,9 +68,9 @@ static void propose(struct node *n, const struct provisional_merge *m)
      * retries of the merge would only use up log space. */
     if (request_cost(&r) && !replica_quorum_is_stalled(n))
         r.reserve = reserve_for_merge(n, &r);
-    /* Below cluster version MACHINE_LEVEL_RESERVE, a quota or an alarm can refuse the merge. The
-     * refusal comes only when the log entry is applied, so each retry would add a useless entry to
-     * the log. A dry run avoids that. */
+    /* Do a dry run before proposing. Below cluster version MACHINE_LEVEL_RESERVE, a quota or an
+     * alarm can refuse the merge, and does so only when the log entry is applied. Without the dry
+     * run, each retry would add a useless entry to the log. */
     if (request_check(&r, &n->turn) == ERR_OK && replica_dry_run(n, &r) == ERR_OK &&
         replica_propose(n, &r, &p->waiter, 0) == ERR_OK)
         merging_of(n)->proposals++;
@@ -205,9 +205,10 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
     buf_close(&ages);
 }
 
-/* Returns how long a peer's reply was in transit. The reply says how long ago the peer accepted
- * certain writes, so the transit time must be added to those ages. Otherwise a committed write
- * could look newer than a provisional write that followed it.
+/* Returns how long a peer's reply was in transit. The reply reports the ages of committed writes,
+ * that is, how long ago the peer accepted them. The transit time must be added to those ages.
+ * Otherwise a committed write would seem more recent than it is, and could win against a
+ * provisional write that really came later.
  *
  * The one-way time can only be measured by comparing the two wall clocks. The result is capped at
  * the round-trip time, which limits the error from a wrong clock. */

@@ -153,25 +153,26 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
     p->copied = j->last;
 }
 
-/* True if frames that a peer sent during a network partition may still be arriving. TCP delivers
- * them when the partition heals. A late "I accepted this write 1 s ago" would make an old write
- * look newer than our provisional writes.
+/* True if frames that a peer sent during a network partition may still be arriving, as TCP delivers
+ * them after the partition heals. Such frames mislead. If "I accepted this write 1 s ago" arrives
+ * late, the peer's old write looks newer than our provisional writes.
  *
- * Frames arrive in order, so none are left once the peer has answered a request that we sent after
- * the partition. `round_trip_ms` is the time at which we sent the last answered request. */
+ * `round_trip_ms` is when we sent the last request that the peer has answered. If that was after
+ * the partition, no delayed frames are left, because frames arrive in order. */
 static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
 {
     return !registry_provisional_write_queue_is_empty(n) &&
            (round_trip_ms <= state(n)->no_leader_ms || round_trip_ms <= state(n)->no_quorum_ms);
 }
 
-/* True if frame `f` must be dropped because a network partition may have delayed it. Only one kind
- * of frame is dropped: a peer's unsolicited report of a write's age ("I accepted this write 1 s
- * ago"). If such a report is delayed, the write looks newer than it is.
+/* True if frame `f` must be dropped because a network partition may have delayed it.
  *
- * Before we merge our provisional writes, we query the peers for such ages. A report is dropped
- * only if that query will give us the age anyway: either the query asks about this write, or it has
- * not been sent yet. */
+ * This concerns only a peer's unsolicited report of a write's age ("I accepted this write 1 s
+ * ago"). A delayed report makes the write look newer than it is.
+ *
+ * We also query the peers for these ages before we merge our provisional writes. A report is
+ * dropped only if that query can replace it: the query includes this write, or is still to be
+ * sent. */
 static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)
@@ -231,13 +232,13 @@ static bool lacks_a_member(struct node *n)
 }
 
 /* Records when a client reported a TTL check's status. Another member may have accepted a different
- * status without a quorum. Before that member merges its write, it queries us for this time, to
- * decide which status is newer.
+ * status without a quorum. Before that member merges its write, it queries us for the recorded
+ * time, to decide which status is newer.
  *
- * This member may stop before that query arrives. So while any member is unreachable, the time of a
- * warning or critical status is also broadcast at once. The time of a passing status is never
- * broadcast. If that message were delayed, the passing status would look too new, and could
- * override a later failure. */
+ * This member may stop before that query arrives. So while any member is unreachable, we also
+ * broadcast the time at once, but only for a warning or critical status. For a passing status a
+ * broadcast is unsafe: if the message were delayed, the status would look newer than it is, and
+ * could override a later failure. */
 void registry_record_ttl_check_update_time(struct node *n, const struct catalog_write *w,
                                            const struct catalog_key_parts *key_parts,
                                            int64_t accepted_ms)
@@ -340,9 +341,9 @@ static void each_second(struct node *n)
 
 /* ---- state changes ---- */
 
-/* True if a slow link makes this member apply writes long after their commit. The time at which
- * such a write arrives must not be taken as its time. It would make the write look newer than
- * provisional writes that were really made after it. */
+/* True if a slow link makes this member apply writes long after they were committed. The member
+ * must then not use a write's arrival time as the time at which it was made. Otherwise the write
+ * would look newer than provisional writes that were really made after it. */
 static bool applies_late(struct node *n)
 {
     return !registry_provisional_write_queue_is_empty(n) &&

@@ -27,9 +27,10 @@ struct registry_journal {
     struct node *node;
     struct worker *worker; /* NULL after shutdown */
     struct journal_wait *waits;
-    /* How up to date the journal file is, counting any disk write in progress. `newest` is the
-     * sequence number of the last provisional write that it covers, and `merges` is the number of
-     * merges that it reflects. The file needs updating if either differs from provisional_stats. */
+    /* What the journal file will contain once any disk write in progress has finished. `newest` is
+     * the sequence number of the last provisional write in the file, and `merges` is the number of
+     * merges that the file reflects. The file needs updating if either differs from its counterpart
+     * in provisional_stats. */
     uint64_t newest, merges;
     uint64_t size; /* file size; 0 makes the next job replace the file */
     struct buf batch;
@@ -53,8 +54,8 @@ struct merging {
     struct node *node;
     enum { MERGE_IDLE, MERGE_AWAITS_INDEX, MERGE_AWAITS_AGES } phase;
     struct buf question;
-    /* When this merge asked the other members how long ago they accepted the writes that conflict
-     * with our provisional writes. */
+    /* If committed writes conflict with our provisional writes, the merge asks the other members
+     * how old those writes are. This is the time at which it asked. */
     int64_t since_ms;
     /* This member's applied Raft index when it asked the other members for the ages of conflicting
      * writes. */
@@ -97,8 +98,8 @@ struct partition {
     /* Recent counts of heartbeats and successful probes (`good`), and of failed probes (`bad`). If
      * most results are bad, this member suspects its own network and not the instances. */
     uint64_t good, bad;
-    /* On the leader: since when all members have been reachable. It is valid only for the Raft term
-     * `complete_term`. */
+    /* On the leader: the time since which all members have been reachable. It is valid only during
+     * the Raft term `complete_term`. */
     int64_t complete_ms;
     uint64_t complete_term;
     unsigned sweeps;
@@ -122,9 +123,10 @@ struct partition_peer *registry_find_peer_partition_recovery_state(struct node *
 void registry_send_to_peer(struct node *n, uint64_t id, const struct peer_frame *f);
 void registry_broadcast_to_peers(struct node *n, const struct peer_frame *f);
 /* Records when this member accepted a normal (not provisional) registry write. A later merge uses
- * the time to decide whether this write or a provisional one is newer. `write_was_noop` is true if
- * the write changed nothing. Such a write leaves no trace in the log, so its age is sent directly
- * to the other members. */
+ * the time to decide whether this write or a provisional one is newer.
+ *
+ * `write_was_noop` is true if the write changed nothing. The other members cannot see such a write
+ * in the log, so this member tells them directly how long ago it was accepted. */
 void registry_record_write_time_for_conflict_check(struct node *n, const struct catalog_write *w,
                                                    const struct catalog_key_parts *key_parts,
                                                    int64_t accepted_ms, bool write_was_noop);

@@ -49,13 +49,13 @@ struct remote {
     bool loaded;      /* The first load is complete. */
     bool was_current; /* This member was up to date when it last looked at the region table. */
     char self[REGION_NAME_MAX + 1];
-    struct buf loading;  /* Key of the next published catalog record to load; empty when done. */
+    struct buf loading; /* Key of the next published catalog record to load; empty when done. */
     /* A new leader scans all services to publish them to the other regions. This is the next key to
      * scan; empty when the scan is done. */
     struct buf scanning;
-    struct tree stale;   /* services to publish to the other regions in the next second */
-    struct tree due;     /* services to publish in this second */
-    size_t writes;       /* catalog records published in this second */
+    struct tree stale; /* services to publish to the other regions in the next second */
+    struct tree due;   /* services to publish in this second */
+    size_t writes;     /* catalog records published in this second */
     bool leads;
     /* True if, at the last tick, this region was still waiting for its first copy of the other
      * regions' catalogs. */
@@ -317,8 +317,9 @@ static int64_t age_of_copy_ms(const struct remote *r, const struct mirror *m)
     return ms == REGION_NEVER_MS ? loop_now_ms(r->node->loop) - m->opened_ms : ms;
 }
 
-/* Sorts the regions in r->view. Those that should get traffic come first, and each group is ordered
- * by distance, nearest first. Regions that are silent or cannot publish their catalog come last. */
+/* Sorts the regions in r->view. Regions that should get traffic come before those that should be
+ * avoided, and within each of these groups the nearest comes first. Regions that are silent or
+ * cannot publish their catalog come last. */
 static void rank(struct remote *r)
 {
     struct catalog_region items[REGIONS_MAX];

@@ -125,9 +125,9 @@ static bool awaits_lookup(struct node *n)
     return pending;
 }
 
-/* Updates the catalog nodes that represent the cluster's members. Does nothing while a member's
- * host name is being resolved. A member whose URL has just changed has no known address until then,
- * and would drop out of the catalog. */
+/* Updates the catalog nodes that represent the cluster's members. Does nothing while any member's
+ * host name is being resolved. Otherwise a member whose URL has just changed would drop out of the
+ * catalog, because its new address is not known yet. */
 static void update_member_nodes(struct node *n)
 {
     struct registry *d = n->state.registry;

@@ -21,17 +21,17 @@ void registry_forget_old_provisional_values(struct node *n, unsigned periods);
 /* Returns the catalogs of the other regions, or NULL if this is not a region or they are still
  * loading. */
 const struct catalog_regions *registry_remote_catalogs(const struct node *n);
-/* True if our copies of the other regions' catalogs are incomplete, so that a service may exist
- * although they do not list it. Either this member is still loading them, or this region is joining
- * and has not received all of their data. */
+/* True if our copies of the other regions' catalogs are incomplete, so a service that is missing
+ * from them may still exist. That is the case while this member loads the copies, and while this
+ * region is joining and has not received all their data. */
 bool registry_is_loading_remote_catalogs(const struct node *n);
-/* True while the leader of a federation's only region is publishing the region's services for the
- * first time. The result is true for at most 10 s. This limit is needed because the publishing
- * never completes if services keep changing. */
+/* True while this region's leader is publishing the region's services for the first time. This
+ * applies only if the federation has no other region yet. The result becomes false after 10 s at
+ * the latest, because the publishing would never complete if services kept changing. */
 bool registry_is_publishing_services_for_first_time(const struct node *n);
-/* Returns how stale the local copy of a region's catalog may be, in milliseconds. The copy has
- * everything that the region published longer ago than that. If the region has been unable to
- * publish its changes for some time, the result includes that time. */
+/* Returns how stale the local copy of a region's catalog may be, in milliseconds. For example, 3000
+ * means that the copy has everything that the region published more than 3 s ago. If the region has
+ * been unable to publish its changes for some time, the result includes that time. */
 int64_t registry_remote_staleness_ms(struct node *n, struct span region);
 /* Returns the name that every protocol reports as the local datacenter: the region's name, or
  * --datacenter if this is not a region. */
@@ -67,8 +67,10 @@ struct call_resource registry_acl_resource_for_lookup(struct span ns, struct spa
 bool registry_authorize_read(const struct call_request *request, struct span ns,
                              struct span service);
 /* Returns the consistency level for a registry write. With authentication enabled, the write waits
- * for a read index, which is needed to check its credential. Without authentication it does not
- * wait, so it can commit even if this member can send messages but receives none. */
+ * for a read index, so that its credential is checked against current state.
+ *
+ * Without authentication, the write skips that wait. It can then commit even during a one-way
+ * network failure, in which this member can send messages but receives no replies. */
 enum call_consistency registry_consistency_level_for_writes(const struct node *n);
 
 /* ---- writing ---- */
@@ -103,9 +105,9 @@ void registry_read_modify_write(struct call *call, const struct catalog_write *w
  * yet. Either refuse such an early request at once, or call this again when the catalog is
  * ready. */
 struct span registry_get_caller_host_ip(struct call *call, const struct http_request *r);
-/* Records in each active health check who registered it: an administrator, or else the caller's IP
- * address. When the check runs, this decides whether its output may quote the probed target's
- * response. The caller must have been authenticated. */
+/* Records in each active health check who registered it: either that an administrator did, or the
+ * caller's IP address. When the check runs, the registrant determines whether the check's output
+ * may quote the probed target's response. The caller must have been authenticated. */
 void registry_record_who_registered_checks(struct call *call, struct catalog_check *checks,
                                            size_t n);
 
@@ -134,9 +136,9 @@ void registry_record_provisional_heartbeat(struct node *n, const struct catalog_
  * the leader nor use the pointer `i` again. */
 bool registry_try_handle_probe_result_locally(struct node *n, const struct catalog_instance *i,
                                               const struct catalog_probe_report *report);
-/* Proposes writes that make X-Consul-Index equal on all members again. Registry writes that this
- * member accepted without a quorum can raise its indexes above those of the others. Call it every
- * second on each member. */
+/* Provisional writes can raise this member's X-Consul-Index values above those of the other
+ * members. This function proposes writes that make them equal again. Call it every second on each
+ * member. */
 void registry_sync_consul_indexes_across_members(struct node *n);
 /* Call these two functions only on the leader, once the catalog is ready. */
 void registry_propose_hashes_of_changed_service_lists(struct node *n);

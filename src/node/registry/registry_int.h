@@ -40,8 +40,7 @@ struct service_feeds {
     /* The subscribers that wait for the full state of their service, oldest first. */
     struct push_feed *first_behind, *last_behind;
     size_t n_behind;
-    /* Number of subscribers that wait for their service's full state and have not been visited in
-     * the current pass. */
+    /* How many of the waiting subscribers the current pass has yet to visit. */
     size_t unexamined;
     struct loop_timer retry; /* starts the next pass over the waiting subscribers */
     /* The service feed whose full state was encoded last, at the store revision `revision`. Its

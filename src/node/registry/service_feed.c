@@ -223,9 +223,11 @@ static void refresh_due_feeds(struct node *n)
     }
 }
 
-/* Sends waiting subscribers the full state of their service, until the time budget is used up. The
- * budget starts only after the first subscriber is served. This leaves time for others to reuse the
- * state that was encoded for it, before a write makes that encoding outdated. */
+/* Sends waiting subscribers the full state of their service, until the time budget is used up.
+ *
+ * The first subscriber's time is not charged to the budget. Serving it encodes the service's state,
+ * and other subscribers can reuse that encoding only until the next write. They should therefore
+ * get their turn now, even if the encoding was slow. */
 static void continue_pass(struct node *n)
 {
     struct service_feeds *all = feeds_of(n);
@@ -368,8 +370,8 @@ static enum err permitted(struct push_stream *s, struct span ns, struct span ser
     struct push_range r;
     r.key =
         catalog_build_instance_store_key(CATALOG_SERVICES, ns, service, SPAN_NONE, SPAN_NONE, turn);
-    /* Empty components leave extra slashes at the end of the key. Drop them to get the prefix of
-     * the service, or of the namespace if no service is named. */
+    /* The key was built with empty components, so it ends in extra slashes. Drop those slashes to
+     * get the prefix of the service, or of the namespace if no service is named. */
     r.key.len -= service.len ? 1 : 2;
     r.end = kv_prefix_end(r.key, turn);
     return push_check_read_permission(s, &r, 1);

@@ -48,9 +48,9 @@ struct registry_work {
 
 /* Gives the instance's key to the request pipeline, for rate limiting only.
  *
- * Permissions cannot be checked yet, because the key contains the service name, which is unknown
- * for an unregistered instance. They are checked later on the keys that the write changes. If the
- * write changes nothing, they are checked on the instance's key. */
+ * Permissions cannot be checked yet: the key contains the service name, and that name is unknown if
+ * the instance is not registered. So permissions are checked later, on the keys that the write
+ * changes, or on the instance's key if it changes none. */
 static enum err describe(struct call_request *request)
 {
     struct registry_work *w = request->context;
@@ -162,8 +162,8 @@ static void stored(struct journal_wait *wait, enum err e)
  * is full, or if the write must not overtake earlier provisional writes. The merge can be expected
  * soon, because this member has a leader or had one recently.
  *
- * After REQUEST_TIMEOUT_MS, the write fails with ERR_TIMEOUT (outcome unknown), because an earlier
- * attempt may still commit. */
+ * The write gives up after REQUEST_TIMEOUT_MS. Its error is ERR_TIMEOUT (outcome unknown), because
+ * an earlier attempt at the same write may still commit. */
 static void await_merge(struct registry_work *w)
 {
     enum { RETRY_MS = 100 };
@@ -183,9 +183,11 @@ static void add_to_journal(struct registry_work *w)
                                          .extended = n->machine.level >= MACHINE_LEVEL_CALLERS,
                                          .credential =
                                              credential_encode_id_for_revocation_check(w->call) };
-    /* Remember that there was no quorum at this time. A short partition may leave no other trace,
-     * because this member can keep its leader throughout. Skip this if the write is provisional
-     * only because it must not overtake the instance's earlier provisional writes. */
+    /* Record the time at which the quorum was missing. A short partition may leave no other trace,
+     * because this member can keep its leader throughout.
+     *
+     * A write can also be provisional although there is a quorum, because it must queue behind the
+     * instance's earlier provisional writes. Record nothing in that case. */
     if (!provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->write) ||
         !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
@@ -360,8 +362,9 @@ static bool must_be_provisional(const struct registry_work *w)
 /* True if the error `e` means that there is no quorum, so that the write can be accepted
  * provisionally.
  *
- * ERR_NOSPACE counts only if other members' full disks prevent all commits. A full store does not
- * count: provisional writes may use the space reserve, so new registrations would use it up. */
+ * ERR_NOSPACE qualifies only if other members' full disks prevent all commits. It does not qualify
+ * if the store is full. Provisional writes may use the store's space reserve, so accepting new
+ * registrations that way would use up the reserve. */
 static bool found_no_quorum(const struct node *n, enum err e)
 {
     return e == ERR_NO_LEADER || e == ERR_TIMEOUT || e == ERR_LEADER_FAILED ||
@@ -398,9 +401,10 @@ static void refused(struct call_request *request, enum err e)
 static void succeed(struct registry_work *w)
 {
     struct node *n = w->call->node;
-    /* Drop the instance record that the `revise` callback has built. The conflict tracking below
-     * needs what the client sent, and this record may contain other health checks. The record may
-     * also point into the stored value that this write has just replaced. */
+    /* If the `revise` callback built the instance record, do not pass that record to the conflict
+     * tracking below. The tracking needs only what the client sent, but this record may include
+     * health checks that the client did not send. It may also point into the stored value that this
+     * write has just replaced. */
     if (w->revise)
         w->write.record = NULL;
     if (w->write.op != CATALOG_CHECK_UPDATE && registry_supports_writes_without_quorum(n) &&
@@ -423,17 +427,20 @@ static bool plan_duplicate_removal(const struct registry_work *w, struct txn *ou
     return x.catalog && catalog_build_remove_duplicates_txn(&x, w->place.service, w->place.id, out);
 }
 
-/* True if this registration must be reverted and planned again when it turns out to have raced with
- * another one for the same ID. Its `revise` callback ran without seeing the other instance, and
- * might have refused to replace it. */
+/* Two registrations for the same ID can race. Returns true if this one must then be reverted and
+ * planned again. That is needed if it has a `revise` callback: the callback did not see the other
+ * instance, and might have refused to replace it. */
 static bool replans_after_race(const struct registry_work *w)
 {
     return w->revise && w->write.op == CATALOG_REGISTER && !w->was_reverted;
 }
 
-/* Saves the keys that `t` changes, so that resolve_duplicates can revert the write. Saves none if
- * the duplicate already exists before this write. If writes were reverted for such a duplicate, the
- * owners of both copies could never update their instances. */
+/* Saves the keys that `t` changes, so that resolve_duplicates can revert the write if it has
+ * created a duplicate.
+ *
+ * If a duplicate already exists before this write, nothing is saved, so the write is not reverted.
+ * Otherwise every write to either copy would be reverted, and neither owner could ever update their
+ * instance. */
 static void save_revertible_keys(struct registry_work *w, const struct txn *t)
 {
     struct txn removal;
@@ -486,8 +493,9 @@ static void committed(struct call_request *request, const struct reply *reply)
             call_refuse(request, ERR_PERMISSION_DENIED);
             return;
         }
-        /* The write was reverted because of a duplicate. The request that wrote the duplicate may
-         * have reverted its write too, so try once more. */
+        /* Our write was reverted, because a concurrent request had written a duplicate. That
+         * request may have seen our write and reverted its own too, which would leave neither. So
+         * try once more. */
         w->was_reverted = true;
         w->phase = WRITING;
         w->revision = w->stamp = 0;
@@ -497,15 +505,15 @@ static void committed(struct call_request *request, const struct reply *reply)
     if (w->phase == WRITING)
         w->revision = reply->revision;
     else
-        /* Duplicates have been removed, and a revert would not bring them back. So the write must
-         * not be reverted any more. */
+        /* The transaction that removes duplicates has committed. From now on the write must not be
+         * reverted, because reverting it would not restore the removed duplicates. */
         w->n_revertible = 0;
     resolve_duplicates(w);
 }
 
-/* Called when the transaction's compares have failed, so that this attempt can never take effect.
- * The reply proves that the cluster has a quorum. Stop the timer that would otherwise accept the
- * write provisionally (without a quorum) while it waits to be retried. */
+/* Called when the transaction's compares have failed. This attempt can never take effect, and the
+ * write will be retried. The reply proves that the cluster has a quorum, so the write must not be
+ * accepted provisionally in the meantime. This stops the timer that would do that. */
 static bool on_conflict(struct call_request *request, const struct reply *reply)
 {
     struct registry_work *w = request->context;
@@ -520,8 +528,9 @@ static void commit(struct registry_work *w, const struct txn *t)
 {
     struct node *n = w->call->node;
     struct request r = txn_to_request(t, false);
-    /* A rate limit that refuses a registry write reserves a token for the retry. A write that only
-     * updates a check's output is optional, so it must not use these reserved tokens. */
+    /* When a rate limit refuses a call that has `maintains_registry` set, it reserves capacity for
+     * the retry. A write that only updates a check's output is optional, so it must not use that
+     * reserved capacity. */
     w->call->maintains_registry = !w->output_only;
     enum err e = call_apply_rate_limits(&w->commit);
     if (e != ERR_OK) {
@@ -536,10 +545,11 @@ static void commit(struct registry_work *w, const struct txn *t)
     call_commit(&w->commit, &r);
 }
 
-/* Completes a write that would change nothing. There is one exception: if the instance has a
- * duplicate, a concurrent request may be about to revert the instance's record (see
- * resolve_duplicates). This request then writes the unchanged record again, so that either this
- * write or the revert fails its compare. */
+/* Completes a write that would change nothing, normally without a commit.
+ *
+ * A commit is needed if the instance has a duplicate, because a concurrent request may be about to
+ * revert the instance's record (see resolve_duplicates). The unchanged record is then written
+ * again. That makes this write conflict with the revert, so only one of the two can commit. */
 static void complete_unchanged(struct registry_work *w)
 {
     struct txn t;
@@ -561,17 +571,17 @@ static void complete_unchanged(struct registry_work *w)
 }
 
 /* True if this member's state is recent enough to handle the heartbeat. That normally requires a
- * read index, because another member may have changed the check's status. If one is needed, this
- * function records the heartbeat's time and starts waiting for the read index. An up-to-date leader
- * needs none for a "passing" heartbeat. */
+ * read index, because another member may have changed the check's status. The exception is a
+ * "passing" heartbeat at an up-to-date leader. If a read index is needed, this function records the
+ * heartbeat's time and starts the wait. */
 static bool heartbeat_is_current(struct registry_work *w)
 {
     struct node *n = w->call->node;
     if (w->call->current || (w->write.status == CATALOG_PASSING && read_barrier_is_unnecessary(n)))
         return true;
-    /* A stalled member refuses heartbeats. If the refused heartbeat says "passing", the member
-     * still extends the TTL, because the client may know no other member. If it reports a failure,
-     * the TTL is not extended, because that would keep the check passing. */
+    /* A stalled member refuses heartbeats, but the client may know no other member. So a "passing"
+     * heartbeat still extends the TTL. A heartbeat that reports a failure does not: its status is
+     * refused, so a longer TTL would only keep the check passing. */
     bool extends_ttl =
         w->write.status == CATALOG_PASSING || !replica_is_stalled_but_quorum_is_not(n);
     if (extends_ttl && authorize_instance(w) == ERR_OK && !w->call->waiter.dry_run)
@@ -618,9 +628,11 @@ static bool must_await_merge(const struct registry_work *w)
            provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->write);
 }
 
-/* Suspends a write until its instance's provisional writes are merged. The merge may itself be
- * waiting for a heartbeat from the instance. To avoid a deadlock, the suspended write counts as
- * proof that the instance is alive. */
+/* Suspends a write until its instance's provisional writes are merged.
+ *
+ * The merge may in turn be waiting for a heartbeat that proves that the instance is alive, so the
+ * two could wait for each other. To prevent that, the merge accepts the suspended write in place of
+ * the heartbeat. */
 static void await_merge_of_instance(struct registry_work *w)
 {
     enum err e = authorize_instance(w);
@@ -664,8 +676,9 @@ static void run(struct call_request *request)
         commit(w, &t);
         return;
     }
-    /* There seems to be nothing to write, but this member's state may be stale. No transaction will
-     * run whose compares could detect that, so wait for a read index before responding. */
+    /* There seems to be nothing to write, but this member's state may be stale. Normally the
+     * transaction's compares would detect that. Here there is no transaction, so wait for a read
+     * index before responding. */
     if (!heartbeat && !call_pass_or_await_read_barrier(
                           request, may_be_provisional(w) ? CALL_AVAILABLE : CALL_STRICT))
         return;

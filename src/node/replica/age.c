@@ -6,12 +6,13 @@
  * was committed before the follower sent the request. */
 #include "node/replica/replica_int.h"
 
-/* A follower requests a read index at least this often, to measure how stale its state is. Each
- * request costs the leader one round of heartbeats. The follower reports its staleness to other
- * regions, so a longer interval would make their copies of our data look older. */
+/* A follower requests a read index at least this often, to measure how stale its state is. A
+ * shorter interval would add load, because each request costs the leader one round of heartbeats. A
+ * longer one would raise the staleness that the follower reports to other regions, and make their
+ * copies of our data look older. */
 enum { CONFIRM_INTERVAL_MS = 200 };
 
-/* Updates t->at_ms, the latest time as of which this member has applied all committed entries.
+/* Updates t->at_ms. This member has applied every entry that was committed up to that time.
  * `known_commit` is a commit index and the time at which it was current.
  *
  * If that index is not applied yet, it is saved in t->due, and higher indexes are ignored until it
@@ -25,9 +26,9 @@ void staleness_tracker_update_last_caught_up_time(struct staleness_tracker *t,
         t->at_ms = t->due.at_ms;
         t->due.at_ms = 0;
     }
-    /* Drop the commit index that we are waiting to apply (t->due) if a newer report has a lower
-     * one. We might otherwise wait forever. A new leader's read index can name an entry that never
-     * commits, and the next leader's log may never reach that index. */
+    /* t->due is the commit index that we are waiting to apply. Stop waiting if a newer report has a
+     * lower index, because t->due may never be reached. This happens if a new leader's read index
+     * names an entry that never commits, and the next leader's log stays shorter than that. */
     if (known_commit.at_ms > t->due.at_ms && known_commit.index < t->due.index)
         t->due.at_ms = 0;
     if (t->due.at_ms || known_commit.at_ms <= t->at_ms)

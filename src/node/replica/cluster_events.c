@@ -34,9 +34,9 @@ void cluster_record_member_change_event(struct node *n, const struct request *r,
         propose_event(n, &event);
 }
 
-/* On the leader, adds a "restore" event to the journal if the cluster was restored from a backup.
- * It detects a restore because the cluster id then differs from the one in the journal. If two
- * successive leaders propose the event, it is recorded only once. */
+/* On the leader, adds a "restore" event to the journal if the cluster was restored from a backup. A
+ * restored cluster is recognized by its cluster id, which differs from the one in the journal. If
+ * two successive leaders propose the event, it is recorded only once. */
 void cluster_record_restore_event(struct node *n)
 {
     char revision[48];

@@ -113,9 +113,9 @@ static enum err build_with_added(struct node *n, struct reconfigure *x,
      * added but never started could make the cluster lose its quorum. */
     bool known = n->machine.level >= MACHINE_LEVEL_RECONFIGURE;
     if (!known && !r->member.learner && n->state.replica->cluster.alone && !n->params.hold_level)
-        /* Make the request retry until the cluster version supports RAFT_INVITED, which adds a
-         * member without a vote. The wait is short, because a standalone server raises its version
-         * just after it starts. */
+        /* The cluster version does not support RAFT_INVITED yet, so make the request retry until it
+         * does. The wait is short, because a standalone server raises its cluster version just
+         * after it starts. */
         return ERR_CHANGE_PENDING;
     unsigned voter = known ? RAFT_INVITED : RAFT_VOTER;
     membership_builder_add(w, x->member, r->member.learner ? 0 : voter, &info);
@@ -422,8 +422,8 @@ enum err reconfigure_validate_request(struct node *n, const struct request *r)
     arena_open(&x.arena, &n->alloc);
     enum err e = try_change(n, &x);
     arena_close(&x.arena);
-    /* ERR_CHANGE_PENDING is not a failure, because a real request would wait for the pending
-     * change. */
+    /* A real request would wait for a pending membership change instead of failing, so the dry run
+     * treats ERR_CHANGE_PENDING as success. */
     return e == ERR_CHANGE_PENDING ? ERR_OK : e;
 }
 

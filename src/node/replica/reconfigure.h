@@ -1,10 +1,13 @@
 /* reconfigure: requests that change the membership or transfer leadership.
  *
- * Changes run one at a time. A request that finds no leader, or an earlier change still pending,
- * waits for up to REQUEST_TIMEOUT_MS. This node builds the complete new membership from its current
- * one. The leader accepts the result only if it has the same current membership
- * (raft_members_digest), so an attempt with an unknown outcome can safely be repeated. Before a
- * node rejects a request, it applies everything that was committed before the request. */
+ * Changes run one at a time. A request waits for up to REQUEST_TIMEOUT_MS if there is no leader or
+ * an earlier change is still pending.
+ *
+ * This node builds the complete new membership from its current one. The leader accepts it only if
+ * its own current membership is the same as this node's (raft_members_digest). A change therefore
+ * cannot take effect twice, and an attempt with an unknown outcome can safely be repeated.
+ *
+ * Before a node rejects a request, it applies everything that was committed before the request. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -44,9 +47,10 @@ typedef void reconfigure_done(void *context, const struct reconfigured *r);
  * in a later loop iteration. */
 struct reconfigure *reconfigure_start_member_change(struct node *n, const struct request *r,
                                                     reconfigure_done *done, void *context);
-/* Makes a membership change that has just been started conditional on the key of `v` staying
- * unchanged. Before each attempt, this member catches up with the leader. If `v` is then no longer
- * the key's current version, the change fails with ERR_PRECONDITION. */
+/* Adds a precondition to a membership change that has just been started: `v` must still be the
+ * current version of its key. Before each attempt, this member catches up with the leader and
+ * checks the precondition. If the key has changed, the membership change fails with
+ * ERR_PRECONDITION. */
 void reconfigure_add_precondition(struct reconfigure *change, const struct kv_version *v);
 /* Ensures that the request's completion callback is not called. */
 void reconfigure_detach_done_callback(struct reconfigure *change);
@@ -61,10 +65,10 @@ void reconfigure_advance_membership_changes(struct node *n);
 void reconfigure_wake_event_loop(void *context); /* only wakes up the event loop */
 void reconfigure_close(struct node *n);          /* frees all requests without answering them */
 
-/* Checks that the members that this node sees as alive would form a quorum of the new membership. A
- * new member counts as down, and so does a voter whose peer address changes. A cluster of one may
- * always grow to two. The rules and errors are those of etcd's strict check (mayAddMember,
- * mayPromoteMember and mayRemoveMember in server/etcdserver/server.go). */
+/* Checks that the new membership would have a quorum, counting only the members that this node sees
+ * as alive. A new member counts as down, and so does a voter whose peer address changes. A cluster
+ * of one may always grow to two. The rules and errors are those of etcd's strict check
+ * (mayAddMember, mayPromoteMember and mayRemoveMember in server/etcdserver/server.go). */
 enum err reconfigure_check_quorum(const struct node *n, const struct raft_member *members,
                                   size_t count) MUST_CHECK;
 

@@ -34,9 +34,11 @@ enum {
 };
 
 /* Proposes a write, locally or through the leader. The waiter `t`, if not NULL, receives the
- * outcome later. `lease` is normally 0. When the leader expires a lease or clears the lease's TTL
- * checkpoint, it is that lease's id. If this returns an error (ERR_STOPPED, ERR_NOSPACE,
- * ERR_TOO_MANY_REQUESTS, ...), nothing was proposed. */
+ * outcome later. If this returns an error (ERR_STOPPED, ERR_NOSPACE, ERR_TOO_MANY_REQUESTS, ...),
+ * nothing was proposed.
+ *
+ * Pass 0 for `lease`, except when the leader expires a lease or clears a lease's TTL checkpoint. In
+ * those cases, pass the id of the lease. */
 enum err replica_propose(struct node *n, const struct request *r, struct waiter *t,
                          int64_t lease) MUST_CHECK;
 /* Like replica_propose, for a transaction that was built from this member's state, with compares
@@ -47,23 +49,24 @@ enum err replica_propose(struct node *n, const struct request *r, struct waiter 
  * leader delays competing writes while this member retries (write_turn.h). */
 enum err replica_propose_planned(struct node *n, const struct request *r, struct waiter *t,
                                  uint8_t conflicts) MUST_CHECK;
-/* Extends this member's write turn, if it has one, while another region retries a write whose
- * compares failed (write_turn.h). `write_id` identifies the write and must not be 0. The extension
- * ends when the retry arrives (cas_scheduler_on_retried_write_received), or on a timeout. A turn is
- * extended for one write only. */
+/* Called when a write from another region has failed its compares here. If this member has a write
+ * turn (write_turn.h), the turn is extended, so that the other region has time to retry. The
+ * extension ends when the retry arrives (cas_scheduler_on_retried_write_received), or on a timeout.
+ * A turn is extended for one write only. `write_id` identifies that write and must not be 0. */
 void replica_extend_write_turn(struct node *n, uint64_t write_id, uint8_t conflicts);
 void cas_scheduler_on_retried_write_received(struct node *n, uint64_t write_id);
 /* True if a retry that takes attempt_ms fits into one write turn, the period in which the leader
  * holds back competing writes (write_turn.h). */
 bool replica_retry_fits_in_write_turn(int64_t attempt_ms);
 /* Proposes a transaction with the server's own permissions, without a waiter. Returns the errors of
- * replica_propose. A follower that cannot keep up with the log refuses with ERR_UNHEALTHY. Callers
- * retry until they see the transaction applied locally, so on such a follower they would flood the
- * log. */
+ * replica_propose, or ERR_UNHEALTHY on a follower that cannot keep up with the log.
+ *
+ * Callers retry until they see the transaction applied locally. A lagging follower applies it late,
+ * so without this refusal the retries would flood the log. */
 enum err replica_propose_txn(struct node *n, const struct txn *t) MUST_CHECK;
-/* Adds a waiter to the proposal that has just been accepted without one. Background writes use this
- * instead of proposing with a waiter. A proposal that has a waiter is treated as a client's, and is
- * refused sooner during an overload. */
+/* Attaches a waiter to the latest proposal, which must have been made without one. Background
+ * writes use this to get their result. If they passed the waiter when proposing, they would be
+ * treated as client writes, which are refused sooner during an overload. */
 void replica_await_last_proposal(struct node *n, struct waiter *waiter);
 /* Returns the error that the request would get now, without proposing it. Besides the errors of
  * replica_propose, this may be ERR_QUOTA_EXCEEDED or ERR_CORRUPT_CLUSTER. */
@@ -190,8 +193,8 @@ bool replica_store_is_nearly_full(const struct node *n); /* true above 3/4 of th
 /* Returns the index of the last log entry that this member had at startup. The result is lowered if
  * a leader has since truncated the log. */
 uint64_t replica_last_index_at_startup(const struct node *n);
-/* False while a newly started member expects the leader to raise the cluster version. The member
- * reports "not ready" during that time. Once true, the result stays true. */
+/* True once this member no longer expects the leader to raise the cluster version. A newly started
+ * member reports "not ready" until then. Once true, the result stays true. */
 bool replica_cluster_version_is_settled(const struct node *n);
 /* True if the checkpoint and log that were read at startup leave authentication enabled. */
 bool replica_auth_was_enabled_at_startup(const struct node *n);
@@ -234,16 +237,16 @@ bool replica_is_out_of_disk_or_memory(const struct node *n);
 /* True if this member refuses ordinary writes for lack of space. A follower with a full disk does
  * not refuse them as long as it can keep up with the log; it forwards them to the leader. */
 bool replica_refuses_writes_for_lack_of_space(const struct node *n);
-/* True if the log has space for logins. False if disks are full, so that the remaining log space is
- * kept for more urgent writes. */
+/* True if the log has space for logins. When disks are nearly full, logins are refused so that the
+ * remaining log space is left for more urgent writes. */
 bool replica_has_log_space_for_logins(const struct node *n);
 /* True if the full disks of other members are the only reason why ordinary writes are refused. */
 bool replica_writes_blocked_by_full_peer_disks(const struct node *n);
 /* True if nothing can be committed, because too many voters are down or do not store entries. */
 bool replica_quorum_is_stalled(const struct node *n);
-/* True if this member is stalled, and a majority of the voters has recently reported that they are
- * not stalled. The result is false for a member that gets no replies, because it may be in a
- * partition. */
+/* True if this member is stalled (replica_is_stalled), but a majority of the voters has recently
+ * reported that they are working. A member that gets no such reports returns false, because it may
+ * be cut off by a partition. */
 bool replica_is_stalled_but_quorum_is_not(const struct node *n);
 /* True if the write would exceed --quota-backend-bytes, and does not fit in the reserve that a full
  * store keeps for emergency writes either. */

@@ -90,8 +90,8 @@ struct age {
     struct staleness_tracker reported;
     /* The last read index received from a leader, and the time at which we requested it. */
     struct raft_known read_index;
-    /* `now_ms` caches loop_lasting_ms() until the event loop's time changes. `turn_ms` is the event
-     * loop's time when `now_ms` was read. */
+    /* `now_ms` is a cached result of loop_lasting_ms(), and `turn_ms` is the event loop's time at
+     * that call. The cached result is used until the event loop's time changes. */
     int64_t turn_ms, now_ms;
     int64_t behind_ms; /* since when this follower has been behind; 0 if it is not */
     bool stalled;
@@ -120,8 +120,8 @@ struct space {
     int64_t floor_bytes;
     /* Unused space in the newest log segment after the last append. */
     uint32_t unused_segment_bytes;
-    /* Estimated bytes of log that each follower has written while too few voters had free disk
-     * space for a quorum. */
+    /* An estimate of the log bytes that each follower has written. It grows only while the voters
+     * with enough free disk space are too few to form a quorum. */
     int64_t follower_log_bytes;
 };
 
@@ -130,9 +130,9 @@ struct space {
 struct member_vitals {
     uint64_t id;
     int64_t at_ms, clock_base_ms;
-    /* The value of the leader's counter follower_log_bytes when the member last reported that it
-     * has a preallocated log segment. The counter's growth since then estimates how much of that
-     * segment is used up. */
+    /* The leader's counter follower_log_bytes, as it stood when the member last reported having a
+     * preallocated log segment. The leader estimates how much of that segment is used up from how
+     * much the counter has grown since then. */
     int64_t log_bytes_at;
     uint8_t fitness;
     bool disk_low;
@@ -212,7 +212,7 @@ struct replica {
     /* True if the leader should check again whether it can raise the cluster version, for example
      * because a member has connected. */
     bool level_news;
-    bool level_settled; /* startup no longer waits for the cluster version to rise */
+    bool level_settled; /* true once startup has stopped waiting for a higher cluster version */
     /* When startup began to wait for the cluster version to rise; 0 if it is not waiting. */
     int64_t level_awaited_ms;
     /* Compaction is waiting for other threads to release the key versions that they use. */
@@ -222,14 +222,14 @@ struct replica {
     int64_t store_bytes_max;
     struct upkeep *upkeep;
     uint64_t spare; /* number of a preallocated segment; 0 if none */
-    /* The size of the preallocated log segment. If no segment is preallocated, this value is at
-     * most the size of the newest segment in use. */
+    /* The size of the preallocated log segment, `spare`. This field is also read while there is no
+     * such segment (space.c). It is then at most the size of the newest segment in use. */
     uint32_t spare_bytes;
     uint32_t next_segment_bytes; /* the size that the next log segment should have */
     /* The index of the last auth change or login in the log that was read at startup. */
     uint64_t auth_index;
-    /* The index of the last auth change, not counting logins, in the log that was read at
-     * startup. */
+    /* The index of the last auth change in the log that was read at startup. Logins do not count as
+     * changes. */
     uint64_t auth_change_index;
     /* True if authentication is enabled after applying the checkpoint and log found at startup. */
     bool auth_enabled_at_startup;
@@ -301,7 +301,8 @@ void proposal_report_failure(struct node *n, const struct proposal *p, enum err 
 enum err proposer_step_raft(struct node *n, struct raft_event *event,
                             struct raft_update *u) MUST_CHECK;
 enum err proposer_step_raft_and_update(struct node *n, struct raft_event *event) MUST_CHECK;
-/* True if everything that was committed at our last contact with a leader is applied here. */
+/* True if this member has applied the log up to the commit index that it last received from a
+ * leader. */
 bool replica_has_applied_known_commit(const struct node *n);
 /* Sets the timer to the timeout in Raft's latest update. */
 void proposer_arm_raft_timer(struct node *n);
@@ -340,8 +341,9 @@ void store_space_update_usage(struct node *n, bool segment_alloc_failed);
 void store_space_check_disk_after_log_append(struct node *n, size_t bytes);
 /* True if writes are refused for any space-related reason, including the NOSPACE alarm. */
 bool store_space_is_exhausted(const struct node *n);
-/* True if the store is over its size limit, and tombstones that only a later compaction can free
- * take more than 5% of that limit. */
+/* True if the store is over its size limit, and tombstones take more than 5% of that limit. Only
+ * tombstones at the compact revision are counted; freeing them needs a compaction at a later
+ * revision. */
 bool store_is_full_of_tombstones(const struct node *n);
 /* Returns the write's priority for the space reserve, which decides whether a full store accepts
  * the write. A priority that is already set in `r` is kept. */
@@ -355,8 +357,8 @@ int64_t store_space_log_bytes_left(const struct node *n);
  * for more important requests. Call it after adding `r` to the pending commands. */
 enum err store_space_require_log_space_for_request(struct node *n,
                                                    const struct request *r) MUST_CHECK;
-/* Adds a batch of log records to the estimate of the log space that followers with full disks have
- * used (follower_log_bytes). */
+/* Adds `bytes`, the size of a batch of log records, to follower_log_bytes. That field estimates how
+ * much log space the followers with full disks have used. */
 void store_space_update_estimate_of_follower_log_size(struct node *n, size_t bytes);
 /* If the write `r` uses the store space that is reserved for emergency writes, counts it against
  * that reserve. Call it after the write is proposed. */

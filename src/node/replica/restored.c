@@ -78,9 +78,9 @@ static const char *quote(struct node *n, struct span text)
     return slog_quote(arena_text(&n->turn, text));
 }
 
-/* Checks that every member in --initial-cluster is in the restored membership. A list with a single
- * member is not checked, because it names no other member, and `confman etcd` generates such a list
- * when the flag is missing. */
+/* Checks that every member in --initial-cluster is in the restored membership. A list with only one
+ * entry is not checked. It names no member besides this one, and it may not come from the operator:
+ * `confman etcd` generates such a list when the flag is missing. */
 static bool has_all_listed(struct node *n, const struct membership *stored,
                            const struct membership *listed)
 {

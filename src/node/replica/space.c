@@ -24,18 +24,20 @@ static bool defers_to_leader(const struct node *n)
            n->machine.level >= MACHINE_LEVEL_VITALS;
 }
 
-/* True if this member refuses writes for lack of space. The leader also refuses writes when the
- * members that have disk space are too few for a quorum. The quorum then includes members with full
- * disks, and ordinary writes would use up the log space that those members need for deletes and
- * emergency writes. */
+/* True if this member refuses writes for lack of space.
+ *
+ * The leader also refuses writes if too few members have free disk space to form a quorum. Every
+ * commit would then need a member whose disk is full. Ordinary writes would use up that member's
+ * remaining log space, which is needed for deletes and emergency writes. */
 bool replica_refuses_writes_for_lack_of_space(const struct node *n)
 {
     return (replica_is_out_of_disk_or_memory(n) || space_of(n)->quorum_low) && !defers_to_leader(n);
 }
 
-/* Returns the size that counts towards the store's limits. Tombstones at the compact revision are
- * excluded. Freeing them needs a compaction at a later revision, and so another write. If they
- * counted, a full store could refuse that write and stay full forever. */
+/* Returns the size that counts towards the store's limits. It excludes the tombstones at the
+ * compact revision. Only a compaction at a later revision frees them, and there is no later
+ * revision until the store accepts another write. If they counted, a full store could refuse that
+ * write and stay full forever. */
 static int64_t counted_bytes(const struct node *n)
 {
     return (int64_t)kv_used_bytes(n->machine.kv) - (int64_t)kv_held_deletion_bytes(n->machine.kv);
@@ -140,13 +142,13 @@ void store_space_charge_write_to_reserve(struct node *n, const struct request *r
 
 /* ---- the preallocated log ---- */
 
-/* When a disk becomes full, the log still has preallocated space left: about one segment or more.
- * The functions below track how much of this space remains.
+/* The log's space is preallocated, so when a disk becomes full, the log can still grow by about one
+ * segment or more. The functions below track how much of this space remains.
  *
- * Each member measures its own log, so a restart or an election does not reset the amount.
- * Followers report only whether they have a spare segment. If the quorum needs followers with full
- * disks, the leader estimates their remaining space from the bytes that it has sent since they last
- * had a spare segment. */
+ * Each member measures its own log, so a restart or an election does not reset the amount. The
+ * leader must also know the space of followers with full disks, if it has no quorum without them.
+ * But a follower reports only whether it has a spare segment. So the leader estimates the space
+ * from the bytes that it has sent since the follower last had one. */
 
 void store_space_update_estimate_of_follower_log_size(struct node *n, size_t bytes)
 {
@@ -219,8 +221,8 @@ void store_space_mark_full_if_over_size_limit(struct node *n)
         space_of(n)->store_full = true;
 }
 
-/* Measures the disk and the store, and updates the "disk full" and "store full" states. A state
- * ends only when usage is some way below its limit, so that it does not flap. */
+/* Measures the disk and the store, and updates the "disk full" and "store full" states. To avoid
+ * flapping, a state is cleared only when usage has dropped well below the level that set it. */
 void store_space_update_usage(struct node *n, bool segment_alloc_failed)
 {
     struct replica *r = n->state.replica;

@@ -276,10 +276,12 @@ const char *replica_explain_why_member_cannot_lead(const struct node *n, uint64_
     return v->fitness == UNFIT_STALLED ? "it is stalled" : "its disk is full";
 }
 
-/* Transfers leadership if this leader is unfit and another member is strictly fitter. Requiring a
- * fitter member keeps the leadership from circulating forever. The leader first waits one tick, so
- * that it compares with reports that the other members sent after its problem began. A full store
- * causes no transfer, because all members hold the same data. */
+/* Transfers leadership if this leader is unfit and another member is strictly fitter. If equal
+ * fitness were enough, unfit members could pass the leadership around forever.
+ *
+ * The leader first waits one tick after its problem begins, so that the other members' reports are
+ * newer than the problem. A full store causes no transfer, because all members hold the same
+ * data. */
 static void hand_over_if_unfit(struct node *n)
 {
     struct vitals *s = vitals_of(n);

@@ -1,21 +1,24 @@
-/* write_turn: lets a write that keeps conflicting commit, by briefly holding back its rivals.
+/* write_turn: helps a write that keeps conflicting to commit, by briefly holding back other writes.
  *
- * A planned write compares the state that its member planned it from. A follower's state is a round
- * trip old, so a steady writer nearer to the leader could defeat every attempt. The leader
- * therefore gives turns to the members that have contended writes, in order of arrival:
+ * A member plans a write from its own state, and adds compares that fail if that state has changed.
+ * A follower's state is a round trip old, so a steady writer nearer to the leader could make every
+ * attempt fail. Such a write is called contended. The leader gives each member that has contended
+ * writes a turn, in order of arrival:
  *
- * 1. It proposes the member's contended writes, and then holds back all planned writes.
- * 2. It sends its last log index in TURN.
- * 3. The member applies the log up to that index. Its writes that fail there are planned again,
- *    from a state that no held write can change. It forwards them, and then sends TURN_END.
- * 4. The leader proposes these writes, beginning with the one that has lost most often, and then
- *    the held writes that are not contended.
+ * 1. The leader proposes the member's contended writes, and then holds back all planned writes.
+ * 2. The leader sends its last log index to the member in a TURN message.
+ * 3. The member applies the log up to that index, and plans its failed writes again. The held
+ *    writes cannot change the state meanwhile. The member forwards the new attempts, and then sends
+ *    TURN_END.
+ * 4. The leader proposes these attempts, beginning with the write that has failed most often. It
+ *    then proposes the held writes that are not contended.
  *
  * A write that another region has planned must be planned again there (node/routing/delegate.c).
  * The member then extends step 3 until the retry arrives, within the same time limit.
  *
- * Turns affect only liveness: the compares still decide, and a held write is checked for admission
- * when it is released. Other writes may overtake it, like any write whose outcome is not known. */
+ * Turns affect only liveness, not correctness. The compares still decide whether a write succeeds,
+ * and a held write is checked for admission when it is released. Other writes may overtake a held
+ * write, as they may overtake any write whose outcome is not known yet. */
 #pragma once
 #include "io/loop/loop.h"
 #include "node/replica/forward.h"

@@ -8,7 +8,8 @@ enum {
     BETTER_AFTER_MS = 10000, /* health improves only after good observations for this long */
     /* Minimum time for which a region gets no traffic after it was reported as down. */
     DOWN_MS_MIN = 30000,
-    REPUBLISH_MS = 2000, /* the time that a region needs to publish its services */
+    /* The time that a region is given to publish its service catalog to the others. */
+    REPUBLISH_MS = 2000,
 };
 
 static const char *const names[REGION_HEALTHS] = { [REGION_IS_UP] = "up",
@@ -213,8 +214,8 @@ const char *region_explain_why_rollout_reports_are_blocked(const struct node *n,
 }
 
 /* True if every region can write the keys under "confman/", and this member receives those writes
- * without delay. The result is false while an expelled region has not rejoined, because that region
- * may bring encryption keys of its own when it rejoins. */
+ * without delay. Always false if a region was expelled and has not rejoined yet. Such a region may
+ * have encryption keys that we lack, and would bring them when it rejoins. */
 static bool all_regions_are_in_sync(const struct replication *r, const struct region_table *t)
 {
     for (size_t i = 0; i < t->n_regions; i++) {

@@ -18,8 +18,8 @@
 #include "core/txn/txn.h"
 
 enum {
-    /* Must be below REGION_AWAY_MS, the shortest silence after which another region can take
-     * over. */
+    /* The duration of the home lease. Another region can take over once the home region has been
+     * silent for REGION_AWAY_MS, so the lease must be shorter than that. */
     HOME_LEASE_MS = 2500,
     /* How long a new home region waits before writing. It exceeds HOME_LEASE_MS to allow for clock
      * drift. */
@@ -28,14 +28,14 @@ enum {
      * delays writes, and does not affect the region's health. */
     LOST_AFTER_MS = 2000,
     FENCED_REGIONS_MIN = 3,
-    /* How long a starting member delays writes as a home region while it waits for the first
-     * heartbeat of each other region. */
+    /* After a start, a member of a home region delays writes until it has had a heartbeat from
+     * every other region, but at most for this long. */
     FIRST_CONTACT_MS = 2000,
 };
 
-/* Returns a hash of the prefixes whose home region is `home`, or 0 if there are none. The region
- * `witness` confirms the home lease. It can do so only for prefixes that it stores, so the hash
- * covers only those. */
+/* Returns a hash of the prefixes that have `home` as their home region and are also stored by the
+ * region `witness`. Returns 0 if there are none. The witness confirms the home lease, and it can do
+ * so only for prefixes that it stores. */
 static uint64_t hash_homes(const struct replication *r, struct span home, struct span witness)
 {
     const struct region_table *t = region_active_table(r);
@@ -97,11 +97,10 @@ void home_lease_persist_auto_failover_setting(struct replication *r)
 
 /* ---- checking for a disk rollback after startup ---- */
 
-/* True while this region must delay its writes as a home region, until it has checked for a disk
- * rollback. A member that started from an old disk image would reuse version numbers. To rule that
- * out, the member first compares its replication records with those of each reachable region.
- * During the wait it can also learn that another cluster has replaced this one. */
-
+/* True while this region, as a home region, must delay its writes because it has not yet ruled out
+ * a disk rollback. A member that started from an old disk image would reuse version numbers. So the
+ * member first compares its replication records with those of each reachable region. The wait also
+ * gives it time to learn whether another cluster has replaced this one. */
 static bool awaits_rollback_check(struct replication *r)
 {
     bool starting = !r->first_tick_ms || region_now_ms(r) - r->first_tick_ms < FIRST_CONTACT_MS;

@@ -8,9 +8,9 @@
 #include "core/region/region.h"
 #include "node/replication/spool.h"
 
-/* With each replication record, the outbox stores a cumulative hash, which lets regions detect
- * diverged histories. The hash is kept this many times longer than the record, and at least until
- * all regions have the record. */
+/* With each replication record, the outbox stores a chain hash, which lets regions detect diverged
+ * histories. A hash is kept longer than its record, by this factor. It is never dropped before all
+ * regions have the record. */
 enum { OUTBOX_CHAINS_LONGER = 10 };
 
 struct outbox_stream {

@@ -46,8 +46,9 @@ struct replication_receiver {
     uint64_t examined, emergency, access_edit;
     struct region_relay relay;
     enum alarm_kind trouble;
-    /* A number for the text of the alarm `trouble`. It is the operation kind, epoch or timestamp of
-     * the record that blocks the stream. */
+    /* A detail for the message of the alarm `trouble`, taken from the record that blocks the
+     * stream. Depending on the alarm, it is the record's unknown operation kind, its epoch or its
+     * timestamp. */
     uint64_t trouble_number;
 };
 
@@ -283,13 +284,12 @@ static bool pause_for(struct replication_receiver *in, enum alarm_kind trouble, 
 
 /* True if there is space to propose records received from other regions.
  *
- * A region that is out of space must still accept emergency writes (core/reserve). Such a write can
- * be applied only after the records that it depends on, which may be in any stream. So while an
- * emergency write is queued, all records are accepted, up to RESERVE_BYTES in total.
- *
- * Records are also accepted while a Vault edit is queued that might revoke access but that a client
- * can repeat indefinitely (RESERVE_LOGIN). The lower limits for logins then apply, to leave space
- * for emergency writes. */
+ * A region that is out of space still accepts records in two cases:
+ * - A queued record has an emergency write (core/reserve). That write may depend on records in any
+ *   stream, so all records are accepted, up to RESERVE_BYTES in total.
+ * - A queued record has a Vault edit that might revoke access. A client can repeat such edits
+ *   without end, which could use up the space for emergency writes. So the lower limits for logins
+ *   (RESERVE_LOGIN) apply in this case. */
 static bool has_space(const struct replication *r)
 {
     const struct intakes *all = &r->intakes;
@@ -354,8 +354,9 @@ static enum reserve_class class_of_op(struct replication *r, const struct region
         return deleting_key_might_revoke_access(op->put.key) ? RESERVE_EMERGENCY : RESERVE_NONE;
     case REGION_OP_USER:
     case REGION_OP_ROLE:
-    /* A change of the home region counts as an emergency, because this region must know the current
-     * home to forward its own emergency writes there. */
+    /* A change of the home region may use the space reserve, like an emergency write. This region
+     * forwards its own emergency writes to the home region, so it must always know which region
+     * that is. */
     case REGION_OP_HAND:
     case REGION_OP_HOME:
         return RESERVE_EMERGENCY;

@@ -1,5 +1,5 @@
-/* The region subsystem: it follows applied commands, runs core/region's sync, and schedules the
- * work of the other files in this folder. */
+/* The region subsystem. It reacts to applied commands, runs the replication loop of
+ * core/region/sync.h, and schedules the work of the other files in this folder. */
 #include "node/replication/replication_int.h"
 #include "core/region/state.h"
 #include "node/secrets/secrets.h"
@@ -36,9 +36,11 @@ enum err region_propose_command_with_seal_fingerprint(struct replication *r,
                                                       struct region_command c,
                                                       uint64_t federation_id, struct waiter *waiter)
 {
-    /* A standby cluster must propose nothing. A cluster that so far only suspects that it was
-     * replaced may propose anything except gossip, because applying the gossip could take the
-     * region back from its replacement. */
+    /* A cluster on standby must propose nothing.
+     *
+     * A cluster that is not on standby yet may have learned from a peer that another cluster has
+     * replaced it. It may then propose anything except gossip. Applying gossip could make it take
+     * the region back from the cluster that replaced it. */
     if (standby_mode_is_on(r) ||
         (c.kind == REGION_DO_GOSSIP && standby_peer_reports_this_cluster_replaced(r)))
         return ERR_REGION_STANDBY;
@@ -46,9 +48,9 @@ enum err region_propose_command_with_seal_fingerprint(struct replication *r,
         c.number = region_sync_find_possibly_diverged_groups(r->sync, c.bytes);
     c.cluster = r->n->header.cluster_id;
     c.proof = secrets_seal_key_fingerprint(r->n, federation_id);
-    /* A seal key fingerprint of 0 means "unknown" and passes every check. But regions that have a
-     * seal key must refuse a joining cluster that has none. Such a cluster therefore sends 1, which
-     * matches no key. */
+    /* c.proof is 0 if this cluster has no seal key. But the receiver reads 0 as "unknown", which
+     * passes every check, and regions that have a seal key must refuse a joining cluster that has
+     * none. So a joining cluster sends 1 instead, which matches no key. */
     if (!c.proof && c.kind == REGION_DO_GOSSIP && !region_active_table(r))
         c.proof = 1;
     return region_propose_command(r, &c, waiter);
@@ -238,8 +240,9 @@ static bool is_low_on_space(const struct node *n)
  * low on space compacts anyway, so that it can keep accepting writes. From cluster version
  * MACHINE_LEVEL_RECOVERY on, the values that the run needs are also saved outside the history.
  *
- * Checking the applied state is enough, because a run proposes no writes until its start has been
- * applied. On a new leader, this holds only after it has applied all entries of earlier terms. */
+ * A run whose start is proposed but not yet applied can be ignored, because it has not proposed any
+ * writes yet. A new leader can rely on this only after it has applied all entries of earlier
+ * terms. */
 static enum err admit_compaction(struct node *n, int64_t revision)
 {
     if (revision > kv_revision(n->machine.kv) && replica_is_leader(n) &&

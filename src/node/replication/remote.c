@@ -9,10 +9,10 @@ enum {
     /* How long to stay connected to a region that knows it was removed, so that the response to its
      * removal request can be delivered. */
     FAREWELL_MS = 30000,
-    /* How long we stay connected to a remote member that reports stale state, before dialing
-     * another member of its region. The delay gives the stale member the one tick that it needs to
-     * decline our forwarded requests. It is below REGION_AWAY_MS, so that we reconnect before the
-     * region counts as unreachable. */
+    /* If a remote member reports that its state is stale, we wait this long before we dial another
+     * member of its region. The stale member needs one tick to decline the requests that we have
+     * forwarded to it, and the wait allows for that. The value is below REGION_AWAY_MS, so that we
+     * reconnect before the region counts as unreachable. */
     STALE_MS = 2000,
     SILENCE_MS = 10000, /* a silent connection is closed after this, even if TCP is alive */
 };

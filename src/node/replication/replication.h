@@ -41,11 +41,11 @@ int64_t region_ms_since_catalog_became_read_only(const struct node *n, struct sp
  * is true if the region is known to keep writing them while it is drained. */
 const char *region_explain_why_rollout_reports_are_blocked(const struct node *n, struct span name,
                                                            bool survives_drain);
-/* True if another region has had time to publish its services under its current writer id, and this
- * member has applied those writes. */
+/* True if this member has applied the writes with which `region` published its services under its
+ * current writer id. Publishing is assumed to take at most REPUBLISH_MS. */
 bool region_has_published_services(const struct node *n, const struct region_info *region);
-/* Returns how stale this member's copy of a region's writes to a replication group may be. All
- * writes older than the result have been applied here. */
+/* Returns how far, in ms, this member may be behind the writes that `source_region` made in a
+ * replication group. Every write that is older than that has been applied here. */
 int64_t region_staleness_ms(const struct node *n, struct span source_region, uint32_t group);
 int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if unknown */
 /* Adds to `t` a put that raises the "lost" alarm, to report that this region's override of the flag
@@ -85,9 +85,9 @@ struct region_health_status {
 struct region_health_status region_health_status(const struct node *n, struct span name);
 const char *region_health_name(enum region_health health);
 
-/* Says whether this region may currently write the keys whose home it is. With automatic failover
- * and at least three regions, it needs a lease for that. Otherwise it may always write, except just
- * after startup. See home_lease.c. */
+/* Says whether this region may currently write the keys for which it is the home region. With
+ * automatic failover and at least three regions, it needs a home lease to do so. In other setups it
+ * needs no lease, and may write at any time except just after startup. See home_lease.c. */
 enum region_lease {
     REGION_LEASE_HELD,
     REGION_LEASE_AWAITED, /* the lease is not held, but is expected within seconds */
@@ -191,8 +191,8 @@ struct region_result {
     enum err err;
     const char *detail; /* a sentence for the operator, or "" */
     uint64_t epoch;
-    /* For a task that adds a region: a message that says which of that region's data is
-     * replaced. */
+    /* Set by a task that adds a region. It tells the operator which of the added region's existing
+     * data is replaced. */
     struct span notice;
     uint64_t compared; /* for a repair: number of anti-entropy comparisons run */
     uint64_t mended;   /* for a repair: number of entries that differed */
@@ -282,7 +282,7 @@ unreplicated_writes_query_start(struct node *n, struct span region, size_t write
 void unreplicated_writes_cancel_query(struct node *n, struct unreplicated_writes_query *q);
 
 /* Writes a replicated marker that says that the conflict at `conflict_key` is resolved. If a
- * restored backup brings the conflict record back, the marker gets the record deleted again.
+ * restore from a backup brings the conflict record back, the marker causes it to be deleted again.
  *
  * `has_resulting_value` says whether this region has the value that resolved the conflict. Pass
  * false if another region chose that value, because it may not have arrived yet. */

@@ -58,11 +58,11 @@ struct region_channel {
     uint8_t fault; /* enum region_fault */
     uint64_t origin, sent_ms;
     int64_t up_ms, last_seen_ms, fresh_ms;
-    /* True if the peer reports that it has not heard from an active cluster of our region for
-     * REGION_AWAY_MS. Only used while this cluster is on standby. */
+    /* Used only on standby. True if the peer reports that no active cluster of our region has
+     * contacted it for REGION_AWAY_MS. */
     bool misses_us;
-    /* Used on standby: when the peer began to report that another cluster acts as our region. 0 if
-     * the peer reports no such cluster. */
+    /* Used while this cluster is on standby. The time since which the peer has been reporting that
+     * another cluster acts as our region, or 0 if it reports no such cluster. */
     int64_t hears_us_ms;
     bool recovering;       /* the peer's last heartbeat had the state REGION_REPORTED_RECOVERING */
     int64_t delay_ms;      /* upper bound on the heartbeat's transit time */
@@ -90,8 +90,9 @@ struct region_group_progress {
     struct region_record_id
         reported; /* the last record that the region had written at reported_ms */
     int64_t reported_ms;
-    /* `awaited` was the remote region's newest record at the time `awaited_ms`. When this member
-     * applies that record, `complete_ms` advances to `awaited_ms`. */
+    /* Used to advance `complete_ms`. At the time `awaited_ms`, the remote region's newest record
+     * was `awaited`. Once this member has applied that record, it sets `complete_ms` to
+     * `awaited_ms`. */
     struct region_record_id awaited;
     int64_t awaited_ms;
     int64_t complete_ms; /* everything the region wrote before this time is applied here */
@@ -116,15 +117,16 @@ struct remote_region {
     char url[REGION_URL_MAX + 1];
     size_t next_url;
     int64_t last_seen_ms; /* last heartbeat; initially when we began connecting */
-    /* Time of the last heartbeat on our outbound connection. It is also set when the region comes
-     * back after an outage. If it is much older than the last heartbeat on any connection
-     * (`last_seen_ms`), the link works in only one direction. */
+    /* When a heartbeat last arrived on our outbound connection. This is also set to the current
+     * time when the region comes back after an outage. In contrast, `last_seen_ms` counts
+     * heartbeats on any connection. So if `reached_ms` is much older, the region can connect to us,
+     * but we cannot connect to it. */
     int64_t reached_ms;
     int64_t listed_ms;  /* When the region table last listed the remote region. */
     int64_t relayed_ms; /* when a third region last relayed the remote region's gossip, or 0 */
-    /* `writable_ms` is when the region was last known to accept service catalog writes, or 0. After
-     * refusing such writes, the region counts as read-only until `read_only_until_ms`. That
-     * deadline leaves the region time to publish its services again. */
+    /* `writable_ms` is when the remote region was last known to accept service catalog writes, or
+     * 0. A region that has refused such writes counts as read-only until `read_only_until_ms`. That
+     * is a while after it accepts them again, so that it has time to publish its services. */
     int64_t writable_ms, read_only_until_ms;
     /* The remote region became able to publish its services at the time `publishing_ms`, under the
      * writer ID `publishing_origin`. */
@@ -136,10 +138,10 @@ struct remote_region {
      * region was removed. */
     uint64_t lost, left_behind;
     bool had_contact, takes_homes;
-    /* True once we know that the remote region has no replication record from our region that this
-     * member lacks. Such a record would mean that our disk was rolled back. */
+    /* True once we know that this member has all of our region's replication records that the
+     * remote region has. If one were missing here, our disk would have been rolled back. */
     bool saw_no_rollback;
-    /* When the region's confirmation of our home lease expires (home_lease.c). */
+    /* This remote region has confirmed our home lease until this time (home_lease.c). */
     int64_t confirmed_until_ms;
     uint8_t state; /* enum region_reported_state */
     uint8_t fault;
@@ -174,11 +176,11 @@ struct intakes {
 };
 
 struct fence {
-    /* True if we know enough peers' clocks to outvote our own. Only then are `low_ms` and `high_ms`
-     * valid. */
+    /* True if we know the clocks of enough peers to decide by majority that our own clock is wrong.
+     * Only then are `low_ms` and `high_ms` valid. */
     bool known;
-    /* If our wall clock minus our monotonic clock is below this value, our wall clock is too far
-     * behind the peers' clocks. */
+    /* The lower limit for the offset between our clocks (wall clock minus monotonic clock). A
+     * smaller offset means that our wall clock is too far behind the peers' clocks. */
     int64_t low_ms;
     /* If our wall clock minus our monotonic clock is above this value, our wall clock is too far
      * ahead of the peers' clocks. */
@@ -197,7 +199,7 @@ struct standby {
     /* True once this member is sure that another cluster has replaced this one, and that it is not
      * merely lagging behind its leader. */
     bool confirmed;
-    /* When to try next to store the fact that another cluster has replaced this one. */
+    /* When to retry storing the record which says that another cluster has replaced this one. */
     int64_t store_ms;
     /* The name of a region that has reported a rival, which is another cluster that claims to be
      * our region. Empty if there is no such report. */
@@ -227,11 +229,13 @@ struct trust {
     /* When our copy of the users and roles was last known to be up to date. The clock is
      * loop_lasting_ms. */
     int64_t current_ms;
-    /* This member has applied the other regions' writes up to this time. The age of our copy of the
-     * users and roles is recomputed only when this time changes. */
+    /* The time up to which this member has applied the other regions' writes, as last seen. It is
+     * kept to detect changes: `current_ms` is recomputed from that time only when the time
+     * changes. */
     int64_t complete_ms;
-    /* The last seen revision of the key that stores when the users and roles were last up to date.
-     * `current_ms` is updated from that key only when its revision changes. */
+    /* A store key records when our users and roles were last up to date. This is the revision at
+     * which we last read that key. `current_ms` is updated from the key only when its revision
+     * changes. */
     int64_t revision;
 };
 
@@ -292,9 +296,9 @@ struct replication {
     VEC(struct unsaved_loss) losses;
     VEC(struct region_forwarded_request *) forwardings; /* sorted by id */
     VEC(struct region_admin_task_run *) tasks;
-    /* The index of the last Raft log entry at the moment when a task's proposal most recently
-     * failed. The failed command may still take effect until the log is applied up to this
-     * index. */
+    /* A proposal that fails may be in the Raft log anyway. So whenever a task's proposal fails,
+     * this is set to the index of the last log entry. Until that entry is applied, the failed
+     * command may still take effect. */
     uint64_t failed_task_index;
     VEC(struct unreplicated_writes_query *) inquiries;
     VEC(struct global_quorum_request *) quorums;
@@ -531,12 +535,11 @@ void standby_detect_if_this_cluster_was_replaced(struct replication *r,
 /* True if a peer's region table lists a writer ID for our region that is not ours. This suggests
  * that another cluster has replaced this one. */
 bool standby_peer_reports_this_cluster_replaced(const struct replication *r);
-/* True if any received gossip, even gossip that is not processed yet, suggests that another cluster
- * has taken over our region. */
+/* Like standby_peer_reports_this_cluster_replaced, but also considers gossip that has been received
+ * and not processed yet. */
 bool standby_cluster_may_have_been_replaced(struct replication *r);
-/* True if this cluster is taking its region back from the cluster that replaced it, and has no new
- * writer ID yet. The exception is a cluster that has lost some of its own replication records, for
- * which the result is always false. */
+/* True if this cluster still needs a new writer ID to take its region back from the cluster that
+ * replaced it. Always false if this cluster has lost some of its own replication records. */
 bool standby_needs_new_writer_id_to_become_active(struct replication *r);
 void standby_detect_rival_cluster_from_heartbeat(struct replication *r, struct region_channel *c,
                                                  const struct region_frame_heartbeat *h);
@@ -544,9 +547,12 @@ void standby_persist_state_and_try_takeover(struct replication *r);
 /* Returns a region that has not consented to our standby takeover, or an empty name. A region
  * consents by reporting that no other cluster acts as our region. */
 struct span standby_find_region_that_blocks_takeover(struct replication *r);
-/* True if our standby takeover is waiting for `region_name`. The takeover waits for each region to
- * report that no other cluster acts as our region. If some regions report that another cluster
- * does, the result is true only for the first of those regions. */
+/* True if our standby takeover is waiting for the consent of `region_name`. A region consents by
+ * reporting that no other cluster acts as our region.
+ *
+ * Normally the result is true for every region that has not consented yet. But if any region
+ * objects, by reporting such a cluster, the result is true only for the first region that
+ * objects. */
 bool standby_awaits_takeover_consent_from(struct replication *r, struct span region_name);
 enum err standby_propose_takeover_of_region(struct replication *r, struct waiter *waiter);
 void standby_raise_alarms(struct replication *r);
@@ -614,8 +620,8 @@ int64_t region_conflict_count(const struct replication *r);
  * new home region. */
 struct span region_get_prefix_home(const struct replication *r,
                                    const struct region_prefix_rule *rule);
-/* True if authentication is enabled here but disabled in the named region, which therefore cannot
- * be a home region. */
+/* True if authentication is enabled here but disabled in the named region. Such a region is not
+ * allowed to be a home region. */
 bool region_peer_has_auth_disabled(const struct replication *r, struct span name);
 enum err region_propose_home_region_change(struct replication *r, const struct region_home_move *m,
                                            struct waiter *waiter);
@@ -642,8 +648,9 @@ void region_format_unreachable_error(struct replication *r, const char *message_
  * explanation is written to `detail`. */
 bool region_change_both_adds_and_removes_regions(struct replication *r,
                                                  const struct region_change *c, char *detail);
-/* True if the prefix rule change `c` needs --force, because it would drop a forcibly removed region
- * from the prefix's list of regions. Writes the explanation to `detail`. */
+/* True if the prefix rule change `c` needs --force. That is the case if the prefix's list of
+ * regions includes a region that was forcibly removed, and `c` would drop it from the list. Writes
+ * the explanation to `detail`. */
 bool region_change_needs_force(struct replication *r, const struct region_change *c, char *detail);
 
 /* ---- loss.c ---- */

@@ -328,8 +328,9 @@ void region_on_forwarded_response(struct replication *r, uint64_t channel,
     struct region_forwarded_request *f = at < r->forwardings.n ? r->forwardings.items[at] : NULL;
     if (!f || f->id != a->id || f->channel != channel)
         return;
-    /* The response is final unless the member declined the request and we can try another member.
-     * We cannot if the request was relayed or stayed in this region; `tried` is 0 in both cases. */
+    /* If the member declined the request, try another member until the deadline. Any other response
+     * is final. A request that was relayed, or that stayed in this region, has no other member to
+     * try; its `tried` is 0. */
     if (!f->tried || !is_declined(a) || region_now_ms(r) >= f->deadline_ms) {
         finish_with_answer(r, f, a);
         return;

@@ -158,10 +158,11 @@ static bool has_intact_history(struct replication *r, const struct region_table 
 /* Proposes a write of REPLACEMENT_KEY, to record that another cluster has taken over our region.
  * Does nothing if the key is up to date.
  *
- * A takeover is detected when other regions list a different writer ID for our region. A lagging
- * member sees the same thing if its own cluster has changed the ID. That member's mistaken write is
- * harmless, because the key then names a writer ID that is no longer in use. A caught-up leader
- * cannot make this mistake, so only it may set `intact`. */
+ * We assume a takeover when other regions list a different writer ID for our region. This can be a
+ * false alarm: our own cluster may have changed its ID, and this member may not have applied that
+ * change yet. The write is then harmless, because it names the old writer ID, and the key has an
+ * effect only while the cluster uses the ID that it names. Only a caught-up leader may set
+ * `intact`, because it cannot raise such a false alarm. */
 static void store_replacement(struct replication *r)
 {
     struct replacement stored = stored_replacement(r);
@@ -203,9 +204,9 @@ static void found_rival(struct replication *r, const struct region_channel *c)
     snprintf(r->standby.witness, sizeof(r->standby.witness), "%s", c->name);
 }
 
-/* Returns the store key that records that another running cluster claims to be this region. The key
- * must not be replicated to other regions, so it is under KEYS_FAILOVER, which no release
- * replicates. */
+/* If another running cluster claims to be this region, that fact is stored under the key that this
+ * function returns. The key must not reach other regions, so it is under KEYS_FAILOVER, which no
+ * release replicates. */
 static struct span rival_key(const struct replication *r)
 {
     return ARENA_JOIN(&r->n->turn, keys_prefix(KEYS_FAILOVER), SPAN("/duplicate"));
@@ -214,8 +215,8 @@ static struct span rival_key(const struct replication *r)
 /* Returns an ID for this cluster's current period on standby. It consists of the cluster ID and the
  * last writer ID (0 after a restore).
  *
- * When a peer reports that another cluster acts as our region, the report is stored with this
- * standby ID. The report thus becomes invalid at the next takeover or restore. */
+ * When a peer reports that another cluster acts as our region, the report is stored with this ID. A
+ * takeover or restore changes the ID, so a report from an earlier period is ignored. */
 static struct span standby_id(const struct replication *r)
 {
     uint64_t replaced = is_restored(r) ? 0 : regions_local_writer_id(r->n->machine.regions);
@@ -230,8 +231,8 @@ static struct span stored_witness(const struct replication *r)
     return v && span_starts(kv_value(v), id) ? span_from(kv_value(v), id.len) : SPAN_NONE;
 }
 
-/* Returns the name of a region that has seen another cluster act as our region since this cluster
- * went on standby. Returns an empty span if there is none. */
+/* Returns the name of a witness, or an empty span if there is none. A witness is another region
+ * that has seen a different cluster act as our region while this cluster was on standby. */
 static struct span find_witness(const struct replication *r)
 {
     return r->standby.witness[0] ? span_text(r->standby.witness) : stored_witness(r);
@@ -275,12 +276,12 @@ static int64_t reported_silence_s(struct replication *r, const struct region_cha
     uint64_t seconds = 0;
     if (!read_tables(r, c, &t, &next))
         t = *region_active_table(r);
-    /* The heartbeat's `silences` are indexed by the sender's region table, so we cannot read them
-     * without that version of the table.
+    /* The heartbeat's `silences` has one number for each region, in the order of the sender's
+     * region table. We can find our number only if we have that version of the table.
      *
-     * A sender on standby never sends its table, so its `silences` may never become readable.
-     * Assume that such a sender has no contact with our region. Otherwise, if all regions were
-     * restored from backups, none could ever leave standby. */
+     * A sender on standby never sends its table, so we may never get that version. Assume that such
+     * a sender has no contact with our region. Without this assumption, no region could ever leave
+     * standby after all regions were restored from backups. */
     if (t.epoch != h->epoch)
         return h->fault == REGION_FAULT_STANDBY ? INT64_MAX : -1;
     if (h->age_ms > REGION_AWAY_MS && h->fault != REGION_FAULT_STANDBY)
@@ -385,10 +386,11 @@ void standby_persist_state_and_try_takeover(struct replication *r)
         s->store_ms = region_now_ms(r) + NODE_TICK_MS;
         store_replacement(r);
     }
-    /* Gossip suggests that another cluster has replaced ours, but this member may only be lagging.
-     * Go on standby once lag is ruled out. That is when the member is known to have been up to date
-     * at a time more than RIVAL_MS after the gossip arrived. Do not wait for REPLACEMENT_KEY to be
-     * written, because a full store can block that write. */
+    /* Gossip suggests that another cluster has replaced ours. But it can also look that way if this
+     * member merely lags behind its own cluster. So go on standby only once this member is known to
+     * have been up to date more than RIVAL_MS after the gossip arrived.
+     *
+     * Do not wait for REPLACEMENT_KEY to be written, because a full store can block that write. */
     if (standby_peer_reports_this_cluster_replaced(r) &&
         (int64_t)region_get_local_member_staleness_ms(r->n) + RIVAL_MS <
             loop_lasting_ms() - s->superseded_ms)

@@ -50,9 +50,11 @@ static struct span find_prefix_being_sent(const struct replication *r)
     return SPAN_NONE;
 }
 
-/* Fails the drain, and returns true, if the region was expelled or a rejoin has undone the drain.
- * Without this check, the drain of an expelled region would look complete. Such a region gets a new
- * writer ID, which has no unconfirmed records, while the records of its old ID were discarded. */
+/* Fails the drain and returns true if this region was expelled, or if a rejoin has undone the
+ * drain.
+ *
+ * An expelled region gets a new writer ID, and the records of its old ID are discarded. The new ID
+ * has no unconfirmed records, so without this check the drain would wrongly look complete. */
 static bool fail_interrupted_drain(struct replication *r, struct region_admin_task_run *t)
 {
     const struct regions *regions = r->n->machine.regions;
@@ -69,10 +71,10 @@ static bool fail_interrupted_drain(struct replication *r, struct region_admin_ta
 }
 
 /* A step of a drain: waits until the other regions have confirmed our records up to t->drained_at.
- * Later records carry only service and rollout status.
+ * Later records need no confirmation, because they carry only service and rollout status.
  *
- * t->drained_at stays unset while this region is sending a prefix's existing keys or changing its
- * writer ID, because both produce more records with data. */
+ * t->drained_at is not set while this region may still write records with other data. That is the
+ * case while it sends a prefix's existing keys or changes its writer ID. */
 static void drain_wait(struct replication *r, struct region_admin_task_run *t)
 {
     if (fail_interrupted_drain(r, t))
@@ -133,8 +135,9 @@ static const struct region_channel *find_split_channel(const struct replication 
     return NULL;
 }
 
-/* True if a connected region has a pending change of the region table that removes this region.
- * Such a change may already have been committed by a region that has not connected to us yet. */
+/* True if a connected region reports a pending change of the region table that removes this region.
+ * The removal may already be in effect, because a region that has not connected to us yet may have
+ * committed it. */
 static bool is_being_removed(struct replication *r)
 {
     struct region_table now, next;
@@ -215,8 +218,8 @@ static void rejoin_propose(struct replication *r, struct region_admin_task_run *
         region_admin_task_set_step(r, t, region_admin_task_await_change_in_all_regions);
 }
 
-/* Handles `confman region rejoin` when no split brain with the named region is known. If rejoining
- * would change nothing, finishes the task and returns true. */
+/* Checks whether `confman region rejoin` would change nothing. If so, finishes the task and returns
+ * true. It is called only if we know of no split brain with the region that the command names. */
 static bool end_needless_rejoin(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *table = region_active_table(r);
@@ -391,7 +394,8 @@ static void home_wait(struct replication *r, struct region_admin_task_run *t)
 
 /* Explains why a prefix's home cannot move to the target region, which is drained or unreachable.
  * The message names this region as well as the target, because the operator may be connected to
- * either. It does not suggest removing the target, whose link may be down in one direction only. */
+ * either. It does not suggest removing an unreachable target, because the link to the target may be
+ * down in only one direction. */
 static void explain_refused_move(struct replication *r, struct region_admin_task_run *t,
                                  bool drained)
 {

@@ -23,9 +23,9 @@ struct region_admin_task_run {
     uint64_t epoch, origin, repairs, repaired;
     /* Counts of refused requests, conflicts and unreplicated writes, for an outage drill. */
     uint64_t refused, conflicts, exposed;
-    /* A drain waits for the replication records of RESERVED_KEYS_GROUP only up to this one. Later
-     * records only report status. They may never stop coming, so a drain that waited for them might
-     * never finish. */
+    /* The last replication record of RESERVED_KEYS_GROUP that a drain waits for. The region's later
+     * records only report status. It may keep writing those forever, so waiting for them could keep
+     * the drain from finishing. */
     struct region_record_id drained_at;
     struct span homes;
     struct region_result result;

@@ -180,8 +180,8 @@ enum err region_check_repair_completed(struct replication *r, struct span only_r
 
 /* ---- dry runs ---- */
 
-/* Checks that the named region is reachable. If `c`, a change of the region table, is given, a
- * relay through a third region is good enough. If `c` is NULL, the direct link must work. */
+/* Checks that the named region is reachable. For a change of the region table (`c`), it is enough
+ * to reach the region through a third one. If `c` is NULL, the direct link must work. */
 static enum err check_reachable(struct replication *r, struct span name,
                                 const struct region_change *c, char *detail)
 {

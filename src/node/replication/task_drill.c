@@ -26,7 +26,7 @@ static void list_homes(const struct replication *r, const char *label, bool own,
         buf_format(out, " and %zu more", count - SHOWN);
 }
 
-/* Returns the first region whose data here is more than `ms` stale, or NULL. */
+/* Returns the first region whose writes this member is more than `ms` behind on, or NULL. */
 static const struct remote_region *find_stale_region(const struct replication *r, int64_t ms)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {

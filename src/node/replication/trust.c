@@ -21,8 +21,9 @@ enum {
     /* How many times per --region-trust period the leader stores the time at which this region's
      * users and roles were last up to date. */
     STORES_PER_PERIOD = 24,
-    /* The stored time at which users and roles were last up to date may come from another member's
-     * clock. It is trusted if it is at most this far ahead of our clock. */
+    /* We store the time at which users and roles were last up to date. That time may come from
+     * another member's clock, so it may lie in the future by our clock. It is trusted if it is
+     * ahead by at most this much. */
     CLOCK_MARGIN_MS = 2000,
 };
 
@@ -64,8 +65,7 @@ static void follow_stored(struct replication *r)
     advance(&r->trust, age_ms > 0 ? age_ms : 0);
 }
 
-/* Returns a time such that this member has applied every write that the named region made before
- * it. */
+/* Returns the time up to which this member has applied all of the named region's writes. */
 static int64_t complete_ms(const struct replication *r, struct span name, uint32_t group)
 {
     const struct region_group_progress *p =
@@ -96,9 +96,9 @@ static void follow_replication(struct replication *r, struct region_key_placemen
     int64_t at_ms = complete_ms(r, place.home, place.group);
     if (home_region_needs_lease_to_accept_writes(r) && majority_ms < at_ms)
         at_ms = majority_ms;
-    /* `at_ms` is when our copy of the users and roles was last up to date. Convert it to an age
-     * only once, when it changes. A later conversion could give too low an age, because the clock
-     * region_now_ms stops while the machine is suspended. */
+    /* `at_ms` is when our copy of the users and roles was last up to date. Compute the age from it
+     * only when it has just changed. The clock region_now_ms stops while the machine is suspended,
+     * so computing the age again later could make the copy look too fresh. */
     if (at_ms == NEVER_MS || at_ms == t->complete_ms)
         return;
     t->complete_ms = at_ms;
@@ -113,8 +113,8 @@ static bool may_lack_own_writes(const struct replication *r)
     return standby_mode_is_on(r) || (why && why != REGION_END_RESTAMPED);
 }
 
-/* True if our users and roles cannot be stale. This region must be their home region, must not be
- * missing any data, and must not be subject to automatic failover. */
+/* True if our users and roles cannot be stale. That is so if this region is their home region, has
+ * all its data, and cannot be replaced as the home by an automatic failover. */
 static bool is_authoritative(const struct replication *r)
 {
     struct region_key_placement place =
@@ -131,8 +131,8 @@ static void trust_update(struct replication *r)
         return;
     struct region_key_placement place = region_get_key_placement(m->regions, REGION_OWN_RULE);
     follow_stored(r);
-    /* Derive the age of our copy of the users and roles from the replication progress. This is
-     * unreliable, and skipped, if:
+    /* Derive the age of our copy of the users and roles from the replication progress. Skip this in
+     * three cases, in which the result would be unreliable:
      * - this member lags behind its cluster;
      * - this region may have lost its own writes;
      * - this region is still joining. */

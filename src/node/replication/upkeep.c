@@ -23,10 +23,10 @@ enum err region_propose_home_region_change(struct replication *r, const struct r
     if (clock_skew_blocks_writes(r))
         return ERR_REGION_CLOCK_SKEW;
     struct region_key_placement place = region_get_key_placement(r->n->machine.regions, m->prefix);
-    /* If the other regions use authentication, a forced failover must not move a prefix to a region
-     * that has it disabled. Normally we compare our setting with that of the regions that share the
-     * prefix. If the home region was removed, compare with all regions (group 1) instead, because
-     * the home may have been the only one of the sharing regions with authentication enabled. */
+    /* Refuse a forced failover to this region if authentication is disabled here but enabled in the
+     * other regions. Normally only the regions that share the prefix are checked. If the home
+     * region was removed, all regions (group 1) are checked, because the removed region may have
+     * been the only one that both shared the prefix and had authentication enabled. */
     bool removed =
         place.home.len && region_find_index_by_name(region_active_table(r), place.home) < 0;
     uint32_t group = removed ? 1 : place.group;
@@ -150,9 +150,9 @@ static bool may_write_resolved(struct node *n)
            place.may == REGION_WRITABLE;
 }
 
-/* True if `key` and `marker` have been in the same replication group since the marker was written.
- * `marker` is the store key that marks a conflict on `key` as resolved. If the result is true, a
- * region that has the marker also has the write that resolved the conflict. */
+/* `marker` is the store key that marks a conflict on `key` as resolved. Returns true if every
+ * region that has the marker must also have the write to `key` that resolved the conflict. That
+ * holds if both keys have been in the same replication group ever since the marker was written. */
 static bool replicates_with_marker(struct node *n, struct span key, struct span marker)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
@@ -170,9 +170,9 @@ static bool replicates_with_marker(struct node *n, struct span key, struct span 
  * deleted. `marker` is the key that marks the conflict as resolved. `result` is the timestamp of
  * the resolving write, if known.
  *
- * The marker alone is not enough. Markers go to all regions, so a region can have the marker
- * without the value. If the regions that had the value are lost, a conflict record from a backup
- * may hold the last copy of the value. */
+ * Having the marker does not prove that we have the value, because markers go to all regions and
+ * the value may go only to some. If those regions are lost, a conflict record restored from a
+ * backup may be the last copy of the value, and must not be deleted. */
 static bool has_resolution(struct node *n, const struct region_conflict *c, struct span marker,
                            struct span result)
 {
@@ -189,10 +189,10 @@ static bool has_resolution(struct node *n, const struct region_conflict *c, stru
 
 /* Writes a replicated marker that says that a conflict is resolved.
  *
- * A conflict's ID identifies only the losing write. If one write loses more than once, its
- * conflicts have the same ID, so the marker stores the winning write's timestamp to tell them
- * apart. If `has_resulting_value` is set, the marker also stores the timestamp of the key's current
- * value. */
+ * A conflict's ID identifies only the losing write. If that write loses to several other writes,
+ * all those conflicts have the same ID. So the marker stores the winning write's timestamp, which
+ * says which of them is resolved. If `has_resulting_value` is set, the marker also stores the
+ * timestamp of the key's current value. */
 void region_replicate_conflict_resolution(struct node *n, struct span conflict_key,
                                           const struct region_conflict *c, bool has_resulting_value)
 {

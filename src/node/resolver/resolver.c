@@ -13,7 +13,8 @@ enum { FOUND_MAX = 16 };
 struct entry {
     struct catalog_address address; /* valid if status is RESOLVER_FOUND */
     enum resolver_status status;
-    /* Time of the next lookup; during the first lookup, the time at which it counts as slow. */
+    /* When the next lookup is due. While the name's first lookup is running, this is instead the
+     * time from which that lookup counts as slow. */
     int64_t due_ms;
     /* Bitmaps of the subsystems (enum resolver_user) that have asked for this name. `recent` covers
      * the current RESOLVER_PERIOD_MS period, and `users` also the previous one. */

@@ -21,7 +21,7 @@ enum {
     LARGE_MAX = 16, /* concurrent requests on one member */
     STEP_US = 300,  /* time budget per loop iteration for all requests */
     YIELD_US = 50,  /* the time budget while other clients are being served */
-    PAUSE_MS = 1,   /* pause after a step while other clients are served */
+    PAUSE_MS = 1,   /* pause after each step if the member is busy with other clients */
     STEP_KEYS = 20, /* keys processed between two clock checks */
     STORES_MAX = 4, /* transactions in flight while storing a batch */
     MESSAGE_MAX = 600,
@@ -60,13 +60,13 @@ struct large {
     struct config_errors errors;
     enum err err;
     const char *detail;
-    int64_t awaited;          /* ID of the batch that a QUEUED request waits for */
-    int64_t progress_ms;      /* when a QUEUED request last saw a batch make progress */
+    int64_t awaited;     /* ID of the batch that a QUEUED request waits for */
+    int64_t progress_ms; /* when a QUEUED request last saw a batch make progress */
     struct batch batch;
-    int64_t revision; /* Revision of the batch's header record; 0 until it is written. */
-    int64_t steps;    /* batch steps stored or in flight */
-    size_t at;        /* number of changes stored or in flight */
-    int stores;       /* proposals in flight */
+    int64_t revision;    /* Revision of the batch's header record; 0 until it is written. */
+    int64_t steps;       /* batch steps stored or in flight */
+    size_t at;           /* number of changes stored or in flight */
+    int stores;          /* proposals in flight */
     uint8_t lost_starts; /* how often the write that starts the batch has failed its compares */
     bool start_proposed; /* True once the write that starts the batch has been proposed. */
 };
@@ -334,9 +334,9 @@ static bool deletes_too_much(struct large *x)
         count += c->items[i].deletes;
     if (!count)
         return false;
-    /* Detach `x` from the call during the mass-deletion check, so that only this function frees
-     * `x`. A refusal ends the call, and protocols differ in whether they free its work items at
-     * once or later. */
+    /* If the mass-deletion check refuses the call, the call ends. Some protocols then free the
+     * call's work items at once, and others later. To avoid depending on that, detach `x` from the
+     * call during the check, and free it here. */
     call_pop_work_item(x->call, &x->work);
     bool refused = x->node->subsystems.hooks->regions->deletes(x->call, count);
     if (refused)
@@ -511,9 +511,9 @@ static void on_replied(struct call *call, const struct reply *reply)
         ((struct call_request *)x->work.below)->conflicts++;
         start_over(x);
     } else if (!reply->txn.succeeded && x->start_proposed) {
-        /* The write that starts the batch lost to another import or batch, so check the planned
-         * changes again. Do it at once, because the leader may be briefly delaying competing writes
-         * for this retry (node/replica/write_turn.h). */
+        /* The write that starts the batch lost to a concurrent import or batch, so check the
+         * planned changes again. Do not delay the retry: the leader may be holding back competing
+         * writes for it, but only briefly (node/replica/write_turn.h). */
         x->start_proposed = false;
         if (++x->lost_starts < CALL_ATTEMPTS_MAX)
             (void)store(x);
@@ -789,8 +789,9 @@ static void tick(struct node *n)
 
 /* ---- GET /v1/batches ---- */
 
-/* True if the caller may access the batch. Its author always may. Other users need read permission
- * on the batch's header record, or write permission to resume the batch. */
+/* True if the caller may access the batch. The batch's author always may. Other users need
+ * permission on the batch's header record: write permission to resume the batch, and read
+ * permission for anything else. */
 static bool may_see(const struct call_request *request, const struct batch *b)
 {
     struct call *call = request->call;

@@ -8,8 +8,8 @@
 #include "core/config/share.h"
 #include "node/call/pipeline.h"
 
-/* A request to start a rollout counts the clients and tests the gates again whenever the rollout's
- * plan has changed meanwhile. It makes at most this many attempts. */
+/* To start a rollout, the server counts the clients and tests the gates. If the rollout's plan
+ * changes during that work, the server starts over. This is the maximum number of attempts. */
 enum { START_ATTEMPTS_MAX = 10 };
 
 struct request_state {
@@ -38,8 +38,9 @@ static void on_call_gone(struct call_request *request)
         rollout_gate_cancel_query(&a->gates[i]);
 }
 
-/* Sends the response and detaches this request from the call at once. An HTTP/2 call outlives its
- * response, so a gate query that completes later would otherwise still find the request. */
+/* Sends the response, and detaches this request from the call at once. An HTTP/2 call lives on
+ * after its response. If the request stayed attached, a gate query that completes later would still
+ * find it, although it is already answered. */
 static void respond(struct request_state *a, const struct http_answer *out)
 {
     call_detach_request_without_response(&a->request);

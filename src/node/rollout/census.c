@@ -1,4 +1,5 @@
-/* A census collects, page by page, the clients on all members that a rollout affects. */
+/* A census lists the clients that a rollout affects. It collects them from all members, page by
+ * page. */
 #include "node/rollout/rollout_int.h"
 #include "base/format.h"
 

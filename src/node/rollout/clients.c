@@ -64,9 +64,11 @@ static bool may_read(const struct client_scan *x, struct span user, struct span 
 }
 
 /* Returns a copy of the plan with only the changes that the subscription's user is allowed to read.
- * Read permission on the key in either the change's environment or the subscribed environment is
- * enough. The filter is needed because a subscription can name or refer to any key, even one that
- * its user may not read. */
+ * This is needed because a subscription can name or refer to any key, even one that its user may
+ * not read.
+ *
+ * A change is kept if the user may read its key in at least one of two environments: the one that
+ * the change writes to, or the one that the client subscribed to. */
 static const struct rollout_plan *readable_plan(struct client_scan *x,
                                                 const struct delivery_row *row, struct arena *arena)
 {
@@ -112,12 +114,12 @@ static bool is_affected(struct client_scan *x, const struct delivery_row *row)
     return *known;
 }
 
-/* True if the rollout trusts the service instances that `user` has registered to show the health of
- * other users' clients. It trusts:
+/* A rollout can judge a client by the health of a service instance that another user registered.
+ * True if it trusts the instances of `user` for that. It trusts:
  * - administrators;
  * - the users in the plan's `reporters` list;
- * - without such a list, anyone who may read one of the plan's keys, because they could report
- *   errors to the rollout anyway. */
+ * - if the plan has no such list, anyone who may read one of the plan's keys. Such a user could
+ *   report errors to the rollout anyway. */
 static bool may_report_health(void *context, struct span user)
 {
     const struct client_scan *x = context;
@@ -278,9 +280,9 @@ static void begin_client(struct client_scan *x, const struct delivery_row *row)
     x->speaks = x->behind = false;
 }
 
-/* Returns true if the client is within the rollout's environments. That is the case if the rollout
- * applies to all environments, or if `s` or an earlier visited subscription of the client is in one
- * of them. The first such subscription also sets the client's environment. */
+/* Checks whether the client's subscription `s` is in one of the rollout's environments. The first
+ * subscription that matches sets the client's environment. Returns true if any of the client's
+ * subscriptions has matched so far, or if the rollout applies to all environments. */
 static bool note_environment(struct client_scan *x, const struct delivery_scope *s)
 {
     struct rollout_client *c = &x->client;
@@ -303,9 +305,9 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
                                                    &x->arena);
 }
 
-/* True if the census includes the clients of `user`. Normally the rollout must accept reports from
- * that user. Before the rollout starts, all clients are included so that their labels can be
- * validated; this needs cluster version MACHINE_LEVEL_WAVE_LIMITS. */
+/* True if the census includes the clients of `user`. Normally it includes only the users from whom
+ * the rollout accepts reports. Before the rollout starts, it includes all clients so that their
+ * labels can be validated (from cluster version MACHINE_LEVEL_WAVE_LIMITS on). */
 static bool is_listed(const struct client_scan *x, struct span user)
 {
     return rollout_accepts_client_reports_from_user(&x->plan, user) ||

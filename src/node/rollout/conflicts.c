@@ -34,9 +34,9 @@ static struct kv_range_result unchecked_conflicts(struct node *n)
     return found;
 }
 
-/* True if any of the rollout's keys was last written by `final`, the transaction that completed the
- * rollout. That transaction is recognized by its wall clock time, because a deleted key has no
- * replication metadata to compare. */
+/* `final` is the transaction that completed the rollout. Returns true if it is still the last write
+ * of at least one of the rollout's keys. Writes are matched by their wall clock time, because a
+ * deleted key has no replication metadata to compare. */
 static bool has_value_in_effect(const struct kv *kv, const struct rollout *r,
                                 const struct region_writer *final)
 {
@@ -47,8 +47,8 @@ static bool has_value_in_effect(const struct kv *kv, const struct rollout *r,
     return false;
 }
 
-/* True if the conflict record `v` holds a rollout's final state, which lost to a concurrent write
- * of another region and must be written again. In that case fills in *out. */
+/* True if `v` is a conflict record that shows that the write which ended a rollout must be
+ * repeated, because it lost to a concurrent write of another region. In that case fills in *out. */
 static bool read_lost_end(struct node *n, const struct kv_version *v, struct lost_end *out)
 {
     const struct kv *kv = n->machine.kv;
@@ -67,10 +67,10 @@ static bool read_lost_end(struct node *n, const struct kv_version *v, struct los
     if (!r || r->state.log[0].at_ms != lost.log[0].at_ms || r->state.phase == ROLLOUT_DONE ||
         r->state.phase == lost.phase)
         return false;
-    /* If the write that marked the rollout as done lost a conflict, repeat that write only when a
-     * move of the home region caused the conflict. A conflict can also come from the removal of a
-     * region. In that case the rollout's new values were lost as well, so the rollout is not
-     * done. */
+    /* A write that marked the rollout as done has lost a conflict. What to do depends on the cause:
+     * - The home region has moved: repeat the write.
+     * - A region was removed: do not repeat it. The rollout's new values were lost too, so the
+     *   rollout is not done. */
     if (lost.phase == ROLLOUT_DONE && !span_is(c.why, "moved"))
         return false;
     if (r->state.phase == ROLLOUT_UNDONE && !has_value_in_effect(kv, r, &c.lost))

@@ -1,6 +1,6 @@
 /* The leader's loop for each rollout: count the clients, compute the next step with core/rollout,
- * propose it, and query the gates that are due. A driver lasts for one term, so a new leader
- * restarts the wave's bake time. */
+ * propose it, and query the gates that are due. The loop's state (struct driver) lasts for only one
+ * Raft term, so a new leader starts the wave's observation period over. */
 #include "node/rollout/rollout_int.h"
 #include "core/rollout/client_error.h"
 

@@ -191,12 +191,12 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
     return hosts;
 }
 
-/* Returns the result of a gate whose query has no hosts for $in (hosts with the new values) or for
- * $out (all others).
+/* A gate's query can use $in (the hosts with the new values) and $out (all others). Returns the
+ * gate's result when such a list is empty, so that the query cannot run.
  *
- * This is normal before the first wave and during the last, so the gate is then skipped. At other
- * times the gate blocks the rollout. It also blocks if the first wave already covers all clients,
- * because the query would otherwise never run. */
+ * An empty list is normal before the first wave and during the last, so the gate is then skipped.
+ * At other times the gate blocks the rollout. It also blocks if the first wave already covers all
+ * clients, because skipping it would mean that the query never runs. */
 static struct rollout_gate_result without_hosts(const struct rollout *r,
                                                 const struct rollout_census *clients)
 {

@@ -28,8 +28,8 @@ struct rollouts {
     /* The rollout requests in progress, not counting commands to a running rollout. */
     const struct call_request *calls[ROLLOUT_CALLS_MAX];
     size_t n_calls;
-    /* True if the stored conflicts were scanned and none of them holds a rollout's lost final
-     * state. They then need not be scanned again (conflicts.c). */
+    /* A rollout's final state can lose a conflict between regions. True if a scan of the stored
+     * conflicts found no such case, so that they need not be scanned again (conflicts.c). */
     bool conflicts_checked;
     bool ended;
 };
@@ -98,13 +98,14 @@ void rollout_audit_state_transition(struct node *n, const struct request *reques
 /* True if `v` is a stored conflict about a rollout's state. */
 bool rollout_kv_is_replication_conflict_record(const struct kv_version *v);
 /* True if the rollout `r` is still running here, but a former or concurrent home region has ended
- * it. Sets *next to its final state. *draft_checked_revision avoids checking an unchanged draft
- * again; start it at 0 and keep it between calls. */
+ * it. Sets *next to its final state. *draft_checked_revision lets this function skip a draft that
+ * has not changed since the last call. Start it at 0, and keep it between calls. */
 bool rollout_was_ended_by_other_home_region(struct node *n, const struct rollout *r,
                                             int64_t *draft_checked_revision,
                                             struct rollout_state *next);
-/* Finds rollouts that a former home region completed, and marks them as done here too, even if this
- * region has rolled them back. Called periodically on the home region's leader. */
+/* Handles rollouts that another region completed while it was the home region. Marks them as done
+ * here too, even if this region has rolled them back. Called periodically on the leader of the
+ * current home region. */
 void rollout_mark_done_if_former_home_region_finished(struct node *n);
 
 /* ---- regions.c ---- */

@@ -5,8 +5,9 @@
 #include "node/routing/routing_int.h"
 #include "base/redact.h"
 
-/* Timeout for a request that is forwarded to another region. A read is then answered from this
- * member's own state. For a write, the request's own wait time is added to the timeout. */
+/* Timeout for a request that is forwarded to another region. A read that times out is answered from
+ * this member's own state. A write gets this timeout plus the wait time that the request
+ * specifies. */
 enum { FORWARD_TIMEOUT_MS = 2000 };
 
 struct task {
@@ -164,9 +165,9 @@ static bool is_listed(const struct region_rest_request *a, struct span name)
     return !a->n_list;
 }
 
-/* Returns the region that must execute a change to a prefix rule. If possible, that is a region
- * that stores the prefix both before and after the change. Among those, the prefix's home region is
- * preferred, then this region. */
+/* Returns the region that must execute a change to a prefix rule. If possible, it picks a region
+ * that stores the prefix both before and after the change. If there are several, the first choice
+ * is the prefix's home region, and the second choice is this region. */
 static struct span changer_of(const struct regions *regions, const struct region_prefix_rule *rule,
                               const struct region_rest_request *a)
 {
@@ -302,9 +303,9 @@ void regions_handle_rest(struct call *call)
     request->ops = &ops;
     request->resources = verb >= REGIONS_WHAT_IF_LOST ? &admin : &user;
     request->n_resources = 1;
-    /* Requests other than reports wait for a read index. The region table decides what a change
-     * means and which region runs it, so a follower must first apply the caller's earlier changes
-     * to the table. */
+    /* Requests other than reports wait for a read index, so that a follower first applies the
+     * caller's earlier changes to the region table. The table must be current, because it
+     * determines what the requested change does and which region runs it. */
     bool is_report =
         verb == REGIONS_STATUS || verb == REGIONS_EXPLAIN || verb == REGIONS_WHAT_IF_LOST;
     request->consistency = is_report ? CALL_LOCAL : CALL_AVAILABLE;

@@ -62,9 +62,9 @@ static bool barrier_needed(const struct routing_call_state *probe)
         return names_unapplied_revision(call);
     if (call->regional && call->regional->from_here)
         return false;
-    /* Wait for a read index if the read asks for home consistency, or if this member is staler than
-     * the read allows. A newer region table may give the key another home region, or replicate it
-     * to more regions. */
+    /* Our region table may be outdated, and a newer one may give the key another home region or
+     * replicate it to more regions. So wait for a read index if the read asks for home consistency,
+     * or if this member is staler than the read allows. */
     if (probe->reads && (level == CONSISTENCY_HOME || bounded_needs_leader(call)))
         return true;
     routing_update_caught_up_with_leader(n);

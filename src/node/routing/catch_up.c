@@ -44,9 +44,9 @@ static void on_replicated(struct routing_call_state *x)
         reject(x->call, ERR_REGION_UNREACHABLE);
 }
 
-/* Handles the response to the read that fetches the home region's session token. A 404 counts as
- * success, because only the token matters. The client's write has not begun, so even a timeout is
- * reported as a definite failure. */
+/* Handles the response to read_from_home, which fetches the home region's session token. A 404
+ * counts as success, because only the token matters. If the read fails or times out, the client is
+ * told that its write definitely failed, because the write has not been started yet. */
 static void on_home_response(struct routing_call_state *x)
 {
     int64_t wait_ms = routing_catch_up_timeout_ms(x->call->node);
@@ -62,11 +62,12 @@ static void on_home_response(struct routing_call_state *x)
         reject(x->call, ERR_REGION_UNREACHABLE);
 }
 
-/* Sends a small read to the home region, only to get the session token in the response. The path is
- * one that every release with regions serves, and that is exempt from rate limits.
+/* Sends a small read to the home region, only to get the session token in the response. The path
+ * was chosen because it is exempt from rate limits, and exists in every release that supports
+ * regions.
  *
- * The read runs as root, because the holder of a Vault token need not be a user of the home region.
- * That is safe, because the client never sees the result. */
+ * The read runs as root, because the holder of a Vault token may not be a user in the home region.
+ * Using root is safe, because the client never sees the result. */
 static void read_from_home(struct routing_call_state *x, int64_t timeout_ms,
                            void (*answered)(struct routing_call_state *x))
 {
@@ -79,8 +80,8 @@ static void read_from_home(struct routing_call_state *x, int64_t timeout_ms,
         return;
     }
     session_track_replication_groups_of_key_range(x, HOME_KEY, SPAN_NONE);
-    /* The tracking above has also made HOME_KEY the call's routing key. Clear the routing key, or
-     * the client's own request could be forwarded to the home region. */
+    /* The call above has a side effect: it makes HOME_KEY the key by which this call is routed.
+     * Undo that, or the client's own request could be forwarded to the home region. */
     x->key = SPAN_NONE;
     x->target = arena_copy(&x->call->arena, home_placement(n).home);
     x->answered = answered;
@@ -88,9 +89,9 @@ static void read_from_home(struct routing_call_state *x, int64_t timeout_ms,
         x, &read, auth_enabled(n->machine.auth) ? SPAN("root") : SPAN_NONE, timeout_ms);
 }
 
-/* Resumes a login after catching up with the home region. It first restores the call's session
- * state, because the caller is not authenticated yet and must not be sent the home region's session
- * token. */
+/* Resumes a login after catching up with the home region. The call's session state is first reset
+ * to what it was before the catch-up. Otherwise the caller, who is not authenticated yet, would be
+ * sent the home region's session token. */
 static void resume_login(struct routing_call_state *x)
 {
     x->groups = x->groups_before_login;
@@ -182,8 +183,8 @@ static void plan_again(struct call *call)
 
 bool routing_retry_write_after_home_move(struct call *call)
 {
-    /* Three regions can each refuse a write once while its home moves: the old home, this region
-     * and the new home. */
+    /* While the home region moves, a write can be refused up to three times: once each by the old
+     * home, this region and the new home. */
     enum { MOVE_RETRIES_MAX = 3 };
     struct routing_call_state *x = routing_get_call_state(call);
     const struct call_request *request = call_get_running_request(call);

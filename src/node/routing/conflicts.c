@@ -21,7 +21,8 @@ struct conflict {
     struct work work;
     struct span name; /* store key of the conflict record */
     struct region_conflict of;
-    struct span stamp; /* the HLC of the restoring write in decimal, if it has one */
+    /* The HLC time of the write that restored the conflict, as decimal text; may be empty. */
+    struct span stamp;
 };
 
 static struct span name_of(struct call *call, struct span id)
@@ -60,9 +61,9 @@ static void respond(struct call *call, struct json_response *a)
     conflicts_send_api_request_to_other_regions(call, arena_take(&call->arena, &a->body));
 }
 
-/* True if the key holds a copy of the write that won conflict `c`. Such copies are replicated when
- * a prefix rule changes. The copy is recognized by its time and author, because this region may
- * never have received the original write. */
+/* When a prefix rule changes, the prefix's entries are replicated again as copies. Returns true if
+ * the key holds such a copy of the write that won conflict `c`. The copy is recognized by its time
+ * and author, because this region may never have received the original write. */
 static bool holds_copy_of_winner(const struct machine *m, const struct region_conflict *c)
 {
     const struct region_table *t = regions_current_table(m->regions);
@@ -108,9 +109,9 @@ static void write_writer(struct jsonw *w, const char *name, const struct region_
     jsonw_object_end(w);
 }
 
-/* Returns which of a conflict's two writes would have been kept under the conflict policy given in
- * the request. Under the "home" policy, the home region keeps its own write and rejects the writes
- * of regions that cannot reach it. */
+/* Returns which of a conflict's two writes would have been kept under the conflict policy that the
+ * request names. Under the "home" policy, only the home region's write would be kept, because a
+ * region that cannot reach the home is not allowed to write. */
 static const char *would_keep(const struct region_rest_request *a, const struct region_conflict *c)
 {
     if (a->preview == POLICY_SIBLINGS)
@@ -208,8 +209,8 @@ static void list(struct call *call)
         if (region_conflict_decode(kv_value(page.items[i]), &call->arena, &c.of) != ERR_OK ||
             !span_starts(c.of.key, request->prefix) || authorize(call, &c.of, false) != ERR_OK)
             continue;
-        /* Check for a full page only at a conflict that the caller may read. That conflict's ID
-         * becomes the page token, which the caller sees. */
+        /* End the page only here, after the permission check. The ID of the conflict at which we
+         * stop becomes the page token, so it must be a conflict that the caller may read. */
         if (n_listed >= request->limit || a.body.len >= CONFLICTS_PAGE_BYTES_MAX)
             break;
         jsonw_object(w);
@@ -261,9 +262,9 @@ static void on_discarded(struct call_request *request, const struct reply *reply
     struct json_response a;
     call_detach_request_without_response(request);
     struct call *call = request->call;
-    /* Does this region have the value that resolved the conflict? Assume not if another region
-     * forwarded the discard request. That region may have restored the losing write, and the
-     * restored value may still be on its way. */
+    /* `has_result` is true if this region has the value that resolved the conflict. If another
+     * region forwarded the discard request, assume that we do not have it. That region may have
+     * restored the losing write, and the restored value may not have been replicated here yet. */
     bool has_result = call->rest->regions->verb == REGIONS_DISCARD
                           ? !call->from->relayed
                           : !remote_writer(call->node, c->of.key).len;
@@ -346,9 +347,9 @@ static void on_restored_at_home(struct routing_call_state *x)
     discard(x->call, c);
 }
 
-/* True if restoring `lost`, the secret as written by the losing side of a conflict, would discard a
- * version of the current secret `now`. A restore replaces the secret with all its versions, and a
- * discarded version can never be read again. */
+/* True if restoring `lost` would discard a version of the current secret `now`. `lost` is the
+ * secret as the losing side of a conflict wrote it. A restore replaces all versions of the secret
+ * with those in `lost`, and a discarded version can never be read again. */
 static bool drops_versions(const struct secret *now, struct secret *lost)
 {
     for (const struct secret_version *v = now->versions; v < now->versions + now->n; v++) {
@@ -372,9 +373,8 @@ static bool undeletes_versions(const struct secret *now, struct secret *lost, in
 }
 
 /* Returns why restoring the losing write of a secret needs --force, or NULL if it does not. Force
- * is needed if the restore would silently undo what the winning region changed or deleted. Note
- * that the losing write is not always a change by a user. It can be just an automatic re-encryption
- * after a key rotation. */
+ * is needed if the restore would silently undo a change or deletion by the winning region. The
+ * losing write may be a user's change, or only an automatic re-encryption after a key rotation. */
 static const char *secret_restore_objection(struct call *call, const struct region_conflict *c)
 {
     static const char drops[] = "restoring this write would remove versions of the secret that "
@@ -453,8 +453,8 @@ static const char *mount_restore_refusal(struct call *call, const struct region_
 }
 
 /* Returns the reason why restoring a Vault mount's record needs --force, or NULL if it does not.
- * Force is needed if the restore would change the mount's accessor, which is derived from its UUID,
- * or its KV API version. */
+ * Force is needed if the restore would change the mount's KV API version or its UUID. A different
+ * UUID means a different accessor. */
 static const char *mount_restore_objection(struct call *call, const struct region_conflict *c)
 {
     const struct kv_version *v = kv_get(call->node->machine.kv, c->key, 0);
@@ -555,9 +555,10 @@ static bool would_replace_cluster_ca(const struct machine *m, const struct regio
     return span_equal(c->key, keys_prefix(KEYS_CLUSTER_CA)) && kv_get(m->kv, c->key, 0);
 }
 
-/* True if this region has the encryption keys for the value to restore, and has written them to its
- * replication stream (core/secret/keyring.h). Records are applied in causal order, so other regions
- * then get the keys before the value, and can decrypt it. */
+/* True if this region has the encryption keys for the value to restore, and has already written
+ * those keys to its replication stream (core/secret/keyring.h). Other regions apply records in
+ * causal order. They will therefore have the keys when the restored value arrives, and can decrypt
+ * it. */
 static bool has_encryption_keys(struct routing_call_state *x)
 {
     struct node *n = x->call->node;
@@ -600,10 +601,11 @@ static void write_loser_when_decryptable(struct routing_call_state *x)
         routing_wait_until(x, has_encryption_keys, KEYS_WAIT_MS, on_keys_awaited);
 }
 
-/* True if the value was replaced or deleted after the timestamp in ?unchanged_since=. A
- * re-encryption of a secret by the server is normally not treated as a change. The exception is
- * when the restore would undo a version of the secret, because a user's change may then have
- * preceded the re-encryption. */
+/* True if the value was replaced or deleted after the timestamp in ?unchanged_since=.
+ *
+ * If the last write is the server's re-encryption of a secret, it normally does not count as a
+ * change. But a user may have changed the secret before it was re-encrypted. So it does count if
+ * the restore would undo a version of the secret. */
 static bool changed_since_earlier_restore(struct call *call, const struct region_conflict *c)
 {
     const struct machine *m = &call->node->machine;

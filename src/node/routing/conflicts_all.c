@@ -19,7 +19,7 @@ struct survey {
     bool silent[REGIONS_MAX + 1];
     /* True for each region that gave no result because it responded with 401 or 403. */
     bool denied[REGIONS_MAX + 1];
-    bool timed_out; /* some region may yet execute the request */
+    bool timed_out; /* a region timed out, and may still execute the request */
     size_t n, n_queried;
     /* For a request on one conflict: the first response, and the region that sent it. */
     struct span result, answerer;
@@ -86,9 +86,10 @@ static void cursor_seek(struct cursor *c, size_t at, struct arena *arena)
     c->id = arena_take(arena, &text);
 }
 
-/* Returns the cursor with the lowest conflict ID, or NULL. Each cursor reads one region's page of
- * conflicts. On a tie, a cursor that has used up its page wins. That makes the merge stop, as it
- * must, because that region's next page has not been fetched. */
+/* Returns the cursor with the lowest conflict ID, or NULL. Each cursor reads one page of one
+ * region's conflicts. If two cursors have the same ID, prefers one that has reached the end of its
+ * page. The caller then stops merging, which is necessary because that region's next page has not
+ * been fetched. */
 static const struct cursor *lowest(const struct cursor *cursors, size_t n)
 {
     const struct cursor *best = NULL;

@@ -1,12 +1,14 @@
-/* Handles calls that run in this region but must write in the home region. There are three cases: a
- * logout in a drained region, which cannot record the logout itself; the first request of an OIDC
- * user, which creates that user; and a Vault request that writes both a region-local token and a
- * shared key.
+/* Handles calls that run in this region but must write in the home region. There are three cases:
+ * - a logout in a drained region, which cannot record the logout itself;
+ * - the first request of an OIDC user, which creates that user;
+ * - a Vault request that writes both a region-local token and a shared key.
  *
  * This member sends the shared writes to the home region, waits until they have been replicated
- * back, and then makes the local writes. The body of the home region's response is an error code,
- * which is "precondition" if the transaction's compares failed. The write is then planned again. If
- * it keeps failing, the home region's leader briefly delays competing writes so that it can commit
+ * back, and then makes the local writes.
+ *
+ * The home region responds with an error code in the body. The code "precondition" means that the
+ * transaction's compares failed, and the write is then planned again. If the compares keep failing,
+ * the home region's leader briefly delays competing writes so that this one can commit
  * (node/replica/write_turn.h). */
 #include "base/format.h"
 #include "base/hash.h"
@@ -24,8 +26,9 @@
 /* Request header with the reason for the audit log. Older releases ignore it. */
 #define REASON_HEADER "x-confman-reason"
 
-/* The limit on attempts over a link that is too slow for write turns. CALL_ATTEMPTS_MAX attempts
- * would take minutes, and the write could commit long after its client has given up. */
+/* The limit on attempts to commit a conflicting write, if the link between the regions is too slow
+ * for write turns (write_turn.h). Over such a link, the usual CALL_ATTEMPTS_MAX attempts would take
+ * minutes, and the write could commit long after its client has given up. */
 enum { SLOW_ATTEMPTS_MAX = 12 };
 
 struct span routing_encode_write_as_command(struct call *call, const struct request *r)
@@ -56,9 +59,11 @@ static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
     return c;
 }
 
-/* True if a write of the key is sent to the home region. This includes shared keys that have no
- * home, such as a disabled mount's archived encryption keys, so that they change atomically with
- * the home region's keys. */
+/* True if a write of the key is sent to the home region.
+ *
+ * Shared keys that have no home region are sent there too, so that they change in the same
+ * transaction as the keys that have one. An example is the archived encryption keys of a disabled
+ * mount. */
 static bool is_written_at_home(const struct machine *m, struct span key)
 {
     struct region_key_placement place = region_get_key_placement(m->regions, key);
@@ -252,9 +257,9 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
     x->target = arena_copy(&call->arena, place.home);
     x->answered = on_home_response;
     session_track_replication_groups_of_key_range(x, HOME_KEY, SPAN_NONE);
-    /* The tracking above has also made HOME_KEY the call's routing key. Clear the routing key: if
-     * this write is part of a login, the client's actual request must still be routed by its own
-     * key. */
+    /* As a side effect, the function above has made HOME_KEY the call's routing key. Undo that.
+     * This write may be part of a login that precedes the client's actual request, and that request
+     * must be routed by its own key. */
     x->key = SPAN_NONE;
     forward_http_request_to_target_region(x, &request, r->author, FORWARD_MS);
     return true;
@@ -299,9 +304,10 @@ static const struct work_ops command_ops = { .replied = on_applied,
                                              .delegated = true };
 
 /* In a forwarded transaction, turns value compares on the seal's keys back into revision compares.
- * The sender used value compares because revisions differ between regions. They cannot be kept,
- * because a value compare needs read permission on the seal's keys, and a user who writes a secret
- * may lack that permission. */
+ *
+ * The sending region had to use value compares, because revisions differ between regions. But a
+ * value compare needs read permission on the seal's keys, and a user who writes a secret may lack
+ * that permission. */
 static void seal_by_revision(struct call *call, struct kv_txn *t)
 {
     struct kv_compare *compares = ARENA_ARRAY(&call->arena, struct kv_compare, t->n_compares);

@@ -61,11 +61,9 @@ static const struct kv_version *served_override(struct node *n, struct span key)
 
 /* True if the flag stays off when `definition` replaces the flag override.
  *
- * A flag can be off in two ways:
- * 1. It is disabled or serves false.
- * 2. Its kill switch is set. It then serves its default variant, which can be true.
- *
- * If the override is off in the first way, `definition` must also be off in the first way. */
+ * If the override is disabled or serves false, `definition` must also be disabled or serve false. A
+ * kill switch is then not enough, because it serves the flag's default variant, which can be true.
+ * For any other override, a kill switch in `definition` also counts as off. */
 static bool stays_off(struct span definition, const struct kv_version *override,
                       struct arena *arena)
 {
@@ -105,9 +103,10 @@ static bool is_put_below(const struct kv_op *op, enum keys_prefix_id row)
     return op->type == KV_OP_PUT && span_starts(op->put.key, keys_prefix(row));
 }
 
-/* Returns the error for a flag that could not be switched off locally, normally `e`. If an earlier
- * attempt in the home region got no response, returns ERR_HOME_SILENT. That attempt may have taken
- * effect, while a 503 would tell the client that nothing was written. */
+/* Returns the error to report when a flag could not be switched off in this region. That is `e`,
+ * unless the request was first sent to the home region and got no response. The home region may
+ * then have applied the write, so the result is ERR_HOME_SILENT. A 503 would wrongly tell the
+ * client that nothing was written. */
 static enum err refusal(const struct call *call, enum err e)
 {
     return call->regional->err == ERR_HOME_SILENT ? ERR_HOME_SILENT : e;
@@ -145,8 +144,8 @@ static void append_compare(struct kv_txn *txn, struct kv_compare compare, struct
 }
 
 /* Makes `txn` fail if any flag override changes before it commits, so that the request is validated
- * again. A transaction that only makes flags serve false is left as it is, because its validation
- * does not depend on other overrides. */
+ * again. This is skipped if every flag that `txn` writes is off and serves false. The validity of
+ * such a write does not depend on other overrides. */
 static enum err require_unchanged_overrides(struct call *call, struct kv_txn *txn)
 {
     bool serves = false;
@@ -213,8 +212,8 @@ static struct span reason_key(struct span flag, struct arena *arena)
     return arena_copy(arena, rollout_flag_key_to_override_key(log, &buffer));
 }
 
-/* True if the flag is off for all users. A flag that is stored as off is on for some users while a
- * rollout is switching it on. */
+/* True if the flag is off for all users. The stored value alone does not show that: while a rollout
+ * is switching the flag on, it is still stored as off, but is already on for some users. */
 static bool is_off_for_everybody(struct node *n, const struct kv_version *flag,
                                  const struct kv_version *override)
 {
@@ -223,10 +222,12 @@ static bool is_off_for_everybody(struct node *n, const struct kv_version *flag,
            !rollout_find_active_by_changed_key(active, kv_key(flag));
 }
 
-/* True if a flag override can be deleted, for one of two reasons:
- * - The replicated flag is deleted, or switching it off in the home region would write nothing.
- * - Since the override was written, the replicated flag was switched off and then deliberately on
- *   again. */
+/* True if a flag override can be deleted. That is so in three cases:
+ * - The replicated flag is deleted.
+ * - The replicated flag is already off for everybody, so that a request to switch it off in the
+ *   home region would write nothing.
+ * - After the override was written, the replicated flag was switched off, and someone then
+ *   deliberately switched it on again. */
 static bool is_obsolete(struct node *n, struct kill_switch_check *check,
                         const struct kv_version *override, struct span key)
 {
@@ -237,8 +238,9 @@ static bool is_obsolete(struct node *n, struct kill_switch_check *check,
     size_t count = kv_versions(n->machine.kv, key, 0, history, HISTORY_MAX);
     for (size_t i = 0; i < count && history[i]->mod_revision > override->mod_revision; i++) {
         /* Look for a version that switched the flag off (`off`), and the version that replaced it
-         * (`next`). `off` may be up to CLOCK_MARGIN_MS older than the override. `next` gets no such
-         * margin, or an edit from before the override could cancel the kill switch. */
+         * (`next`). The home region's clock may be behind ours, so `off` may appear up to
+         * CLOCK_MARGIN_MS older than the override. `next` must not be older at all. Otherwise an
+         * edit made before the override could cause the override to be deleted. */
         const struct kv_version *off = history[i], *next = history[i ? i - 1 : 0];
         if (!off->tombstone && stays_off(kv_value(off), override, &n->turn) &&
             kv_updated_ms(off) + CLOCK_MARGIN_MS >= kv_updated_ms(override) &&
@@ -248,8 +250,9 @@ static bool is_obsolete(struct node *n, struct kill_switch_check *check,
     return false;
 }
 
-/* Deletes a flag override. If the replicated flag is now deleted or is on for some users, the same
- * transaction raises an alarm, because the flag will not simply stay off. */
+/* Deletes a flag override, which kept the flag off in this region. The replicated flag then applies
+ * again. If that flag has been deleted, or is on for some users, the same transaction raises an
+ * alarm to tell the operator. */
 static void end_override(struct node *n, const struct kv_version *override, struct span key)
 {
     struct txn t = { .arena = &n->turn };
@@ -370,8 +373,8 @@ static bool home_is_back(struct node *n, struct region_key_placement place)
 }
 
 /* True if this region has received all writes that the home region made before the flag override
- * was created. Until then, our copy may show the flag as off although the home region had switched
- * it on. */
+ * was created. Until then, our copy of the flag cannot be trusted: it may still show "off" although
+ * the home region had already switched the flag on. */
 static bool copy_is_newer(struct node *n, struct region_key_placement place,
                           const struct kv_version *override)
 {

@@ -174,8 +174,9 @@ void forward_http_request_to_target_region(struct routing_call_state *routing,
     /* Put our request ID before the client's headers. The receiver uses the first header of this
      * name, so both regions log the same ID. */
     put_header(&headers, SPAN(REQUEST_ID_HEADER), call_request_id(routing->call));
-    /* Send no credential ID for a Vault request. Such a request runs in this region, and forwards
-     * only internal requests, which run as a different user. */
+    /* Send no credential ID for a Vault request. The client's request itself runs in this region.
+     * What is forwarded is an internal request that runs as a different user, so the client's
+     * credential does not apply to it. */
     if (user.len && !span_is(r->method, METHOD_COMMAND) && !call_vault(routing->call))
         put_header(&headers, SPAN(CREDENTIAL_HEADER), credential_id_for_forwarding(routing->call));
     if (routing->blocks) {
@@ -220,8 +221,8 @@ static bool fits(const struct http_request *r, struct span user)
            r->body.len <= REGION_FRAME_BODY_MAX && user.len <= REGION_FRAME_USER_MAX;
 }
 
-/* Returns the caller's user name if it is authenticated, so that the other region can trust it.
- * Otherwise returns an empty span. */
+/* Returns the user name to send with a forwarded request. The other region trusts this name, so it
+ * is empty unless the caller is authenticated. */
 static struct span proven_user(const struct call *call, const struct request *who)
 {
     bool proven = who->auth_revision || call->node->params.client_cert_auth || call->from->relayed;
@@ -316,8 +317,9 @@ void forward_end_blocking_queries_at_shutdown(struct node *n)
     for (size_t i = f->blocking.n; i-- > 0;) {
         if (i >= f->blocking.n || f->blocking.items[i]->call->ended)
             continue;
-        /* Cancel the query in the other region now. Ending the call normally does that, but not
-         * during shutdown, when the links to other regions may already be closed. */
+        /* Cancel the query in the other region explicitly. Ending a call normally sends the
+         * cancellation. During shutdown that cannot be relied on, because the connections to other
+         * regions may be closed by then. */
         send_cancellation(f->blocking.items[i]);
         call_end(f->blocking.items[i]->call, ERR_STOPPED);
     }
@@ -406,8 +408,8 @@ static void send_grpc_response(struct routing_call_state *x)
     }
     if (e == ERR_OK || x->reads || call->waiter.dry_run)
         call_end(call, e);
-    /* The write has been executed, so do not return ERR_ANSWERS_FULL. The client would retry and
-     * repeat the write. */
+    /* The write has been executed, but its response cannot be sent. Do not return ERR_ANSWERS_FULL,
+     * because the client would retry and so execute the write twice. */
     else
         call_finish(call, err_grpc(ERR_ANSWER_TOO_LARGE), executed_text);
 }
@@ -486,8 +488,8 @@ static bool is_cut_off(struct node *n)
     return replica_staleness_ms(n) > REGION_AWAY_MS;
 }
 
-/* True if a forwarded call has failed with `status` because this member is unavailable, and is safe
- * to repeat, so that another member could serve it. */
+/* True if another member should be given this forwarded call. That requires two things: the call
+ * has failed (with `status`) because this member is unavailable, and it is safe to repeat. */
 static bool should_decline(const struct call *call, int status)
 {
     struct node *n = call->node;

@@ -161,12 +161,12 @@ bool routing_admit_xds_stream_if_region_is_fresh(struct call *call)
 
 /* ---- REST ---- */
 
-/* True if the request may subscribe to configs or drafts. Regions share those, so the session token
- * must be checked.
+/* True if the request may subscribe to configs or drafts. Regions share configs and drafts, so such
+ * a request needs its session token checked.
  *
- * Every new WebSocket is treated as subscribing, because its later messages cannot carry a session
- * token. An SSE stream that opens without a subscription is not, because each later POST carries
- * its own token. */
+ * A new WebSocket always counts as subscribing, because its later messages cannot carry a session
+ * token. An SSE stream that opens without a subscription does not count. It subscribes later with a
+ * POST, and that POST carries its own token. */
 static bool subscribes_to_shared_keys(const struct call *call)
 {
     const struct push_message *m = call->rest->push;
@@ -185,9 +185,10 @@ static bool reads_own_keys(const struct call *call)
            route == ROUTE_MESH_TRUST || route == ROUTE_MESH_EXPLAIN;
 }
 
-/* True if the request's query string subscribes to configs or drafts, which regions share. False
- * for a WebSocket that opens without a subscription, because the client might want only services.
- * Each of its later subscribe messages is checked separately. */
+/* True if the request's query string subscribes to configs or drafts, which regions share.
+ *
+ * A WebSocket can also open without a subscription. The result is then false, because the client
+ * may want only services. Each subscribe message that it sends later is checked separately. */
 static bool subscribes_by_query(const struct call *call)
 {
     const struct push_message *m = call->rest->push;

@@ -1,10 +1,10 @@
-/* Rejects requests that no single region can serve. A request is routed to a region by just one of
- * its keys. That region then runs the whole request against its own data, which may be wrong for
- * the request's other keys.
+/* Rejects requests that no single region can serve. A request is routed by just one of its keys,
+ * and the chosen region runs the whole request against its own data. That region may be the wrong
+ * one for the request's other keys.
  *
- * The checks use only the region table. They ignore which keys exist, because the other region has
- * different ones. The receiving region repeats the checks, because the sender may run an older
- * release or have an older table. */
+ * The checks use only the region table. They ignore which keys exist, because that differs between
+ * regions. The receiving region repeats the checks, because the sender may run an older release or
+ * have an older table. */
 #include "core/keys/keys.h"
 #include "node/routing/routing_int.h"
 

@@ -1,7 +1,9 @@
-/* Implements consistency=GLOBAL_QUORUM, which holds back the response until a majority of regions
- * has confirmed it. The forwarding code can already capture the response of any API. To reuse that
- * code, this member runs the request by forwarding it to itself, once node/replication allows the
- * request to run. */
+/* Implements consistency=GLOBAL_QUORUM, which holds back a response until a majority of regions has
+ * confirmed it.
+ *
+ * To hold back a response, we must first capture it, and the code that forwards requests between
+ * regions can already do that for every API. So this member forwards the request to itself, as soon
+ * as node/replication allows the request to run. */
 #include "node/routing/routing_int.h"
 
 struct quorum_call {
@@ -82,9 +84,9 @@ static void finish(struct routing_call_state *x)
     call_pop_work_item(x->call, &x->quorum->work);
 }
 
-/* True if a retried write was answered with "already done", but the original write may have lost a
- * conflict between regions. That answer would mislead the client: it means success, although most
- * regions may have kept the write only as a conflict record. */
+/* True if a retried write got the answer "already done", but its first attempt may have lost a
+ * conflict between regions. The client would take that answer as success. That would be wrong,
+ * because most regions may have stored the write only in their list of conflicts. */
 static bool repeats_lost_write(const struct routing_call_state *x)
 {
     struct call *call = x->call;
@@ -176,9 +178,9 @@ void routing_begin_global_quorum_request(struct routing_call_state *routing)
         call_end(call, ERR_QUORUM_KEYS);
         return;
     }
-    /* Reject the request if this cluster is on standby, for example after a restore. The quorum
-     * vote would not always reject it: if only this region stores the keys, no other region
-     * votes. */
+    /* Reject the request if this cluster is on standby, for example after a restore. We cannot rely
+     * on the other regions' votes to reject it, because no other region votes if only this region
+     * stores the keys. */
     if (routing_reject_call_if_on_standby(call, ERR_QUORUM_UNREACHABLE))
         return;
     if (n->state.federation->n_forwarded >= CALLS_MAX) {

@@ -31,10 +31,9 @@ static void refuse_absent(struct call *call, struct span key)
     buf_close(&names);
 }
 
-/* Rejects a write because of a drain. If the drained region is the key's home, the error names
- * the region, because the client may have sent the write to a different one. For etcd and Vault
- * clients, the message still starts with the standard error text, by which they recognize the
- * error. */
+/* Rejects a write because a region is drained. If that is the key's home region, the error names
+ * it, because the client may have sent the write to a different region. etcd and Vault clients
+ * recognize an error by its text, so for them the message still starts with the standard text. */
 void routing_reject_for_drained_region(struct call *call, struct span key)
 {
     const struct regions *regions = call->node->machine.regions;
@@ -222,9 +221,9 @@ static void route(struct routing_call_state *x)
 {
     struct call *call = x->call;
     struct region_key_placement place = place_of(x);
-    /* Do not forward a retried write whose first attempt was applied here. If this region was
-     * removed from the federation meanwhile, the home region may have no record of that attempt,
-     * and would run the write again. */
+    /* If this is a retry and its first attempt was applied here, do not forward it. The home region
+     * may never have received that attempt, because this region may have been removed from the
+     * federation since. It would then run the write a second time. */
     bool forwards = x->forwardable && place.may == REGION_ELSEWHERE && !earlier_attempt(x);
     if (place.may == REGION_ABSENT)
         refuse_absent(call, x->key);
@@ -342,8 +341,9 @@ static bool shed(struct call *call)
         region_health_status(n, regions_local_name(n->machine.regions)).health !=
             REGION_IS_DEGRADED)
         return false;
-    /* Do not shed load if only the backend quota is exceeded. Shedding would not free any space,
-     * and operators need bulk requests to export data before they delete it. */
+    /* Do not shed load if the NOSPACE alarm is due only to the store's size limit (the backend
+     * quota), and not to a lack of disk or memory. Shedding would not free any space, and operators
+     * need bulk requests to export data before they delete it. */
     if (alarm_any(&n->machine.alarms, ALARM_NOSPACE) && !replica_is_out_of_disk_or_memory(n))
         return false;
     if (!rest_should_shed_request_in_degraded_region(call->rest))
@@ -360,8 +360,10 @@ static bool wants_home(const struct call *call)
            (call->rest && call->rest->consistency == CONSISTENCY_HOME);
 }
 
-/* Rejects a request that needs cross-region consistency if its prefix rule is changing. Returns
- * true if it did. The prefix may be newly shared, or moving to another replication group. Other
+/* Rejects a request that needs cross-region consistency while the rule of its prefix is changing.
+ * Returns true if it rejected the request.
+ *
+ * A rule changes when the prefix is newly shared, or moves to another replication group. Other
  * regions may already be writing under the new rule, and the request would miss those writes. */
 static bool refuse_arriving(const struct routing_call_state *probe)
 {
@@ -544,8 +546,8 @@ __attribute__((noinline)) static bool classify_and_route(struct call *call, stru
     return true;
 }
 
-/* Every gRPC request passes through this function. The routing itself is in a separate function, so
- * that a cluster without regions pays only for the first check. */
+/* Every gRPC request passes through this function, so it must be cheap. The routing itself is in
+ * classify_and_route, and a cluster without regions pays only for needs_routing. */
 static bool route_message(struct call *call, struct request *r, struct span bytes)
 {
     return needs_routing(call, r) && classify_and_route(call, r, bytes);
@@ -568,8 +570,9 @@ static bool on_home_moved(struct call *call, enum err e)
         return routing_can_delegate_vault_write_to_home_region(call) &&
                routing_retry_write_after_home_move(call);
     struct routing_call_state *x = routing_get_call_state(call);
-    /* Find the keys that the REST call accesses, so that it can be forwarded. This was skipped
-     * earlier if an outdated region table showed its key as region-local. */
+    /* To forward the REST call, we need to know which keys it accesses. They have not been
+     * determined yet if an outdated region table made the call look region-local, so do that
+     * now. */
     if (call->rest && !x->go_on) {
         classify_rest(x);
         assign_request_id(x, &call->http);

@@ -21,9 +21,9 @@ enum {
     /* Forwarded Consul requests have a smaller limit, so that blocking queries cannot crowd out
      * writes. */
     CONSUL_CALLS_MAX = CALLS_MAX / 2,
-    /* A login with an unknown credential normally catches up with the home region first. It skips
-     * that step once this many calls are forwarded or waiting, so that logins cannot crowd out
-     * writes. */
+    /* For a login with an unknown credential, this region normally catches up with the home region
+     * first. That step is skipped once this many calls are forwarded or waiting, so that logins
+     * cannot crowd out writes. */
     LOGIN_CALLS_MAX = CALLS_MAX / 10,
 };
 
@@ -70,8 +70,8 @@ struct routing_call_state {
     /* One of the request's keys that is replicated between regions; empty if there is none. */
     struct span key;
     bool arriving; /* the call accesses a prefix that another region is about to share */
-    /* True if the call has a session token and accesses a newly shared prefix, and this region is
-     * still receiving the keys that the prefix had before it was shared. */
+    /* True if the call has a session token and accesses a newly shared prefix whose existing keys
+     * have not all reached this region yet. */
     bool unopened;
     /* True if the call accesses a newly shared prefix, and this region was still receiving the
      * prefix's existing keys when the call was classified (region_key_awaits_initial_sync). */
@@ -79,17 +79,17 @@ struct routing_call_state {
     bool homed_elsewhere; /* the call accesses a key whose home is another region */
     bool homed_here;      /* the call accesses a key whose home is this region */
     bool has_no_home;     /* the call accesses a shared key that every region can write */
-    /* The call accesses a key whose home region is changing, or this region is the key's home and
-     * is still catching up. */
+    /* True if the call accesses a key whose home region is not ready. Either the home is moving to
+     * another region, or this region is the home and is still catching up. */
     bool home_in_transit;
     bool anonymous; /* the response must not have a session token */
     bool reads;
     struct local_read *local_read;
     size_t held_bytes; /* total size of a watch stream's messages that had to wait */
     int64_t confirm_deletions, hops;
-    /* `counted_deletions` is the number of deletions in the call's last write that were counted
-     * against the mass-deletion limit. `counted_key` is a hash of that write's first key, used to
-     * recognize a retry. */
+    /* `counted_deletions` is how many deletions the call's last write has counted against the
+     * mass-deletion limit. `counted_key` is a hash of that write's first key, used to recognize a
+     * retry. */
     int64_t counted_deletions;
     uint64_t counted_key;
     bool has_id, proposed;
@@ -105,8 +105,8 @@ struct routing_call_state {
     struct global_quorum_requirement need;
     bool forwardable;
     bool past_barrier;
-    /* Callback that continues the call in this region. NULL if the call must instead start again in
-     * the home region. */
+    /* Callback that continues the call in this region. If NULL, the call cannot continue here, and
+     * must be forwarded to the home region to start again there. */
     void (*go_on)(struct call *call);
     struct span message; /* the request message of a gRPC call */
     /* The following fields are used while the call waits in routing_wait_until. */
@@ -127,8 +127,8 @@ struct routing_call_state {
     /* True once this write, which was forwarded to the home region, has been counted against that
      * region's rate limits. */
     bool charged_at_home;
-    /* True if the write is being retried because the home region did not yet know the instance that
-     * its mesh route leads to (ERR_ROUTE_NOWHERE). */
+    /* True if the write is being retried after ERR_ROUTE_NOWHERE. The write sets a mesh route, and
+     * the home region refused it because the route's target instance was not in its catalog yet. */
     bool awaited_catalog;
     /* True if the home region has applied the write, but this member did not receive it in time. */
     bool replication_pending;
@@ -192,7 +192,8 @@ bool routing_reject_call_if_on_standby(struct call *call, enum err e);
 
 void routing_reject_key_placement_mismatch(struct call *call, struct span key,
                                            struct span other_key);
-/* Rejects a request on raw keys that needs another region for only some of its keys. */
+/* Rejects a request on raw keys if some of its keys require forwarding it to another region, while
+ * its other keys cannot be served there. */
 bool routing_reject_if_keys_span_regions(const struct routing_call_state *routing,
                                          const struct request *r);
 /* Rejects a transaction that changes the service registry, which must never be forwarded. */
@@ -224,8 +225,9 @@ void routing_reset_caught_up_flag_and_session_token(struct node *n);
 /* ---- session.c ---- */
 
 enum consistency routing_requested_consistency_level(const struct call *call);
-/* True if the request limits staleness. call->bounded is not enough: it is false for a linearizable
- * read, which is current within its region but can still lag behind the other regions. */
+/* True if the request sets a maximum staleness. Use this instead of call->bounded, which is false
+ * for every linearizable read. Such a read is current only within its region. It can lag behind
+ * other regions, so the maximum still applies to it. */
 bool call_has_max_staleness(const struct call *call);
 /* True if the request carries a session token, which identifies the replicated writes that the
  * client has seen. */
@@ -244,12 +246,13 @@ void session_track_replication_groups_of_key_range(struct routing_call_state *ro
                                                    struct span key, struct span range_end);
 void session_track_replication_groups_of_request(struct routing_call_state *routing,
                                                  const struct request *r);
-/* True if the call need not wait for the writes in its session token. Either this region has
- * applied them, or it has left their replication group and never will. Only the groups that the
- * call accesses are checked. */
+/* True if the call need not wait for the writes in its session token. There are two cases:
+ * - This region has applied those writes.
+ * - This region has left their replication group, so it will never receive them.
+ * Only the groups that the call accesses are checked. */
 bool session_can_skip_wait_for_replication(struct routing_call_state *routing);
-/* Returns false, and rejects the call, if this region cannot satisfy its session or
- * max_staleness_ms. */
+/* Rejects the call and returns false if this region's data is too old for the call's session token
+ * or max_staleness_ms. */
 bool session_admit_call_unless_region_stale(struct routing_call_state *routing);
 size_t session_build_response_headers(struct call *call, struct http_header *out);
 
@@ -351,9 +354,9 @@ struct txn;
 /* Returns the store key that the conflict is about. If that is an archived copy of a transit key,
  * returns the store key of the transit key itself. */
 struct span conflict_get_keyring_store_key(const struct region_conflict *c, struct arena *arena);
-/* Returns the value to write when conflict `c` is restored, normally `restored_value` unchanged. A
- * transit key's min_available_version is capped at the current setting. Raising it would make the
- * lower key versions unusable for good. */
+/* Returns the value to write when conflict `c` is restored. This is normally `restored_value`
+ * unchanged. For a transit key, min_available_version is capped at its current value, because
+ * raising it would make the older key versions unusable for good. */
 struct span conflict_cap_restored_min_transit_key_version(struct call *call,
                                                           const struct region_conflict *c,
                                                           struct span restored_value);
@@ -364,8 +367,8 @@ bool conflict_restore_would_overwrite_keyring(struct call *call, const struct re
  * losing write. */
 void conflict_back_up_keyring_before_restore(struct call *call, const struct region_conflict *c,
                                              struct txn *t);
-/* True if the conflict lost nothing but encryption keys, so that adding them to the key archive
- * fully restores it. Otherwise refuses the call and returns false. */
+/* True if the conflict's losing write can be fully restored by adding its encryption keys to the
+ * key archive, because nothing else was lost. Otherwise refuses the call and returns false. */
 bool conflict_refuse_unless_only_crypto_keys_differ(struct call *call,
                                                     const struct region_conflict *c);
 /* Adds to `t` a write that saves the conflict's encryption keys, if any, in the key archive. On

@@ -78,9 +78,10 @@ static bool awaits_existing_keys(const struct routing_call_state *x,
     return place.may == REGION_JOINING;
 }
 
-/* True if the key's prefix may have moved to another replication group without this member knowing.
- * The evidence is a session token entry that names another group and a newer region table. The
- * client's writes may be in that group, so waiting for the old group is not enough. */
+/* True if the key's prefix may have moved to another replication group, and this member has not yet
+ * seen the move. A session token suggests that if one of its entries names another group and a
+ * newer region table than ours. The client's writes may then be in the other group, so it is not
+ * enough to wait for the records of the old group. */
 static bool may_have_changed_group(const struct routing_call_state *x,
                                    struct region_key_placement place)
 {
@@ -272,10 +273,11 @@ static int64_t staleness_ms(const struct routing_call_state *x, struct span only
     return most;
 }
 
-/* True if the read requires fresh data (bounded staleness or home consistency), but this region's
- * copy of the keys is no longer updated because the region was removed from the federation. A
- * region that is still in the federation and merely does not store those keys has no abandoned
- * copy. */
+/* True if the read requires fresh data (bounded staleness or home consistency), but this region was
+ * removed from the federation, so its copy of the keys is no longer updated.
+ *
+ * x->absent alone does not show this, because it is also set in a region that is still in the
+ * federation and simply does not store those keys. */
 static bool has_abandoned_copy(const struct routing_call_state *x, bool bounded)
 {
     return x->absent &&

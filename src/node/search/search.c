@@ -166,8 +166,9 @@ static void read_secret(struct search *s, const struct kv_version *v, struct sec
     item->by = find_author(s, kv_key(v), *newest, record);
 }
 
-/* True if the query is the start of "NAMESPACE/PATH", the form that references to secrets use. It
- * must include the slash, or a search for a namespace's name would find all of its secrets. */
+/* References name a secret as "NAMESPACE/PATH". True if the query is a prefix of that name, and
+ * reaches at least to the slash. Without that minimum, a search for a namespace's name would find
+ * all of its secrets. */
 static bool matches_secret_reference(struct search *s, struct span position, struct span ns)
 {
     return s->kind == SEARCH_SECRET && s->text.len > ns.len && s->text.len <= position.len &&

@@ -19,7 +19,7 @@ bool secrets_namespace_lacks_keyring(struct node *n, struct span name);
 /* Returns the store key of the first missing key ring whose namespace still has encrypted secrets,
  * or an empty span. */
 struct span secrets_find_missing_keyring(struct node *n);
-/* True if this node can decrypt `value`, a secret or key ring that is to be stored under `key`.
- * Also true for other kinds of keys. Versions that the stored secret already has are not
- * checked. */
+/* True if this node can decrypt `value`, a secret or key ring that is about to be stored under
+ * `key`. If a secret is already stored there, only the versions that `value` adds are checked.
+ * Always true if `key` holds neither a secret nor a key ring. */
 bool secrets_can_decrypt_record(struct node *n, struct span key, struct span value);

@@ -26,9 +26,9 @@ bool key_archive_is_enabled(const struct node *n)
            regions_all_confirmed_min_cluster_version(n->machine.regions);
 }
 
-/* True if the cluster has saved copies of encryption keys from a time when it was a region. An
- * etcd-format backup restores these copies but not the region table, and the restored secrets still
- * depend on them. */
+/* True if the cluster is not a region, but has archived encryption keys from a time when it was
+ * one. This happens after a restore from an etcd-format backup, which contains the key archive but
+ * not the region table. The restored secrets still need those keys. */
 static bool has_inherited_keys(const struct node *n)
 {
     return !n->machine.regions &&
@@ -67,8 +67,8 @@ uint64_t key_archive_compute_transit_key_id(const struct secret_keys *key)
     return id;
 }
 
-/* Deleting a Vault transit key leaves a marker with the key's fingerprints. Returns true if
- * `marker` records the deletion of `key`, and not of another transit key that had the same name. */
+/* True if the deletion marker `marker` belongs to the Vault transit key `key`. Different keys can
+ * have had the same name, so this compares `key` with the fingerprints that the marker stores. */
 static bool marker_is_of(const struct kv_version *marker, const struct secret_keys *key)
 {
     return key->n && (keyring_deletion_marker_lists_fingerprint(
@@ -81,9 +81,10 @@ static struct kv_range_result deletion_markers(struct node *n, struct span ring_
     return entries_below(n, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &n->turn), 0);
 }
 
-/* Returns the deletion markers for the store key `ring_key`, except those of the transit key that
- * is stored there now. An existing key can have a marker if the key was deleted and then restored,
- * and an expelled region sent the marker only after the restore. */
+/* Returns the deletion markers for the store key `ring_key`. Markers that refer to the transit key
+ * which is stored there now are left out. Such a marker can exist after this sequence: the transit
+ * key is deleted, it is restored, and only then does an expelled region send the marker of the
+ * deletion. */
 static struct kv_range_result markers_in_force(struct node *n, struct span ring_key)
 {
     struct kv_range_result markers = deletion_markers(n, ring_key);
@@ -207,10 +208,10 @@ enum err key_archive_find_root_key(struct node *n, const uint8_t *id, uint8_t ro
 
 /* ---- preserving a seal key that lost a write conflict between regions ---- */
 
-/* The functions below recover a root key whose seal key lost a conflict. During a partition, one
- * region may switch to seal key A and encrypt a new root key with it. Later, another region's seal
- * key B wins the conflict. The root key is unreadable until A is stored in the key archive,
- * encrypted with B. */
+/* The functions below recover a root key whose seal key lost a conflict between regions. For
+ * example, during a partition one region switches to seal key A, and encrypts a new root key with
+ * A. Another region switches to seal key B, which later wins the conflict. The new root key is then
+ * unreadable. To make it readable again, A is encrypted with B and stored in the key archive. */
 
 static bool has_seal(const struct seal_keys *all, const uint8_t *id)
 {
@@ -342,9 +343,9 @@ void key_archive_add_range_delete_to_txn(struct node *n, struct txn *t, struct s
 }
 
 /* Adds to `t` a marker that lists the fingerprints of a deleted transit key's versions. If archived
- * copies of those versions arrive later from another region, they are ignored. The marker is
- * written only if the home region was ever moved by force, because no such copies exist
- * otherwise. */
+ * copies of those versions arrive later from another region, they are ignored. Such copies can
+ * exist only after a forced move of the home region, so no marker is written if there has never
+ * been one. */
 void key_archive_add_deletion_marker(struct node *n, struct txn *t, struct span ring_key)
 {
     struct secret_keys ring;
@@ -380,8 +381,8 @@ void key_archive_remove_deletion_markers(struct node *n, struct txn *t, struct s
         current.n = 0;
     /* Remove the deletion markers of two transit keys:
      * - The restored key, so that its archived versions become usable again.
-     * - `current`, the key that the restore overwrites. Its markers have been ignored because it is
-     *   in the store. They would take effect once it is overwritten. */
+     * - `current`, the key that the restore overwrites. A key's markers are ignored while the key
+     *   is in the store, so overwriting it would make them take effect. */
     for (size_t i = 0; i < markers.n && t->n_ops < UNDO_OPS_MAX; i++)
         if (marker_is_of(markers.items[i], &key) || marker_is_of(markers.items[i], &current))
             txn_delete(t, arena_copy(t->arena, kv_key(markers.items[i])), SPAN_NONE);

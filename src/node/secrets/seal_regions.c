@@ -86,8 +86,8 @@ void seal_replicate_existing_config(struct node *n)
     (void)!replica_propose_txn(n, &t); /* Ignore errors: the next tick tries again. */
 }
 
-/* True if this region's seal configuration `own` has no identical replicated copy. `own` may then
- * hold the only encrypted copy of a seal key. */
+/* True if this region's seal configuration `own` is not replicated, or differs from its replicated
+ * copy. `own` may then hold the only encrypted copy of a seal key. */
 static bool is_irreplaceable(struct node *n, const struct kv_version *own)
 {
     struct secret_seal config;
@@ -216,10 +216,11 @@ static bool delete_unused_roots(struct node *n, struct txn *t)
     return true;
 }
 
-/* True if importing would replace seal settings that currently work. Such an import is refused,
- * because the export may be outdated: a rewrap keeps the seal's ID, so an older export can hold a
- * ciphertext that the key service no longer decrypts. A sealed member accepts any settings, because
- * they may repair its own. */
+/* True if the import would replace seal settings that work, in which case it is refused. The
+ * imported settings may be outdated even if they have the same seal ID: a rewrap changes the
+ * ciphertext but not the ID, and the key service may no longer decrypt the old ciphertext.
+ *
+ * Always false on a sealed member, because the import may be what repairs its settings. */
 static bool would_replace_settings_in_use(struct node *n, struct span imported)
 {
     const struct kv_version *stored = secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG));

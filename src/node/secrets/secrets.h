@@ -82,8 +82,8 @@ struct key_ring ring_of_namespace(struct node *n, struct span name);
  * permissions.
  *
  * For a write through a Vault mount, pass the store key of the mount's record as `mount_key`. The
- * write then fails if that record changes. Otherwise a new ring could bring back a mount that is
- * being disabled at the same time. */
+ * write then fails if that record changes. Without this check, the write could create a ring for a
+ * mount that is being disabled, and so bring the mount back. */
 enum err ring_add_key(struct call *call, const struct key_ring *r, bool by_node,
                       struct span mount_key) MUST_CHECK;
 /* Reads the key ring stored under `at`; out->n is 0 if there is none yet. Fails with ERR_CORRUPT or
@@ -105,9 +105,11 @@ bool seal_is_unsealed(struct node *n);
 /* True if a seal key file is unreadable, or the files no longer have the key that is in use. The
  * next start would then fail, or leave the member sealed. */
 bool seal_has_bad_key_file(struct node *n);
-/* Decrypts the root key whose id is `by`, or the newest if `by` is NULL. Returns ERR_SEALED,
- * ERR_NOT_FOUND if no root key exists yet, or ERR_CORRUPT if none has that id. The latter becomes
- * ERR_REGION_JOINING if the key may still arrive from another region. */
+/* Decrypts the root key whose id is `by`, or the newest if `by` is NULL. Errors:
+ * - ERR_SEALED.
+ * - ERR_NOT_FOUND: no root key exists yet.
+ * - ERR_REGION_JOINING: no root key has that id, but it may still arrive from another region.
+ * - ERR_CORRUPT: no root key has that id, and none is expected to arrive. */
 enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHER_KEY]) MUST_CHECK;
 /* Reports whether the regions are in sync, meaning that all can write and this member receives
  * their writes. Call it on each tick. Once `in_sync` has been true for a while, a missing
@@ -132,9 +134,9 @@ struct archived_keyrings {
     size_t n;
 };
 struct archived_keyrings key_archive_read_keyrings(struct node *n, struct span ring_key);
-/* Adds to `t` a write that copies these encryption keys of the key ring `ring_key` to the key
- * archive, where another region's write cannot overwrite them (core/secret/keyring.h). Does nothing
- * if the cluster is not a region. */
+/* Adds to `t` a write that copies `keys` to the key archive (core/secret/keyring.h). They are
+ * encryption keys from the key ring stored at `ring_key`. In the archive, another region's write
+ * cannot overwrite them. Does nothing if the cluster is not a region. */
 void key_archive_add_encryption_keys_to_txn(struct node *n, struct txn *t, struct span ring_key,
                                             const struct secret_keys *keys);
 /* Adds to t a deletion marker for the versions of this transit key, so that saved copies which

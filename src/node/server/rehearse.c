@@ -47,9 +47,9 @@ static void replace_later_files(struct params *p, const char *cert, const char *
         /* Use the placeholders `cert` and `key` for TLS files that do not exist yet. A certificate
          * must match its key, so replace both even if only one is missing.
          *
-         * The exception is when the missing file is in --managed-tls-dir. The server will generate
-         * that file, and it will not match the pair's existing file. So do not replace the existing
-         * file, and let validation report the mismatch. */
+         * The exception is a missing file in --managed-tls-dir. The server will generate that file,
+         * so it cannot match an existing certificate or key. In that case, replace only the missing
+         * file, so that validation reports the mismatch. */
         if (appears_later(p, pairs[i][1]) && !strstr(pairs[i][1], p->managed_tls_dir))
             snprintf(pairs[i][0], PARAM_TEXT_MAX, "%s", cert);
         if (appears_later(p, pairs[i][0]) && !strstr(pairs[i][0], p->managed_tls_dir))

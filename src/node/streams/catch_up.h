@@ -25,9 +25,10 @@ struct watcher_catch_up {
     void (*told)(struct node *n);
 };
 
-/* Returns the revision at which this region rejoined the federation, if the watcher needs history
- * of shared keys from before that revision. Otherwise returns 0. That history is treated as
- * compacted, because it contains changes that no client made. */
+/* A region that is removed and rejoins the federation deletes its shared keys and copies them
+ * again. No client made those changes, so the history of shared keys before the rejoin is treated
+ * as compacted. Returns the revision of the rejoin if the watcher needs that history, and otherwise
+ * 0. */
 int64_t watcher_compacted_revision_after_region_rejoin(const struct node *n,
                                                        const struct watcher *w);
 

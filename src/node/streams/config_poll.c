@@ -62,9 +62,9 @@ static bool may_read_config(void *context, struct span name)
 
 /* Returns the resource to authorize for reading the poll's prefix in one environment.
  *
- * A poll that omits unreadable configs still needs permission on some part of the prefix, in every
- * environment. Otherwise a caller without permission would get no error, and would think that the
- * configs were deleted. */
+ * Some polls silently omit the configs that the caller may not read. Even then, the caller must be
+ * allowed to read some part of the prefix in each environment. Otherwise a caller with no
+ * permission at all would get an empty result, and would think that the configs were deleted. */
 static struct call_resource prefix_resource(struct config_poll *p, struct span environment)
 {
     const struct call_request *request = &p->request;

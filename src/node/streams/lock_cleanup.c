@@ -1,6 +1,6 @@
-/* Deletes the keys of abandoned Lock and Campaign calls. A deletion is retried, because its
- * proposal is lost if the leader fails. The key would then block the lock for as long as its lease
- * lives. */
+/* Deletes the keys of abandoned Lock and Campaign calls. The proposal of a deletion is lost if the
+ * leader fails, so deletions are retried. Without a retry, the leftover key would block the lock
+ * until its lease ended. */
 #include "base/check.h"
 #include "node/streams/streams_int.h"
 

@@ -544,9 +544,9 @@ bool resolved_views_send_updates_step(struct node *n)
     if (!x->n_subscribers && !x->n_requests)
         return false;
     resume_waiting(x);
-    /* The time budget starts only after the first subscriber is served. Resolving its configs may
-     * be slow and could use up the whole budget, leaving no time for the following subscribers to
-     * reuse the cached result. */
+    /* Start the time budget only after the first subscriber is served. Resolving the first one's
+     * configs may be slow, but the result is cached for the others. If that time counted, they
+     * might get no chance to use the cached result. */
     for (bool first = true; !ring_is_alone(&x->due) && (first || loop_left(n->loop));
          first = false) {
         struct resolved_subscriber *v = x->due.next->owner;
@@ -572,9 +572,11 @@ bool resolved_views_send_updates_step(struct node *n)
 
 /* ---- events ---- */
 
-/* True if a rollout in `set` changes a key that the snapshot's configs depend on. A snapshot with
- * an unresolved reference may depend on keys that are not known, so it is treated as part of every
- * rollout. Rollouts also wait for the clients of such a snapshot. */
+/* True if a rollout in `set` changes a key that the snapshot's configs depend on.
+ *
+ * If the snapshot has an unresolved reference, not all of those keys are known. The snapshot then
+ * counts as affected by every rollout. This matches the rollouts' own view: they wait for the
+ * clients of such a snapshot. */
 static bool is_in_rollout(const struct snapshot *s, const struct rollout_set *set)
 {
     bool is = set->n && (s->unresolved || rest_subscription_in_rollout(&s->scope, set));
@@ -630,10 +632,10 @@ void resolved_views_on_permissions_changed(struct node *n)
         snapshot_outdate(x, x->current.next->owner);
 }
 
-/* Ends the subscriptions that use `resolve` with the error no_leader, so that their clients try
- * another member. A member without a leader may be cut off from a majority that keeps changing
- * configs. A subscription that began after the leader was lost is kept for STAY_MS, because its
- * client may already have tried the other members. */
+/* Called when this member has no leader, and so may be missing config changes that a majority
+ * commits. Ends the subscriptions that use `resolve` with the error no_leader, so that their
+ * clients try another member. A subscription that began after the leader was lost is kept for
+ * STAY_MS, because its client may already have tried the other members. */
 static void fail_leaderless(struct resolved_views *x)
 {
     struct node *n = x->node;

@@ -35,9 +35,9 @@ void resolved_views_tick(struct node *n);
  * update. Stops when its time budget is used up, and returns true if some are still queued. */
 bool resolved_views_send_updates_step(struct node *n);
 
-/* Schedules a message for each resolved view on the stream: its changed configs, or a progress
- * notification if none changed. Call this after sending flags on the stream, because the client
- * applies them only once its configs have reached the same revision. */
+/* Call this after sending flags on the stream. The client applies the flags only once its configs
+ * have reached the same revision. So this schedules a message for each resolved view on the stream:
+ * its changed configs, or a progress notification if none changed. */
 void resolved_views_schedule_stream_update(struct push_stream *s);
 
 /* True if the subscription uses the `resolve` option and its client may not have the current

@@ -54,8 +54,8 @@ static void rotation_open(struct secret_rotation *r, struct node *n)
                                    .callbacks = { .provides = has_provider, .context = r } };
     config_fill_validation_context(n, &r->callbacks);
     r->callbacks.permits = permits;
-    /* During a rollout, assume that a config refers to the secret, because the reference index does
-     * not cover the rollout's new values. */
+    /* The reference index does not cover the new values of a rollout, and one of them may refer to
+     * the secret. So while any rollout is active, assume that the secret is referenced. */
     r->referenced = rollout_get_active_rollouts(config_get_rollout_index(n))->n > 0;
     arena_open(&r->arena, &n->alloc);
     map_open(&r->cache, &n->alloc);
@@ -86,9 +86,9 @@ static struct span cache_key(struct secret_rotation *r, const struct subscriber_
     return buf_all(b);
 }
 
-/* Returns the filter for the secrets that changed after revision `since`. A resuming client can
- * need searches from two revisions. A filter works for only one revision, so it is reset when
- * `since` changes. */
+/* Returns the filter for the secrets that changed after revision `since`. A filter is valid for
+ * only one value of `since`, so it is reset when that value changes. This can happen when a client
+ * resumes, because it may need two searches that start at different revisions. */
 static struct reference_filter *filter_for_revision(struct secret_rotation *r, int64_t since)
 {
     if (r->filter.built && r->filter.secrets_since != since) {
@@ -231,9 +231,9 @@ static void send_staggered(struct secret_rotation *r)
     }
 }
 
-/* Disconnects each notified client whose send queue exceeds twice its limit. Notifications cannot
- * be replayed from history, so they are added even to a full queue, which can therefore grow past
- * the limit. A disconnected client is notified again when it resumes. */
+/* Disconnects each notified client whose send queue exceeds twice its limit. A queue can exceed the
+ * limit because notifications are added even when it is full; they cannot be replayed from history
+ * later. A disconnected client is notified again when it resumes. */
 static void disconnect_slow_clients(struct secret_rotation *r)
 {
     struct map ended;
@@ -333,9 +333,9 @@ void secret_rotation_send_missed_notifications(struct subscription *subscription
     int64_t due = running_revision && subscription->known
                       ? search_subscription(&r, subscription, running_revision)->revision
                       : 0;
-    /* `due` is the revision that the client must acknowledge. `unseen->revision` is 0 if only the
-     * secrets' metadata has changed since `read_revision`. The client is not notified of such
-     * changes, so it need not acknowledge them. */
+    /* `due` is the revision that the client must acknowledge. Limit it to `read_revision` if only
+     * the secrets' metadata has changed since then (unseen->revision is 0). The client is not
+     * notified of metadata changes, so it need not acknowledge them. */
     if (unseen && !unseen->revision && due > read_revision)
         due = read_revision;
     if (due)

@@ -30,8 +30,9 @@ struct streams {
     struct watcher_catch_up behind;
     /* Cache of encoded events, shared by the watchers that receive the same history. */
     struct etcd_events alike;
-    /* The cache of rest_watch_encode_events and call_send_shared_event. Its keys are the addresses
-     * of store versions and of texts. It is empty between rounds of events. */
+    /* The cache that rest_watch_encode_events and call_send_shared_event use to encode an event
+     * only once for many watchers. Its keys are memory addresses, of key versions in the store or
+     * of event texts. It is emptied after each round of events. */
     struct map rest_events;
     /* True if a stream is marked to be ended once the current round of events has been sent. */
     bool some_end;
@@ -90,8 +91,8 @@ void watch_stream_end_on_leader_loss(struct node *n); /* ends the streams that r
 /* Called every second. Ends the streams that resume from a revision newer than the store's. */
 void watch_stream_end_if_ahead_of_store(struct node *n);
 /* True if this member has applied everything that was committed when read_barrier_begin returned
- * `barrier`. The commit index in the leader's heartbeats cannot show this, because a heartbeat may
- * have been delayed. */
+ * `barrier`. Comparing with the commit index in the leader's last heartbeat would not be enough:
+ * the heartbeat may have been delayed, so its index may be outdated. */
 bool stream_member_has_caught_up(struct node *n, uint64_t barrier);
 void watch_stream_stop_all(struct node *n, enum err e); /* ends every stream */
 /* True if the key is replicated between regions, but not to this region. */
@@ -103,10 +104,11 @@ void watch_stream_end_absent(struct node *n);
 
 enum {
     PUSH_SUBSCRIPTIONS_MAX = 256, /* per connection */
-    /* The burst size for new streams, expressed as this many milliseconds of --subscribe-rate. */
+    /* The rate limit on new streams allows a burst of as many streams as --subscribe-rate admits in
+     * this time. */
     PUSH_BURST_MS = 1000,
     PUSH_RETRY_MAX_MS = 60000,   /* longest retry delay for a refused client */
-    PUSH_RECONNECT_MIN_MS = 500, /* minimum spread of the clients' reconnect delays */
+    PUSH_RECONNECT_MIN_MS = 500, /* clients' reconnects are spread over at least this long */
     PUSH_ENDPOINTS_MAX = 16,
     /* Limit on distinct /v1/deliveries queries that clients subscribe to; each is run every
      * second. */

@@ -58,8 +58,8 @@ static void resend_rollout_values(struct subscription *u)
 }
 
 /* Marks a resuming client as out of date if it has received a rollout's changes but has not applied
- * them. `runs` is the last revision that it has applied, and u->seen the last that it has
- * received. */
+ * them. `runs` is the last revision that the client has applied. u->seen is the last revision that
+ * it has received. */
 static void note_due(struct subscription *u, int64_t runs)
 {
     struct node *n = u->stream->call->node;
@@ -92,13 +92,15 @@ static bool revision_changes_scope(struct node *n, const struct delivery_scope *
     return found;
 }
 
-/* Marks a client as out of date if it has read a change that it has not applied. `runs` is the
- * revision that the client has applied. A client that subscribes with `reads` gets its values from
- * list requests, so this member may never have sent it that change.
+/* Marks a client as out of date if it has read a change but has not applied it. `runs` is the
+ * revision that the client has applied.
  *
- * Only each environment's last write below `prefix` is examined. Writes outside `prefix` must be
- * ignored, because older clients do not acknowledge a revision that leaves their values
- * unchanged. */
+ * This is for clients that subscribe with the field "reads". They fetch their values with list
+ * requests, so they can read a change that this member never sent them.
+ *
+ * In each environment, only the last write below `prefix` is examined. A write outside `prefix`
+ * leaves the client's values unchanged. Older clients do not acknowledge such a write, and would
+ * wrongly appear out of date. */
 static void note_unapplied_read(struct subscription *u, struct span prefix, int64_t runs)
 {
     struct node *n = u->stream->call->node;
@@ -112,8 +114,9 @@ static void note_unapplied_read(struct subscription *u, struct span prefix, int6
     size_t count = push_list_key_ranges(&s, &scratch, ranges);
     for (size_t i = 0; i < count && delivery_wanted_revision(u->known) <= runs; i++) {
         int64_t written = kv_revision_at(n->machine.kv, ranges[i].key, ranges[i].end, INT64_MAX);
-        /* A write to the first range always reaches the client, because that range is the client's
-         * own environment. A write to an inherited environment may be overridden. */
+        /* The first range is the client's own environment, so a write there always affects the
+         * client. A write to an ancestor environment may be hidden by an override, so check whether
+         * it changed anything that the client sees. */
         if (written > runs && written <= u->seen &&
             (i == 0 || revision_changes_scope(n, &s, written, &scratch)))
             delivery_due(u->known, written);
@@ -157,9 +160,10 @@ static bool has_same_ancestry_at(const struct kv *kv, const struct delivery_scop
     return same;
 }
 
-/* True if the scope's environment had the same ancestors at every revision from `revision` on.
- * History is replayed with the current ancestors, so the result is false even if a parent was
- * changed and then changed back. It is also false if there are too many versions to examine. */
+/* True if the scope's environment has had its current ancestors at every revision from `revision`
+ * on. Every revision matters, because history is replayed with the current ancestors. So a parent
+ * that was changed and then changed back makes the result false. The result is also false if there
+ * are too many versions to examine. */
 static bool has_same_ancestry_since(const struct kv *kv, const struct delivery_scope *s,
                                     int64_t revision, struct arena *arena)
 {

@@ -24,8 +24,8 @@ struct view {
 struct view_history {
     const struct kv_change **changes;
     size_t n;
-    /* texts[i] is the encoded message for the revision whose first change is changes[i]. It is
-     * empty if there is nothing to send. */
+    /* The encoded messages, one for each revision. A revision's message is texts[i], where i is the
+     * index of its first change in `changes`. The message is empty if there is nothing to send. */
     struct span *texts;
     size_t n_encoded; /* `texts` covers this many of the changes */
 };
@@ -37,16 +37,16 @@ struct subscription {
     struct subscription *sibling;     /* next subscription of the same stream */
     int64_t id;
     int64_t seen; /* the client has everything up to this revision */
-    /* The read barrier that was requested because the client resumed from a revision that this
-     * member does not have, or 0 if there is none. If the revision is still missing once the
-     * barrier has passed, the store must have been restored from a backup. */
+    /* If the client resumed from a revision that this member does not have, the member catches up
+     * by waiting for this read barrier. Otherwise it is 0. If the revision is still missing after
+     * the barrier, the store must have been restored from a backup. */
     uint64_t ahead_barrier;
     /* The watcher that replays history; NULL if the subscription gets live changes. */
     struct watcher *behind;
     /* Where the client's acknowledgements are recorded; NULL if the client has no name. */
     struct delivery_sub *known;
-    /* The revision that the client resumed from, if it may have reconnected with different labels;
-     * otherwise 0. Different labels can give it different rollout values. */
+    /* A client that resumes may have other labels than before, and so need other rollout values. If
+     * that is possible, this is the revision that the client resumed from. Otherwise it is 0. */
     int64_t relabeled;
     bool wants_secrets; /* the client is notified of changed secrets */
     /* Copies of the subscribe message's fields "reads" and "uses_secrets". Their bytes follow this

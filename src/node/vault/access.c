@@ -118,10 +118,11 @@ static struct span token_user_name(struct vault_work *w, const struct bearer_tok
                                 basename(arena_text(w->arena, t->role.len ? t->role : t->user))));
 }
 
-/* Sets call->token_owner, by which rate limits and audit searches group tokens. Grouping by token
- * name would not work, because a client can create tokens with any name. The owner is the token's
- * user. For a token without a user, it is the login that the token descends from. An owner is set
- * only for a token with its own policy list. */
+/* Sets call->token_owner, which groups tokens for rate limits and audit searches. Only a token with
+ * its own policy list gets an owner.
+ *
+ * The owner is the token's user or, if it has none, the login that the token descends from. The
+ * token's name would not do, because a client can create tokens with any name. */
 static void set_token_owner(struct vault_work *w, const struct bearer_token *t)
 {
     if (!t->chosen || w->call->token_owner)
@@ -199,9 +200,8 @@ bool vault_authenticate(struct vault_work *w)
         /* This route needs no token, so discard any credential from the request's headers.
          * Otherwise a password login would cache its result under that unrelated credential. */
         w->call->caller.said = SPAN_NONE;
-        /* Listing the mounts needs no token, but a valid token changes the result. If the request
-         * has a valid token, treat its owner as the caller, so that the owner's rate limit
-         * applies. */
+        /* Listing the mounts needs no token, but a valid token changes the result. So if there is a
+         * valid token, make its owner the caller. The owner's rate limit then applies. */
         if (w->route->op == VAULT_UI_MOUNTS && w->unproven == ERR_OK && w->caller.key.len)
             vault_set_caller(w, t);
         return w->call->http.body.len <= LOGIN_UNPROVEN_BYTES_MAX ||
@@ -356,10 +356,10 @@ static struct vault_match *match_live_and_lost(struct vault_work *w, const struc
 /* Returns the policy rules that decide the token's access to `path`. All of them must allow the
  * request.
  *
- * A templated rule is skipped if the token has no usable value for its template. A broader rule
- * could then match instead, and grant more access. To prevent that, a second pass includes the
- * skipped rules, and the rules from both passes are returned. The second pass also applies rules
- * that spell a case-insensitive name with capitals. */
+ * The first pass can miss two kinds of rule: a templated rule for which the token has no usable
+ * value, and a rule that uses capitals in a case-insensitive name. A broader rule could then match
+ * instead, and grant more access. To prevent that, a second pass includes the missed rules, and the
+ * rules from both passes are returned. */
 static const struct vault_match *match_policies(struct vault_work *w, const struct bearer_token *t,
                                                 const char *path, bool folder)
 {
@@ -550,7 +550,8 @@ bool vault_authorize(struct vault_work *w, json_t *given)
     }
     w->resource.key = w->key ? span_text(w->key) : SPAN_NONE;
     if (w->key && w->request.method == VAULT_LIST && w->names.name[0])
-        /* A LIST is rate-limited by the prefix of the folder's keys, so append a slash. */
+        /* For rate limits, a LIST counts as a request for the folder's key prefix, which ends with
+         * a slash. */
         w->resource.key = span_text(VAULT_TEXT(w, "%s/", w->key));
     /* Clients retry a rate-limited request, so it must not count as a use of the token. */
     if (is_metered(w->route) && !vault_check_err(w, call_apply_rate_limits(&w->pipeline)))

@@ -311,8 +311,8 @@ static bool any_role_has_accessor(struct vault_work *w, const char *accessor)
     return false;
 }
 
-/* Counts the shared keys that the transaction writes, apart from its deletion of the keys under
- * `prefix`. */
+/* Counts the shared keys that the transaction writes. The operation that deletes everything under
+ * `prefix` is left out of the count. */
 static struct region_verdict count_other_writes(struct vault_work *w, struct span prefix)
 {
     struct txn others = { .arena = w->txn->arena };
@@ -327,9 +327,10 @@ static struct region_verdict count_other_writes(struct vault_work *w, struct spa
     return verdict;
 }
 
-/* Checks that the client has confirmed `count` deletions, if the mass-deletion limit requires that.
- * The check is made before the first secret IDs are deleted, so that nothing is destroyed if the
- * request's final write would be refused. */
+/* Refuses to delete `count` keys if that exceeds the mass-deletion limit and the client has not
+ * confirmed it. Secret IDs are deleted in batches before the request's final write. So this check
+ * must run before the first batch, or a refused request would already have destroyed some of
+ * them. */
 static bool check_deletions_confirmed(struct vault_work *w, size_t count)
 {
     int64_t confirmed = w->node->subsystems.hooks->regions->confirmed_deletions(w->call);
@@ -347,11 +348,11 @@ bool vault_delete_secret_ids_in_batches_if_too_many(struct vault_work *w, const 
     if (!w->node->machine.regions)
         return true;
     struct region_verdict others = count_other_writes(w, span_text(prefix));
-    /* Secret IDs are normally deleted in batches ahead of the main transaction. Skip that in two
-     * cases:
-     * - The transaction is too large even without these deletions. It will be refused, so the
+    /* Secret IDs are normally deleted in batches before the main transaction. Skip those batches in
+     * two cases:
+     * - The main transaction is too large even without the deletions. It will be refused, so the
      *   secret IDs must stay intact.
-     * - The transaction fits in one replication record together with these deletions. */
+     * - The main transaction can include the deletions and still fit in one replication record. */
     if (others.ops >= REGION_OPS_MAX ||
         others.ops + (size_t)vault_count_keys(w, prefix) <= REGION_OPS_MAX)
         return true;
@@ -424,9 +425,10 @@ static bool update_role_id(struct vault_work *w, const struct role *r, const cha
     return true;
 }
 
-/* Creates or updates an AppRole. There is a special case for an AppRole that root creates on the
- * built-in mount without policies. A client that logs in with such an AppRole acts as the confman
- * user of the same name. */
+/* Creates or updates an AppRole.
+ *
+ * If root creates an AppRole on the built-in mount and gives it no policies, the AppRole stands for
+ * the confman user of the same name: a client that logs in with it acts as that user. */
 static bool update_role(struct vault_work *w, struct role r, json_t *fields)
 {
     const char *before = jsonr_get_string(r.record, "role_id");
@@ -508,9 +510,9 @@ bool vault_handle_approle_field_request(struct vault_work *w)
     json_t *all = vault_autorelease(
         w, vault_fields_with_defaults(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));
     json_t *one = json_pack("{sO}", field, json_object_get(all, field));
-    /* "policies" and "period" are Vault's old names for token_policies and token_period. For these
-     * two paths, return the value under both names. They are recognized as the only field paths
-     * without a dash. */
+    /* "policies" and "period" are Vault's old names for token_policies and token_period. A read of
+     * one of these two paths returns the value under both the old and the new name. The paths of
+     * all other fields contain a dash. */
     if (reads && !strchr(w->names.word, '-'))
         json_object_set(one, w->names.word, json_object_get(all, w->names.word));
     return reads ? vault_respond_data(w, one) : update_role(w, r, vault_autorelease(w, one));
@@ -623,8 +625,8 @@ bool vault_handle_secret_id_request(struct vault_work *w)
     const char *hash = by_accessor ? find_by_accessor(w, &r, given) : vault_sha256_hex(w, given);
     json_t *id = id_get(w, &r, hash);
     /* Destroying an unknown accessor is normally an error. On the built-in mount it succeeds,
-     * unless another role has the accessor, because existing clients rely on being able to destroy
-     * a secret ID twice. */
+     * because existing clients rely on being able to destroy a secret ID twice. Even there, it is
+     * an error if the accessor belongs to another role. */
     if (!id && by_accessor && destroys && (w->mount.record || any_role_has_accessor(w, given)))
         return VAULT_FAIL(w, 500, VAULT_ONE_ERROR(NO_ACCESSOR), given);
     if (!id)
@@ -639,9 +641,11 @@ static bool refuse_login(struct vault_work *w, const char *why)
     return VAULT_BAD(w, "%s", why);
 }
 
-/* Refuses a login with an unknown secret ID, but first catches up with the home region, because
- * another region may have just issued that ID. An unknown role ID causes no such catch-up, because
- * anyone could then trigger requests to the home region. */
+/* Refuses a login with an unknown secret ID. Another region may have just issued that ID, so this
+ * region first catches up with the home region.
+ *
+ * A login with an unknown role ID is refused without catching up. Otherwise anyone could trigger
+ * requests to the home region by making up role IDs. */
 static bool refuse_unknown_secret_id(struct vault_work *w, const char *secret)
 {
     if (!secret[0])
@@ -663,8 +667,8 @@ struct consumed_use {
     bool written;
 };
 
-/* Consumes one use of a secret ID. This cannot share a write with the creation of the login token,
- * because secret IDs are replicated between regions and tokens are not. */
+/* Consumes one use of a secret ID. This needs its own write, separate from the one that creates the
+ * login token, because secret IDs are replicated between regions and tokens are not. */
 static bool consume_use(struct vault_work *w, const struct role *r, const char *hash, json_t *id)
 {
     struct consumed_use *s = w->state = ARENA_NEW(w->arena, struct consumed_use);
@@ -698,8 +702,8 @@ static bool log_in(struct vault_work *w, const struct role *r, json_t *id)
     return vault_login(w, &l);
 }
 
-/* Does a dry run of the login, and refuses the login if its token could not be stored. This runs
- * before a use of the secret ID is consumed. */
+/* Does a dry run of the login, and refuses the login if storing its token would fail. This runs
+ * first, so that such a login does not spend one of the secret ID's limited uses. */
 static bool check_token_fits(struct vault_work *w, const struct role *r, json_t *id)
 {
     struct vault_login l = describe_login(w, r, id);

@@ -185,9 +185,9 @@ static struct span encode_backup(struct vault_work *w, const struct vault_key *k
     return vault_move_buf_to_arena(w->arena, &b);
 }
 
-/* True if this backup's write has conflicted with a concurrent backup of the same key version. The
- * other backup has already updated backup_info, so this one need not write it. Otherwise each of n
- * concurrent backups could retry up to n times. */
+/* True if this backup can skip its update of the key's backup_info. That is the case if its write
+ * has conflicted, and a concurrent backup of the same key version has already updated backup_info.
+ * Without this shortcut, each of n concurrent backups could retry up to n times. */
 static bool is_recorded_by_concurrent_backup(struct vault_work *w, const struct vault_key *k)
 {
     enum { CONCURRENT_MS = 60000 };

@@ -2,7 +2,8 @@
  *
  * OpenSSL needs up to 2 ms to convert an RSA or ECDSA key, and a transit key has up to 1,000
  * versions. A handler calls vault_convert_key for each version, and then
- * vault_await_key_conversions before it uses the results or has any effect. Both use w->state. */
+ * vault_await_key_conversions. Until then, it must not use the results or have any side effect.
+ * Both functions use w->state. */
 #pragma once
 #include "node/vault/vault_int.h"
 

@@ -1,12 +1,12 @@
 /* Finds a token's creators: its ancestor tokens and its user. A "deny" rule that applies to a
- * creator also applies to the token, so nobody can escape one by creating a token without that
- * policy. Parents and users are looked up on each request. An orphan token has no parent, so it
- * stores its creators' policy names and aliases.
+ * creator also applies to the token. Otherwise anyone could escape the rule by creating a token
+ * without that policy. Parents and users are looked up on each request. An orphan token has no
+ * parent, so it stores its creators' policy names and aliases.
  *
- * A token also stores every role that its user has had, because a role's policy keeps restricting
- * the token after the user loses the role. The roles are recorded in advance: when the token is
- * issued, and then by the leader's periodic scan. Nothing therefore needs to happen when a role is
- * removed, in whichever way or region. */
+ * A role's policy keeps restricting a token after its user loses the role. So a token also stores
+ * every role that its user has had. The roles are recorded when the token is issued, and later by
+ * the leader's periodic scan. Removing a role therefore needs no update of tokens, no matter how or
+ * in which region it is removed. */
 #include "node/vault/vault_int.h"
 
 /* Returns the fields of a token that decide which policy rules apply to it. */

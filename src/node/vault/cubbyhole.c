@@ -89,10 +89,11 @@ bool vault_handle_cubbyhole_request(struct vault_work *w)
 
 /* ---- response wrapping ---- */
 
-/* Ties the wrapping token `t` to the user and the login credential of `creator`, the token that
- * requested the wrapping. `t` becomes invalid when that user or that credential does. Revoking
- * `creator` itself does not affect `t`. If `creator` has root access, `t` is tied only to the
- * user. */
+/* Ties the wrapping token `t` to the login of `creator`, the token that requested the wrapping. `t`
+ * becomes invalid as soon as the user of `creator`, or the credential with which that user logged
+ * in, is no longer valid. If `creator` has root access, `t` depends only on the user.
+ *
+ * `t` does not depend on `creator` itself, and stays valid if `creator` is revoked. */
 static void bind_to_creator(struct vault_work *w, const struct bearer_token *creator,
                             struct bearer_token *t)
 {
@@ -171,8 +172,8 @@ bool vault_handle_unwrap_request(struct vault_work *w)
                                                vault_json_string_from_span(t->path),
                                                "creation_time", vault_format_time(w, t->created_ms),
                                                "creation_ttl", (json_int_t)(t->ttl_ms / 1000)));
-    /* Unwrapping needs no authentication, so the request may have no user yet. The audit log then
-     * names the caller's own token if it is valid, and otherwise the wrapping token. */
+    /* Unwrapping needs no authentication, so the request may have no user yet. Choose one for the
+     * audit log: use the caller's own token if it is valid, and otherwise the wrapping token. */
     if (!w->pipeline.user.len)
         vault_set_caller(w, w->caller.key.len && w->unproven == ERR_OK ? &w->caller.token : t);
     struct span response = read_entry(w, &h, entry_key(w, &h, "response"));

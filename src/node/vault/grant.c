@@ -202,8 +202,9 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
     } else {
         assign_policies(w, l, t);
     }
-    /* Apply the rate limit in a dry run too. AppRole does a dry run before it consumes a use of the
-     * secret ID, so a login that is refused here does not consume one. */
+    /* Apply the rate limit in a dry run too. An AppRole login first does a dry run, and only then
+     * consumes one of the secret ID's allowed uses. Refusing the login in the dry run avoids
+     * wasting that use. */
     if (!vault_rate_limit_login(w, t))
         return false;
     if (!l->by_password)
@@ -308,8 +309,8 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
     json_t *names = vault_autorelease(w, json_array());
     bool no_default = jsonr_get_bool(w->in, "no_default_policy") ||
                       jsonr_get_bool(role, "token_no_default_policy");
-    /* A list of blank names, which -policy="" sends, means no policies. The parent's policies are
-     * not inherited in that case. */
+    /* The option -policy="" sends a list that has only blank names. The token then gets no policies
+     * from the list, and does not inherit its parent's either. */
     json_t *given = json_object_get(w->given, "policies");
     if (!json_array_size(wanted) && !json_array_size(given) && !json_string_length(given))
         wanted = role_has_allowlist(role) ? json_object_get(role, "allowed_policies") : held;

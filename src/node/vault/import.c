@@ -177,8 +177,8 @@ bool vault_handle_secrets_import_request(struct vault_work *w)
         return VAULT_BAD(w, "dry_run must be true or false");
     if (vault_mount_find(w, w->names.name, &m)[0] ||
         (m.engine != VAULT_ENGINE_KV1 && m.engine != VAULT_ENGINE_KV2))
-        /* There is no KV mount at this path. That is allowed in a dry run, which does not create
-         * the mount beforehand. */
+        /* There is no KV mount at this path. A dry run accepts that, because it skips the earlier
+         * step that would have created the mount. */
         m.store = "";
     if ((!m.store[0] && !dry) || json_object_size(secrets) > IMPORT_SECRETS_MAX)
         return VAULT_BAD(w, "an import requires a key-value mount, and can have at most %d secrets",

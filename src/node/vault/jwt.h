@@ -4,8 +4,8 @@
 #include "node/vault/vault_int.h"
 #include "wire/jwt/jwt.h"
 
-/* An HTTP request to the server that a mount is configured with. Its strings live in the call's
- * arena. */
+/* An HTTP request to the external server that a mount's configuration names. The request's strings
+ * live in the call's arena. */
 struct vault_fetch {
     struct fetch request;
     /* Path of a file with a bearer token, read on the worker thread. If the file exists, its token

@@ -91,13 +91,14 @@ static void insert_version(struct secret_keys *all, const struct secret_key *v)
     all->items[at] = *v;
 }
 
-/* Checks whether `other` may be exported or backed up. Returns NULL if so, or else the name of the
- * setting that it lacks. `other` is an archived transit key that another region created under the
- * name of the current key `k`.
+/* `other` is an archived transit key that another region created under the same name as the current
+ * key `k`. Returns NULL if `other` may be exported or backed up, or else the name of the setting
+ * that it lacks.
  *
- * The ordinary settings of `k` are ignored. Otherwise anyone could expose `other` by creating an
- * exportable key with the same name. Only a "kept_" setting of `k`, such as "kept_exportable",
- * applies to `other`, and only the key's config endpoint sets those. */
+ * `other` must have each setting itself, or `k` must have the setting's "kept_" form, such as
+ * "kept_exportable". Only the key's config endpoint sets that form. The ordinary settings of `k` do
+ * not count. If they did, anyone could expose `other` by creating an exportable key with the same
+ * name. */
 static const char *missing_setting(struct vault_work *w, const struct vault_key *k,
                                    const struct vault_key *other, enum vault_disclosure what)
 {

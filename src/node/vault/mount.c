@@ -221,9 +221,11 @@ static json_t *record_of(struct vault_work *w, const struct vault_mount *m)
 }
 
 /* Fills in `m` from `d`, a mount that is inactive because it lost a conflict between regions
- * (core/mount). If `d` has no stored record, a default record is generated. A mount's accessor is
- * derived from the start of its UUID, so the generated UUID starts with `d->uuid` to keep the
- * accessor the same. */
+ * (core/mount).
+ *
+ * If `d` has no stored record, this generates a default record with a new UUID. The mount's
+ * accessor must not change, and it is derived from the start of the UUID. So the new UUID starts
+ * with `d->uuid`. */
 static void from_displaced(struct vault_work *w, const struct mount *d, struct vault_mount *m)
 {
     const char *name = mount_name(d, w->arena);
@@ -494,9 +496,9 @@ static bool path_is_free(struct vault_work *w, const char *path, enum vault_engi
            VAULT_BAD(w, "there are at most %d mounts", SECRET_NAMESPACES_MAX);
 }
 
-/* True if a new mount at `path` cannot use the storage name `store`. A new mount can use the
- * storage name of an active built-in mount, and then takes over that mount's data. It cannot use
- * the storage name of a mount that lost a conflict between regions. */
+/* True if the storage name `store` is unavailable to a new mount at `path`, for example because it
+ * belongs to a mount that lost a conflict between regions. The storage name of an active built-in
+ * mount is available: the new mount then takes over that mount's data. */
 static bool store_is_taken(struct vault_work *w, const char *path, const char *store)
 {
     bool displaced = false, live = false;
@@ -562,8 +564,8 @@ static bool enable(struct vault_work *w, const char *path)
     if (!w->by_policy && !is_kv(&m))
         return vault_check_err(w, ERR_PERMISSION_DENIED);
     /* Delete any credentials left under this storage name, so that the new auth method does not
-     * accept them. One region may have written them while another disabled the old method, and
-     * older releases do not clean them up. */
+     * accept them. Credentials can be left over if one region wrote them while another region
+     * disabled the old auth method. Older releases do not clean them up. */
     if (mount_is_auth_path(path) && !is_built_in_auth(m.store) && w->node->machine.regions)
         remove_credentials(w, m.store);
     return path_is_free(w, path, m.engine) && save_mount(w, path, record);
@@ -591,8 +593,8 @@ static void remove_accessors(struct vault_work *w, const struct vault_mount *m)
 }
 
 /* Returns another auth method that stores its roles or users under the same key prefix as `m`, or
- * NULL. Conflicting writes in two regions can cause such an overlap. If `placed` is set, only
- * methods that are active or have a mount record are considered. */
+ * NULL. Conflicting writes in two regions can cause such an overlap. If `placed` is set, an
+ * inactive method is ignored unless it has a mount record. */
 static const struct mount *sharing_roles(struct vault_work *w, const struct vault_mount *m,
                                          bool placed)
 {
@@ -604,8 +606,8 @@ static const struct mount *sharing_roles(struct vault_work *w, const struct vaul
     return x;
 }
 
-/* Deletes the data under the storage name `m->store` that is not specific to one mount type, and
- * frees the name for reuse. */
+/* Deletes the data that mounts of any type keep under the storage name `m->store`, and frees the
+ * name for reuse. Data that is specific to one mount type is not deleted here. */
 static void remove_store(struct vault_work *w, const struct vault_mount *m)
 {
     if (mount_is_auth_path(m->path))
@@ -634,8 +636,9 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     if (!mount_is_auth_path(m->path) && !seal_is_unsealed(w->node))
         return vault_check_err(w, ERR_SEALED);
     vault_txn_require_unchanged(w, MOUNT_TABLE_VERSION);
-    /* Do not delete `prefix` here if it lies within the range that remove_store deletes below. Its
-     * keys would count twice against the size limits of a replicated write. */
+    /* remove_store, called below, may delete a range that includes `prefix`. In that case do not
+     * also delete `prefix` here, or its keys would count twice against the size limits of a
+     * replicated write. */
     bool removed_with_store =
         !shared && span_starts(span_text(prefix), SPAN(VAULT_RECORDS "data/"));
     if (!removed_with_store && !sharing_roles(w, m, false))
@@ -678,8 +681,8 @@ bool vault_handle_mount_request(struct vault_work *w)
         return VAULT_BAD(w, "auth methods are enabled and disabled at sys/auth");
     if (w->request.method == VAULT_POST)
         return enable(w, path);
-    /* Disable a built-in auth method even if it has no roles and is therefore reported as missing.
-     * It may have issued tokens that must be revoked. */
+    /* A built-in auth method without roles is reported as missing, but it may have issued tokens.
+     * Disable it anyway, so that those tokens are revoked. */
     if (w->request.method == VAULT_DEL)
         return !(auth ? found : there) || disable(w, &m);
     w->out.repeated = true;

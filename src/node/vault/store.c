@@ -59,9 +59,9 @@ json_t *vault_parse_to_json_with_cache(struct vault_work *w, json_t *cache, stru
     return vault_autorelease(w, value);
 }
 
-/* Empties the caches, but keeps as many as fit of the policies that the running handler uses. If a
- * token's policies are too large for the cache, its next request then has to parse only those that
- * did not fit. */
+/* Empties the caches, except for the policies that the running handler uses. Of those, it keeps as
+ * many as fit. This helps a token whose policies do not all fit in the cache: its next request has
+ * to parse only the ones that were dropped. */
 static void trim_caches(struct vault_state *s)
 {
     const char *text;
@@ -72,7 +72,7 @@ static void trim_caches(struct vault_state *s)
     s->cached_bytes = 0;
     json_object_keylen_foreach_safe(s->policies, next, text, len, rules)
     {
-        /* The running handler's w->pool holds any further reference. */
+        /* The cache holds one reference. Any other belongs to the running handler (w->pool). */
         bool in_use = rules->refcount > 1;
         if (in_use && s->cached_bytes + len <= VAULT_CACHE_BYTES_MAX)
             s->cached_bytes += len;

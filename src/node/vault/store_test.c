@@ -12,7 +12,8 @@ static json_t *count_parse(struct span text, char *why)
     return json_array();
 }
 
-/* Runs a pass that uses one policy for each letter, and returns how many it has parsed. */
+/* Simulates one request that uses one policy for each letter. Returns how many of the policies were
+ * parsed instead of being found in the cache. */
 static int run_pass(struct node *n, const char *letters)
 {
     static char text[VAULT_CACHE_BYTES_MAX / 4];

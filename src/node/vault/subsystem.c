@@ -21,8 +21,8 @@ static bool open(struct node *n)
     struct vault_state *s = n->state.vault = mem_zero(&n->alloc, sizeof(*s));
     s->prng.state = loop_random();
     token_counts_open(&s->tokens, &n->alloc, loop_random());
-    /* Key conversions get a single thread. Concurrent backups then finish one after another, so
-     * that their writes rarely conflict. */
+    /* Converting transit keys between formats gets only one thread. Concurrent key backups then
+     * finish one after another, so their writes rarely conflict. */
     for (size_t lane = 0; lane < VAULT_LANES; lane++)
         s->lanes[lane] = thread_pool_open(&n->alloc, n->loop, "confman-vault", THREAD_NORMAL,
                                           lane == VAULT_LANE_CONVERT ? 1 : VAULT_LANE_THREADS);
@@ -81,8 +81,9 @@ static void dropped(struct node *n)
     forget_caches(n);
 }
 
-/* Counts the next page of stored Vault tokens. Counting pauses while a large Raft command is being
- * applied in steps, because that command's changes are reported only after its last step. */
+/* Counts the next page of stored Vault tokens. Counting pauses while a large delete is being
+ * applied in steps. The deleted keys are reported only after the last step, so until then the store
+ * and the reported changes disagree. */
 static bool step(struct node *n)
 {
     return !machine_is_bulk_delete_running(&n->machine) &&

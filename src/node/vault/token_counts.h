@@ -31,7 +31,7 @@ bool token_counts_rebuild_step(struct token_counts *c, const struct kv *kv, size
 void token_counts_apply_changes(struct token_counts *c, const struct kv_change *changes,
                                 size_t count);
 
-/* True if the token's owner has fewer tokens than the token table has free slots. One owner can
- * thus fill at most half of the table, and a second owner at most half of what remains. */
+/* True if the token's owner has fewer tokens than the token table has free slots. With 100 slots,
+ * for example, the first owner can have 50 tokens, and a second owner 25. */
 bool token_owner_is_under_quota(const struct token_counts *c, const struct bearer_token *t,
                                 int64_t free_slots);

@@ -20,8 +20,9 @@ extern const struct subsystem vault_subsystem; /* must be listed after secrets_s
 /* Handles a Vault request on the native listener, where every route requires authentication. */
 void vault_handle_native_request(struct call *call, const struct http_request *r);
 
-/* Checks a token that gets its permissions from its user's roles. Returns true if the Vault policy
- * of any current or former role of that user has a "deny" rule or cannot be parsed. */
+/* True if the token's user has or once had a role whose Vault policy contains a "deny" rule. A
+ * policy that cannot be parsed counts as containing one. `t` must be a token that gets its
+ * permissions from its user's roles. */
 bool vault_token_has_deny_rule(struct node *n, const struct bearer_token *t);
 /* Adds the user's present roles to t->user_roles. Returns true if the token has changed. */
 bool vault_token_add_current_user_roles(struct node *n, struct bearer_token *t,

@@ -197,7 +197,8 @@ TEST(dns_cuts_answers_at_their_bound)
     EXPECT(!dns_put_txt_record(&a, DNS_QUESTION_NAME, span_of(large, sizeof(large))) && !a.cut);
     EXPECT(dns_put_record(&a, DNS_QUESTION_NAME, DNS_A, SPAN("\x0a\1\2\3")) && a.len == len);
     EXPECT(dns_finish_response(&a, DNS_OK) <= DNS_UDP_BYTES && room[7] == n - 1 && room[11] == 2);
-    /* Over TCP, names can be written beyond the reach of compression pointers. */
+    /* A TCP response can be so long that a name lies at an offset too large for a compression
+     * pointer. */
     dns_begin_response(&a, &q, room, sizeof(room));
     while (a.len < 0x4000)
         EXPECT(dns_put_txt_record(&a, DNS_QUESTION_NAME, span_of(large, sizeof(large))));

@@ -380,8 +380,9 @@ static enum err unwrap_configmap(struct docfile_reader *r)
         out->why = write_entries(r, true, &json);
     buf_u8(&json, '}');
     struct span text = arena_take(r->arena, &json);
-    /* Drop the warnings about numbers from the first parse of the whole file. A ConfigMap's data
-     * holds only strings, so those numbers were in its metadata, which is not imported. */
+    /* The first parse covered the whole file, and may have warned about numbers. Drop those
+     * warnings: a ConfigMap's data holds only strings, so the numbers were in its metadata, which
+     * is not imported. */
     out->n_warnings = out->n_respelled = 0;
     return out->why ? ERR_BODY_NOT_JSON : parse(r, text, false);
 }

@@ -31,9 +31,9 @@ struct docfile_node {
 /* Records the first error, at a position in r->text. Returns false. */
 __attribute__((format(printf, 3, 4))) bool docfile_fail(struct docfile_reader *r, const uint8_t *at,
                                                         const char *format, ...);
-/* Returns true if the number must be stored as a string. Otherwise returns false, and adds a
- * warning if the number's JSON form `json` loses the spelling that it has in the file
- * (`source_text`). */
+/* Handles a number whose spelling in the file (`source_text`) may be lost in its JSON form
+ * (`json`). If it would be lost and the option numbers_as_text is set, returns true: the number
+ * must be stored as a string. Without that option, adds a warning instead and returns false. */
 bool docfile_should_stringify_number(struct docfile_reader *r, const uint8_t *position,
                                      struct span source_text, struct span json);
 

@@ -25,7 +25,7 @@ static inline bool json_scan_fail(struct json_scan *s, const char *why)
     return false;
 }
 
-/* Checks that the text is UTF-8, and advances to its value. */
+/* Checks that the text is UTF-8, and advances to the start of the top-level JSON value. */
 bool json_scan_begin(struct json_scan *s);
 /* Checks that only white space follows the value. */
 bool json_scan_end(struct json_scan *s);

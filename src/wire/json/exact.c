@@ -52,8 +52,9 @@ static bool is_number(struct span s)
     return good && i == s.len;
 }
 
-/* True if the number is passed to jansson as it is, instead of being wrapped in a string. Either
- * jansson preserves its exact text, or it is invalid and jansson must reject it. */
+/* True if the number can be passed to jansson as it is, instead of being wrapped in a string. That
+ * is so in two cases: jansson preserves the number's exact text, or the number is invalid and we
+ * want jansson to reject it. */
 static bool is_plain(struct span number)
 {
     size_t negative = number.data[0] == '-';

@@ -17,7 +17,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     enum err e = text_normalize_to_utf8_and_lf(span_of(data, size), &room, &once, &why, &line);
     if (e != ERR_OK && (!why || !line))
         abort();
-    /* Only one byte order mark is removed; a second one is ordinary text. */
+    /* Normalizing the text again must not change it. Skip this check if the result starts with a
+     * byte order mark: the input then had two, and each pass removes only one. */
     if (e == ERR_OK && !span_starts(once, span_of("\xef\xbb\xbf", 3)) &&
         (text_normalize_to_utf8_and_lf(once, &again, &twice, &why, &line) != ERR_OK ||
          !span_equal(once, twice)))

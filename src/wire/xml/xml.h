@@ -24,6 +24,7 @@ enum err xml_to_json(struct span text, struct buf *json, char *why) MUST_CHECK;
 
 /* Escapes text for an element or attribute. Characters that XML cannot represent become U+FFFD. */
 void xml_write_text(struct span s, struct buf *out);
-/* Writes an element name. Characters other than letters, digits, '.', '-' and '_' become '_'. So
- * does a '.' after '_', because Java's XStream reads "_." as the start of an escape and fails. */
+/* Writes an element name. Characters other than letters, digits, '.', '-' and '_' become '_'. The
+ * sequence "_." becomes "__", because Java's XStream would read "_." as the start of an escape and
+ * fail. */
 void xml_write_name(struct span s, struct buf *out);

@@ -1,7 +1,8 @@
 /* Parses a YAML settings file into a tree whose scalars are plain text with line numbers.
  *
- * The YAML reader produces JSON, which has no place for line numbers. So each scalar is saved in a
- * table, and the JSON gets its index in that table in place of the key or value. */
+ * The YAML reader produces JSON, which has no place for line numbers. So each scalar, whether a key
+ * or a value, is saved in a table together with its line number. The JSON holds only the scalar's
+ * index in that table. */
 #include <stdio.h>
 #include "base/check.h"
 #include "base/format.h"

@@ -7,7 +7,8 @@ struct audit_query {
     struct span prefix; /* matches entries that wrote a key with this prefix */
     struct span user;   /* matches entries of this user, if has_user is set */
     struct span since;  /* start of the time range, in the log's time format; empty for no limit */
-    struct span until;  /* end of the time range, in the log's time format; empty for now */
+    /* End of the time range, in the log's time format; empty means the present. */
+    struct span until;
     int64_t limit;
     bool has_user, as_lines;
 };

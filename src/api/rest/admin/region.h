@@ -135,15 +135,15 @@ struct span session_encode_consistency_tokens(const struct session_tokens *s, st
 bool rest_route_accesses_home_region_data(const struct rest_call *c);
 /* True if the route accesses plain key-value keys (/v1/keys). c->request then holds those keys. */
 bool rest_is_raw_kv_request(const struct rest_call *c);
-/* True if the write has a version precondition on a key that several regions can write. Such a
- * version includes a hash of the value, and the member checks it against its own state. So the
- * member must first catch up with the leader. */
+/* True if the write has a version precondition on a key that several regions can write. The version
+ * of such a key includes a hash of its value. The member that receives the write checks that hash
+ * against its own copy of the key, so it must first catch up with the leader. */
 bool rest_conditional_write_needs_read_index(const struct rest_call *c);
 /* True if the request writes only flags, and every new definition switches its flag off. */
 bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *arena);
-/* True if a degraded region rejects this request to shed load, as it does for exports and imports.
- * Config lists are not rejected, because applications depend on them. This function reduces their
- * page size instead. */
+/* True for exports and imports, which a degraded region rejects to shed load. Config lists are not
+ * rejected, because applications depend on them; this function reduces their page size in `c`
+ * instead. */
 bool rest_should_shed_request_in_degraded_region(struct rest_call *c);
 /* True if the request changes state. POSTs that only evaluate or validate do not. */
 bool rest_request_modifies_state(const struct rest_call *c, const struct http_request *http);

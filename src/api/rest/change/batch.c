@@ -76,8 +76,8 @@ void rest_respond_batch_started(const struct batch *b, const struct change_set *
 {
     struct jsonw *w = http_begin_json_response(arena);
     write_batch_fields(w, b, kv, arena);
-    /* Warn if a rollout is still changing some of the batch's keys. Skip the warning if the request
-     * has now=true, because a later step of such a batch may still end that rollout. */
+    /* Warn if a running rollout is changing some of the batch's keys. If the request has now=true,
+     * a later step of the batch may end that rollout, so omit the warning. */
     if (!c->consent->now)
         change_write_rollout_warning(w, c, arena);
     http_finish_json_response(w, 202, arena, out);

@@ -37,9 +37,10 @@ struct draft_listing {
      * They are linked in descending order of ID. */
     struct hidden_draft *hidden, *last_hidden;
 };
-/* Lists drafts, and returns true if *out is the response. Returns false after parsing many drafts
- * that the caller cannot read; call it again, with the same arena, once other requests have run.
- * The response reflects the drafts and permissions at the time of the last step. */
+/* Runs one step of listing drafts, and returns true once *out holds the response. A step stops
+ * early and returns false if it has parsed many drafts that the caller cannot read. In that case,
+ * let other requests run, and then call this function again with the same arena. The response
+ * reflects the drafts and permissions at the time of the last step. */
 bool rest_list_drafts_step(struct rest_call *call, struct draft_listing *listing,
                            const struct kv *kv, struct arena *arena, struct http_answer *out);
 

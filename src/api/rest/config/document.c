@@ -290,9 +290,9 @@ static struct span property_value(const struct jdoc *v)
     return v->type == JDOC_STRING || v->type == JDOC_NUMBER ? v->text : SPAN_NONE;
 }
 
-/* Flattens JSON to properties as Spring does: {"a": [1, {"b": 2}]} becomes a[0] and a[1].b. Null
- * and empty containers become empty strings. `mark` identifies the config that contains
- * `parent`. */
+/* Flattens JSON to properties as Spring does: {"a": [1, {"b": 2}]} becomes a[0] and a[1].b. A JSON
+ * null, an empty array and an empty object each become an empty string. `mark` identifies the
+ * config that contains `parent`. */
 static void write_properties(struct writer *w, const struct jdoc *parent, uint32_t mark, bool root)
 {
     size_t len = w->name.len;

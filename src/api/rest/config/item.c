@@ -47,9 +47,9 @@ enum err config_item_resolve_references(struct resolve_context *r, struct config
     r->revealed = false;
     enum err e = resolve(r, item->mark.key, item->environment, item->value, item->type, &value);
     item->secret = r->revealed;
-    /* Compute the template hash even if a secret could not be read. It is a hash of the config's
-     * text before secrets are substituted. If it is unchanged, the client knows that only a secret
-     * is unavailable, and that the configs are the same. */
+    /* The template hash is a hash of the config's text before secrets are substituted. Compute it
+     * even if a secret could not be read. A client that sees the same hash as before then knows
+     * that the config has not changed, and that only a secret is unavailable. */
     bool only_secret_failed = e != ERR_OK && r->needs_secret &&
                               resolve_complete_template_hash(r, item->mark.key, item->environment,
                                                              item->value, item->type);

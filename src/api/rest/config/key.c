@@ -37,9 +37,10 @@ int64_t rest_key_version(const struct rest_call *c, const struct kv_version *v)
     return (1 + (kv_version(v) - 1) % COUNTS) * DIGESTS + (int64_t)(hash % DIGESTS);
 }
 
-/* True if the key was deleted and recreated, which restarts its version at 1. A client's ETag for
- * an older value could then match `v`. Once the older versions are compacted, this cannot be
- * detected, and the result is false. */
+/* True if the version number of `v` may have been used before, so that a client's ETag for an older
+ * value could match `v`. That happens when a key is deleted and recreated, because its version
+ * restarts at 1. Returns false once the versions from before the deletion are compacted, because
+ * the deletion can then no longer be detected. */
 static bool version_may_repeat(const struct rest_call *c, const struct kv *kv,
                                const struct kv_version *v)
 {

@@ -119,8 +119,9 @@ struct span config_list_format_etag(uint64_t etag, struct arena *arena)
     return span_text(arena_format(arena, "W/\"%016llx\"", (unsigned long long)etag));
 }
 
-/* The check is a substring search of If-None-Match for the quoted ETag without its "W/" prefix. The
- * header may list several ETags, and its weak comparison ignores that prefix (RFC 9110 13.1.2). */
+/* Responds with 304 if If-None-Match contains the ETag. The header may list several ETags, so this
+ * searches it for the quoted ETag as a substring. The "W/" prefix is left out of the search,
+ * because the header uses weak comparison, which ignores it (RFC 9110 13.1.2). */
 bool config_list_respond_if_not_modified(const struct rest_call *call, uint64_t etag,
                                          struct arena *arena, struct http_answer *out)
 {

@@ -44,12 +44,14 @@ struct spring_ask {
      * ancestors. owners[i] is the profile for which environments[i] is read. */
     struct span *environments, *owners;
     size_t n_environments;
-    /* Number of sources to read, normally one per application and environment. It is lower if
-     * "default" was added as the last environment and the caller may not read every application
-     * there. */
+    /* Number of sources to read. Normally there is one for each application in each environment.
+     * The exception is "default", when it is added as the last environment for an undeclared
+     * profile. Its sources end before the first one that the caller may not read. */
     size_t n_sources;
-    /* The sources from this index on are the defaults that are added for an undeclared profile. The
-     * caller did not request them, so they are filtered by permission instead of failing. */
+    /* The number of sources that the caller has requested. Any further sources come from the
+     * environment "default", which is added if a requested profile has no environment record. If
+     * the caller lacks permission for something in those further sources, it is left out, and the
+     * request does not fail. */
     size_t n_required_sources;
     /* The requested Spring profiles that inherit directly from the environment "default", or from
      * no environment. */
@@ -264,8 +266,9 @@ static size_t count_readable_default_sources(const struct rest_call *c, struct a
 /* Lists the environments to read, highest precedence first. Each requested Spring profile
  * contributes the environment of the same name, and that environment's ancestors.
  *
- * Spring applies the properties of "default" to all profiles, but an undeclared environment has no
- * ancestors. So if a profile is undeclared, the readable part of "default" is added last. */
+ * Spring expects the properties of "default" to apply to every profile. But if a profile's
+ * environment was never declared, it has no ancestors and so does not inherit from "default". In
+ * that case "default" is added last, limited to what the caller may read. */
 static enum err order_environments(struct rest_call *c, const struct kv *kv, struct arena *arena)
 {
     struct spring_ask *a = c->spring;
@@ -322,19 +325,19 @@ enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena
 
 /* ---- properties ---- */
 
-/* One element of "propertySources" in the response. It holds all or some of the configs that one
- * application has in one environment. The index `source` identifies that application and
- * environment. */
+/* One element of "propertySources" in the response. It holds configs of one application in one
+ * environment: either all of them, or a subset (see `kind`). The index `source` identifies that
+ * application and environment. */
 struct part {
     enum part_kind {
         PART_MAIN, /* The properties that are not restricted by a Spring on-profile condition. */
         /* The properties of one YAML document that applies only to certain profiles (Spring's
          * on-profile condition). */
         PART_CONDITIONAL,
-        /* A copy of those properties of the environment "default" that a profile-specific YAML
-         * document also sets. The copy is sent at the position that their own document had in the
-         * file, because in Spring a later document overrides an earlier one. See "conditional
-         * documents" below. */
+        /* A second copy of some properties of the environment "default": those that a conditional
+         * document also sets. In Spring, a later document of a file overrides an earlier one. So
+         * each copied property is sent at the position of the document that it came from. See
+         * "conditional documents" below. */
         PART_COPY,
     } kind;
     size_t source;
@@ -359,8 +362,9 @@ struct source_reader {
     /* The set of property names that appear in any Spring document with an on-profile condition. A
      * list item such as "x[0]" is recorded as "x". */
     json_t *contested;
-    /* The set of config keys, without the application's prefix, that were omitted because the
-     * caller may not read what they refer to. Sources of lower precedence omit these keys too. */
+    /* The config keys that were omitted because they refer to something that the caller may not
+     * read. The same keys are then also omitted from the property sources of lower precedence. Keys
+     * are stored without the application's prefix. */
     json_t *denied;
     struct spring_response *response;
     struct buf name; /* name of the current property */
@@ -443,13 +447,17 @@ static bool is_object(const struct kv_version *v)
     return v->type == KV_JSON && span_starts(json, SPAN("{"));
 }
 
-/* True if the config `v` must be omitted because another property source overrides it. Most
- * overridden values are sent anyway, as Spring's server does. Two kinds are omitted:
+/* True if the config `v` must be omitted because another property source overrides it. Like
+ * Spring's server, we send most overridden values anyway. Only two kinds are omitted:
  * - A value with references. Resolving it could fail the request or needlessly reveal a secret.
- * - A JSON object from a parent environment, which the client would merge with the overriding one.
+ * - A JSON object from a parent environment. The client would merge it with the object that
+ *   overrides it.
  *
  * The JSON object at the key "APPLICATION/" is always sent, because its fields are independent
- * properties. A PART_COPY source never counts as overriding, because the client may discard it. */
+ * properties.
+ *
+ * A source that only repeats configs of "default" (PART_COPY) never counts as overriding `v`,
+ * because the client may discard that source. */
 static bool is_left_out(struct source_reader *x, size_t source, const struct kv_version *v)
 {
     const struct spring_ask *a = x->call->spring;
@@ -472,8 +480,8 @@ static bool is_left_out(struct source_reader *x, size_t source, const struct kv_
 }
 
 /* True if the config `v` belongs to the Spring property source that is being read. A JSON object at
- * the application's root key, such as "shop/", always does. Each of its fields is a separate
- * property, and is filtered later. */
+ * the application's root key, such as "shop/", is always accepted here. Each field of that object
+ * is a separate property, and the fields are filtered later. */
 static bool is_in_part(struct source_reader *x, const struct kv_version *v)
 {
     struct span key = relative_key(x, x->part->source, v);
@@ -495,9 +503,9 @@ static struct spring_config *copy_config(struct source_reader *x, const struct k
     c->value = value.data == kv_value(v).data ? arena_copy(x->arena, value) : value;
     c->type = v->type;
     x->response->encoder.input_bytes += c->key.len + value.len;
-    /* Add the config's size to x->output, unless is_in_part has already added it to x->work, which
-     * shares the same limit. It does so for the JSON object at the application's root key, in every
-     * source but PART_MAIN. */
+    /* Add the config's size to x->output, but do not count it twice: x->output and x->work share
+     * one limit. is_in_part has already added the size to x->work if the config is a JSON object at
+     * the application's root key and the part being read is not PART_MAIN. */
     if (c->key.len || x->part->kind == PART_MAIN || !is_object(v))
         x->output += c->key.len + value.len;
     if (x->response->format != SPRING_SOURCES)
@@ -546,10 +554,10 @@ static void read_configs(struct source_reader *x, const struct part *part,
 /* Returns a property source's name, such as "confman:shop-prod". Spring's client relies on names in
  * two ways:
  * - A source overrides the local application-PROFILE.properties only if its name has "-PROFILE".
- * - The client requests the profile "default" first, and then its active profiles. If both
- *   responses have a source of the same name, it keeps the first. But that source's references were
- *   resolved without the active profiles. So the second response adds " (inherited)" to the names
- *   of the "default" sources. */
+ * - The client makes two requests: first for the profile "default", then for its active profiles.
+ *   If both responses have a source of the same name, it keeps the first. That would be the wrong
+ *   one, because its references were resolved without the active profiles. To keep the names
+ *   distinct, the second response adds " (inherited)" to those of the "default" sources. */
 static struct span source_name(const struct spring_ask *a, size_t source, struct arena *arena)
 {
     struct span application = application_of(a, source);
@@ -769,10 +777,11 @@ static struct kv_range_result keys_below(const struct source_reader *x, struct s
     return found;
 }
 
-/* True if any config exists on the requested branch (Spring's label). It searches the environment
- * "default", the requested environments and all declared ones. Spring's client starts by requesting
- * only the profile "default", and that request must succeed even if the branch has configs only for
- * other profiles. */
+/* True if any config exists on the requested branch (Spring's label).
+ *
+ * The search covers "default", the requested environments and also all other declared ones. The
+ * reason is that Spring's client first requests only the profile "default". That request must
+ * succeed even if the branch has configs only for other profiles. */
 static bool branch_exists(const struct source_reader *x)
 {
     const struct spring_ask *a = x->call->spring;

@@ -311,8 +311,9 @@ static size_t count_dots(struct span name)
     return n < NESTING_MAX ? n : NESTING_MAX;
 }
 
-/* Converts flat properties to a tree. Names with fewer dots are inserted first. If both "a" and
- * "a.b" exist, the field "a" thus holds the value of "a", not an object created for "a.b". */
+/* Converts flat properties to a tree. Two names can clash: "a" needs the field "a" for its value,
+ * while "a.b" needs it for a nested object. Names with fewer dots are inserted first, so "a"
+ * wins. */
 static json_t *nest(struct merging *m, json_t *merged)
 {
     json_t *root = json_object(), *by_dots[NESTING_MAX + 1] = { 0 };
@@ -454,9 +455,12 @@ static bool is_special_in_name(uint8_t c, bool first)
     return c && (strchr("\\=: \t\f", c) || (first && strchr("#!", c)));
 }
 
-/* Writes a name or value of a properties file. Spring's server escapes nothing, but whatever could
- * create or hide a property is escaped here: a special character in a name, a line break, and an
- * unpaired final backslash, which would join the next line. */
+/* Writes a name or value of a properties file. Spring's server escapes nothing. This function
+ * escapes only what could create or hide a property:
+ * - a special character in a name;
+ * - a line break;
+ * - an unpaired backslash at the end of a value, which would continue the value on the next
+ *   line. */
 static void write_line_part(struct buf *out, struct span text, bool is_name)
 {
     bool unpaired = false;

@@ -2,9 +2,9 @@
 #include "api/rest/config/spring_int.h"
 #include "base/test.h"
 
-/* Expanding "${${${...}}}" scans the text of each nesting level three times. The test makes the
- * work budget run out in each of the three scans, and expects expansion to stop at once. If it made
- * even one more scan for each nested placeholder, the test would take an hour. */
+/* Expanding "${${${...}}}" scans the text of each nesting level three times. The test lets the work
+ * budget run out during each of the three scans in turn, and expects expansion to stop at once. If
+ * expansion went on for even one more scan per nesting level, the test would take an hour. */
 TEST(spring_file_stops_when_the_budget_ends)
 {
     enum { LEVELS = 1 << 20 };

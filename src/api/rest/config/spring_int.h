@@ -30,11 +30,11 @@ enum { SPRING_BYTES_MAX = 64 << 20 };
 struct spring_filter {
     /* Maps each property name to the number of the document that set it; may be NULL. */
     json_t *numbers;
-    /* Selects one of two modes:
-     * - NULL: the filter accepts the properties that have no positive number in `numbers`.
-     * - Otherwise it is the set of property names that any profile-specific YAML document sets. The
-     *   filter accepts a property if it is in this set and its number in `numbers` equals
-     *   `document`. */
+    /* Determines which properties the filter accepts:
+     * - If this is NULL, it accepts a property whose number in `numbers` is missing, 0 or negative.
+     * - Otherwise this is the set of all property names that appear in profile-specific YAML
+     *   documents. The filter then accepts a property that is in this set and has the number
+     *   `document` in `numbers`. */
     json_t *contested;
     json_int_t document;
 };

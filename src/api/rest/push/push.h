@@ -31,8 +31,8 @@ struct push_message {
     bool has_id, has_revision, has_runs, own;
     uint8_t topic; /* enum push_topic */
     uint8_t kind;  /* enum delivery_kind */
-    /* True if the subscription is for the topic "deliveries", which reports the revision that each
-     * client runs, and is limited to the key or prefix in `text`. */
+    /* For the topic "deliveries", which reports the revision that each client runs: true if the
+     * subscription covers only the key or prefix in `text`. */
     bool has_text;
     int64_t id, revision, runs;
     struct span environment; /* the environment that a subscribe message names */
@@ -45,8 +45,8 @@ struct push_message {
      * decide which values a client gets during a rollout. With unchanged labels the client already
      * has the right values, so they are not sent again. */
     bool fresh;
-    /* True if the subscribe message has the field "reads", which is the prefix that the application
-     * really uses. */
+    /* True if the subscribe message has the field "reads". That field names the prefix below which
+     * the application really reads configs. */
     bool has_reads;
     struct span reads;
     bool resolve; /* true if the client wants configs with their references resolved */

@@ -48,8 +48,8 @@ static bool was_examined(const struct search *x, struct span key)
     return seen && span_equal(*seen, key);
 }
 
-/* True if the search can stop, because it has examined every changed secret that any config refers
- * to. */
+/* True if the search can stop. Only changed secrets that some config refers to matter, and the
+ * search has examined them all. */
 static bool is_complete(struct search *x)
 {
     const struct reference_filter *f = x->user->filter;
@@ -137,8 +137,9 @@ static void examine_environment(struct search *x, size_t level)
     if (kv_range(u->kv, &range, x->arena, &found) != ERR_OK)
         return;
     rollout_apply_client_view_to_range_result(u->view, &range, x->arena, &found);
-    /* The filter may get built partway through the loop. Keep checking the environments against it
-     * until one check has used the built filter. */
+    /* If the filter shows that no config in these environments depends on a change, stop early. The
+     * filter lets everything pass until it is built, which may happen partway through this loop. So
+     * repeat the check until it has run once with the built filter. */
     bool checked = false;
     for (size_t i = 0; i < found.n && !is_complete(x); i++) {
         if (!checked &&

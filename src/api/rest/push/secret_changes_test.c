@@ -174,8 +174,9 @@ TEST(reference_filter_does_not_change_results)
             f.change.key = random_key(&f, &prng);
             store(&f, f.change.key, random_value(&f, &prng));
         }
-        /* Add many configs without references. The filter tries to rule out a reader's environments
-         * only if that is cheaper than examining the reader's configs. */
+        /* Add many configs without references, so that the test reaches the filter's check of a
+         * reader's environments. The filter skips that check if the reader has so few configs that
+         * examining them is cheaper. */
         for (int i = 0; i < 200; i++)
             store(&f, TEXT(&f, "confman/config/e%d/k%d/%d", i % 4, i % 5, i), SPAN("plain"));
         f.change = (struct rollout_change){ .key = random_key(&f, &prng), .deletes = round % 2 };

@@ -83,8 +83,8 @@ static struct span encode_change(const struct kv *kv, const struct kv_version *v
     const char *type = v->tombstone ? "delete" : "put";
     if (!cache || form == REST_REFETCH)
         return event_text(type, v->mod_revision, kv, v, form, arena);
-    /* The sum is unique for each pair of version and form, because the addresses of two versions
-     * differ by more than the largest value of `form`. */
+    /* The cache key is the version's address plus `form`. Two keys cannot collide, because the
+     * addresses of two versions differ by more than the largest value of `form`. */
     uint64_t key = (uintptr_t)v + form;
     struct span *text = map_get(cache, key);
     if (!text) {

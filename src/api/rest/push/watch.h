@@ -4,14 +4,11 @@
 #include "base/map.h"
 #include "core/watch/watch.h"
 
-/*
- * A watch with ?revision=N starts with the first event after revision N. The Last-Event-ID header
- * has the same meaning, and takes precedence.
- */
-/*
- * The encoding of watch events. REST_REFETCH is OFREP's format, which reports only that something
- * changed.
- */
+/* A watch with ?revision=N starts with the first event after revision N. The Last-Event-ID header
+ * has the same meaning, and takes precedence. */
+
+/* The encoding of watch events. REST_REFETCH is OFREP's format, which reports only that something
+ * changed. */
 enum rest_watch_form { REST_SSE, REST_WEBSOCKET, REST_REFETCH };
 
 /* Encodes a batch of watch events, and calls `emit` with each SSE block or WebSocket message.

@@ -512,9 +512,10 @@ static void copy_instances(struct response_writer *t, const struct catalog_servi
 
 /* True if the service has so many instances that the response should be encoded on a worker thread.
  *
- * The worker needs a copy of each registration record, which can be much larger than the instance's
- * JSON in the response. Large copies could get the request refused. So a worker is not used if the
- * copies would take more than half of the response size limit. */
+ * The exception is a service with very large registration records. The worker needs a copy of each
+ * record, which can be much larger than the instance's JSON in the response. The request could then
+ * be refused just because of the copies. So the result is false if the copies would take more than
+ * half of the response size limit. */
 static bool is_large_lookup(const struct response_writer *t)
 {
     const struct catalog_service *s =

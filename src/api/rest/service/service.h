@@ -1,4 +1,5 @@
-/* service: the service registry over REST. The node reads and writes the catalog. */
+/* service: the REST API of the service registry. It parses requests and builds responses;
+ * node/registry reads and writes the catalog. */
 #pragma once
 #include "api/rest/rest.h"
 #include "core/catalog/catalog.h"
