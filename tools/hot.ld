@@ -29,8 +29,8 @@ SECTIONS {
     *(.text.call_take_request_id .text.call_take_request_id.*)
     *(.text.calls_run .text.calls_run.*)
     *(.text.calls_step .text.calls_step.*)
-    *(.text.cas_scheduler_announce_retry_window_start_or_end
-      .text.cas_scheduler_announce_retry_window_start_or_end.*)
+    *(.text.write_turn_send_start_or_end_frame
+      .text.write_turn_send_start_or_end_frame.*)
     *(.text.catalog_next_expired_ttl .text.catalog_next_expired_ttl.*)
     *(.text.catch_up_lagging_watchers_step .text.catch_up_lagging_watchers_step.*)
     *(.text.cluster_is_catching_up_after_join .text.cluster_is_catching_up_after_join.*)
@@ -48,7 +48,7 @@ SECTIONS {
     *(.text.h2_output .text.h2_output.*)
     *(.text.h2_write_begin .text.h2_write_begin.*)
     *(.text.hash_bytes .text.hash_bytes.*)
-    *(.text.heartbeat_broadcast_pending_to_members .text.heartbeat_broadcast_pending_to_members.*)
+    *(.text.heartbeat_broadcast_queued_heartbeats .text.heartbeat_broadcast_queued_heartbeats.*)
     *(.text.http_query_each .text.http_query_each.*)
     *(.text.initial_root_user_setup_step .text.initial_root_user_setup_step.*)
     *(.text.key_archive_replicate_new_keys .text.key_archive_replicate_new_keys.*)

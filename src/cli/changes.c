@@ -227,7 +227,7 @@ int cli_check_environment_typo(const struct options *o)
     json_t *list = door_try(o, "GET", &path, SPAN_NONE);
     bool complete = list && !jsonr_get_bool(list, "filtered");
     const char *suggestion = complete ? meant(list, option_text(o, "environment")) : NULL;
-    if (suggestion && cli_environment_exists_at_home(o, option_text(o, "environment")))
+    if (suggestion && cli_environment_exists_in_home_region(o, option_text(o, "environment")))
         suggestion = NULL;
     if (suggestion && !dry_run_is_active() && isatty(STDIN_FILENO) && isatty(STDERR_FILENO))
         status = confirmed(option_text(o, "environment"), suggestion) ? EXIT_DONE : EXIT_USAGE;

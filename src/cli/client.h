@@ -82,10 +82,10 @@ int client_http(struct client *c, const char *method, const char *path, struct s
 
 /* True if the last client_http call was a write that may still take effect, although it failed with
  * the exit status `status`. */
-bool client_write_is_uncertain(const struct client *c, int status);
+bool client_failed_write_may_still_commit(const struct client *c, int status);
 
 /* Prints the last error response, which client_http does not print if the option `quiet` is set. */
-int client_report_refusal(const struct client *c);
+int client_print_last_error_response(const struct client *c);
 
 /* Returns the HTTP status of the last response, or 0. */
 int client_http_status(const struct client *c);
@@ -144,7 +144,7 @@ struct http_header;
 const char *cli_get_session_token(const struct options *o);
 void cli_update_session_token(const struct options *o, const struct http_header *headers, size_t n);
 /* Makes the next few REST requests that exceed a rate limit wait a second and try again. */
-void client_retry_when_rate_limited(void);
+void client_enable_rate_limit_retries(void);
 /* Warns if a response says that the write is provisional, or that it was forwarded to the home
  * region and has not been replicated back to this region yet. Warns at most once. */
 void cli_warn_if_write_is_pending(const struct http_header *headers, size_t n);

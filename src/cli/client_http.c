@@ -105,13 +105,14 @@ static bool move_after_refusal(struct client *c, const char *method)
 {
     if (c->http < 500 && !refuses_token(c))
         c->may_renew = c->uses_password;
-    return client_try_healthy_member(c, http_get_retry_reason(method, c->http, buf_all(&c->in))) ||
+    return client_try_healthy_member(
+               c, http_get_error_if_safe_to_retry(method, c->http, buf_all(&c->in))) ||
            (refuses_token(c) && (client_try_next_member(c) || client_renew_token(c)));
 }
 
 static int rate_retries_left;
 
-void client_retry_when_rate_limited(void)
+void client_enable_rate_limit_retries(void)
 {
     rate_retries_left = 3;
 }
@@ -152,7 +153,7 @@ int client_http(struct client *c, const char *method, const char *path, struct s
     return action == DRY_RUN_SEND ? EXIT_DONE : dry_run_print_server_response(*answer);
 }
 
-bool client_write_is_uncertain(const struct client *c, int status)
+bool client_failed_write_may_still_commit(const struct client *c, int status)
 {
     if (!c->sent_write || status == EXIT_DONE)
         return false;
@@ -161,7 +162,7 @@ bool client_write_is_uncertain(const struct client *c, int status)
            cli_write_may_have_committed(c->http, buf_all(&c->in));
 }
 
-int client_report_refusal(const struct client *c)
+int client_print_last_error_response(const struct client *c)
 {
     struct span answer = buf_all(&c->in);
     return cli_print_http_error(c->options, c->http, c->request_id, &answer);

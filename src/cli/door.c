@@ -77,7 +77,7 @@ static int read_answer(const struct options *o, const char *method, struct buf *
         *out = problem_from_status(client_http_status(c));
     if (status == EXIT_REFUSED && o->quiet)
         status = cli_http_error_exit_status(o, client_http_status(c), answer);
-    if (c && flags & REPORT_UNCERTAIN && client_write_is_uncertain(c, status))
+    if (c && flags & REPORT_UNCERTAIN && client_failed_write_may_still_commit(c, status))
         status = cli_error(EXIT_UNREACHABLE,
                            "there was no definite response, so the changes may have been "
                            "applied; check with --dry-run and confman batch list");
@@ -136,7 +136,7 @@ int door_read_latest(const struct options *o, struct buf *path, json_t **out)
 {
     if (o->consistency)
         return door_read(o, "GET", path, SPAN_NONE, out);
-    client_retry_when_rate_limited(); /* This read may use up the rate that the write needs. */
+    client_enable_rate_limit_retries(); /* This read may use up the rate that the write needs. */
     struct options home = *o;
     home.consistency = "home";
     struct options attempt = optional_home_read(o);
@@ -248,7 +248,7 @@ bool door_is_missing(const struct options *o, struct buf *path)
     buf_text(&probe, "/v1/roles/root");
     json_decref(door_try(&home, "GET", &probe, SPAN_NONE));
     buf_close(&probe);
-    client_retry_when_rate_limited();
+    client_enable_rate_limit_retries();
     bool missing = !*cli_get_session_token(o) || responds_with_404(o, path);
     cli_clear_session_token_unless_user_set(o);
     return missing;

@@ -20,7 +20,7 @@ int cli_print_no_history_message(const struct options *o, int exit_status, const
 /* Prints a note and returns true if there is no such environment. */
 bool cli_warn_if_unknown_environment(const struct options *o, const char *name);
 /* True if the home region lists the environment, which this member may not have received yet. */
-bool cli_environment_exists_at_home(const struct options *o, const char *name);
+bool cli_environment_exists_in_home_region(const struct options *o, const char *name);
 
 /* Prints a note and returns true if a key or prefix contains "*", which is not a wildcard. */
 bool cli_warn_if_name_contains_asterisk(const char *name);

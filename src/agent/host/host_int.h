@@ -297,7 +297,7 @@ struct agent_registration *maintenance_mode_find_entry(const struct agent *a,
 bool maintenance_mode_is_on_for_node_or_any_service(const struct agent *a);
 /* Updates the agent's record of maintenance mode, for its node and services, from a response to GET
  * /v1/health/node. A service may be in maintenance at the agent but not in the response. Call
- * agent_end_or_resend_missing_maintenance afterwards to handle such services. */
+ * agent_reconcile_maintenance_not_in_catalog afterwards to handle such services. */
 void maintenance_mode_reconcile_with_catalog(struct agent *a,
                                              const struct http1_response *node_health_response,
                                              const struct jdoc *checks);
@@ -311,7 +311,8 @@ bool agent_detect_cluster_restored_from_backup(const struct agent *a,
  * - If the service must still be looked up with its own ACL token, nothing happens yet.
  *
  * `catalog_services` lists this node's services in the catalog. NULL means that none was lost. */
-void agent_end_or_resend_missing_maintenance(struct agent *a, const struct jdoc *catalog_services);
+void agent_reconcile_maintenance_not_in_catalog(struct agent *a,
+                                                const struct jdoc *catalog_services);
 /* Reconciles the agent's copy of one service's maintenance mode with the cluster's. `checks` is a
  * member's response to /v1/agent/checks, requested with that service's own ACL token. */
 void maintenance_mode_reconcile_service_with_catalog(struct agent *a, struct span service_id,
@@ -327,13 +328,13 @@ void maintenance_mode_record_request_outcome(struct agent *a, const struct consu
 /* Records that a member without a quorum has accepted a request to end the service's maintenance
  * mode. The request's ACL `token` is saved, in case the agent must send it again. Does nothing if
  * the service is not in maintenance. */
-void maintenance_mode_record_disabled_without_quorum(struct agent *a, struct span service_id,
-                                                     struct span token);
+void maintenance_mode_record_provisional_disable(struct agent *a, struct span service_id,
+                                                 struct span token);
 /* Handles the response after the agent has resent a maintenance change that a member had accepted
  * without a quorum. Returns false if the request has to be retried. Otherwise `mark` may have been
  * freed. */
-bool maintenance_mode_on_retry_response(struct agent_registration *mark,
-                                        const struct http1_response *r);
+bool maintenance_mode_on_response_to_resent_change(struct agent_registration *mark,
+                                                   const struct http1_response *r);
 /* Call this if the catalog has a service under the wrong name, before registering the service again
  * to rename it. As a side effect, the rename can turn maintenance mode back on although a client
  * has turned it off. This call lets the agent turn it off again. */

@@ -80,8 +80,8 @@ void maintenance_mode_record_request_outcome(struct agent *a, const struct consu
         (void)add_late_write(a, d, enable);
 }
 
-void maintenance_mode_record_disabled_without_quorum(struct agent *a, struct span service_id,
-                                                     struct span token)
+void maintenance_mode_record_provisional_disable(struct agent *a, struct span service_id,
+                                                 struct span token)
 {
     struct agent_registration *mark = maintenance_mode_find_entry(a, service_id);
     if (!mark)
@@ -110,8 +110,8 @@ static bool is_not_found_final(const struct agent_registration *mark)
            !(service && service->unsent);
 }
 
-bool maintenance_mode_on_retry_response(struct agent_registration *mark,
-                                        const struct http1_response *r)
+bool maintenance_mode_on_response_to_resent_change(struct agent_registration *mark,
+                                                   const struct http1_response *r)
 {
     struct agent *a = mark->agent;
     if (!r)
@@ -416,7 +416,8 @@ void maintenance_mode_reconcile_with_catalog(struct agent *a,
     save_history(a);
 }
 
-void agent_end_or_resend_missing_maintenance(struct agent *a, const struct jdoc *catalog_services)
+void agent_reconcile_maintenance_not_in_catalog(struct agent *a,
+                                                const struct jdoc *catalog_services)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];

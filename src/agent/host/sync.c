@@ -397,7 +397,7 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
         else
             remove_foreign_check(a, &list->items[i]);
     if (services)
-        agent_end_or_resend_missing_maintenance(a, list);
+        agent_reconcile_maintenance_not_in_catalog(a, list);
 }
 
 /* Returns the body of a successful response if it is JSON of this type, or else NULL. */
@@ -570,7 +570,7 @@ static bool handle_special_response(struct agent_registration *e, const struct h
 {
     agent_evict_cache_if_token_invalid(e->agent, agent_registration_effective_acl_token(e), r);
     if (e->is.provisional)
-        return maintenance_mode_on_retry_response(e, r);
+        return maintenance_mode_on_response_to_resent_change(e, r);
     return postpones_removal(e, r) || retries_removal(e, r);
 }
 
@@ -852,7 +852,7 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
         e->list_due = hidden ? LIST_CHECKS : LIST_NOTHING;
     }
     maintenance_mode_reconcile_with_catalog(a, r, checks);
-    agent_end_or_resend_missing_maintenance(a, NULL);
+    agent_reconcile_maintenance_not_in_catalog(a, NULL);
     agent_schedule_catalog_sync(a);
 }
 

@@ -261,7 +261,7 @@ static void note_maintenance(struct client_write *w, const struct upstream_reque
     bool ends = mark || replaces || c->op == CONSUL_SERVICE_DEREGISTER ||
                 (is_maintenance(c->op) && !c->enable);
     if (ends && agent_response_is_accepted_without_quorum(r))
-        maintenance_mode_record_disabled_without_quorum(w->agent, id, w->token);
+        maintenance_mode_record_provisional_disable(w->agent, id, w->token);
     if (!(replaces || is_maintenance(c->op)) || (r && r->status / 100 == 4))
         return;
     consul_build_maintenance_definition(id, c->reason, w->token, &w->arena, &d);

@@ -131,7 +131,7 @@ static const char *unhealthy_reason(struct sidecar *s, bool envoy_runs)
     return NULL;
 }
 
-void sidecar_report_health(struct sidecar *s, bool envoy_runs)
+void sidecar_check_health_and_heartbeat_if_due(struct sidecar *s, bool envoy_runs)
 {
     if (loop_lasting_ms() < s->check_ms)
         return;
@@ -155,7 +155,7 @@ bool sidecar_deregister(struct sidecar *s)
     s->shared->ready = false;
     if (!s->instance[0])
         return false;
-    client_retry_when_rate_limited();
+    client_enable_rate_limit_retries();
     if (cert_renewer_send_request(&s->renewer, "/v1/deregister",
                                   json_pack("{s:s}", "instance_id", s->instance),
                                   &answer) != EXIT_DONE)

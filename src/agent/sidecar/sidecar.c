@@ -201,7 +201,7 @@ static void step(struct supervisor *v)
     if (v->serving && !v->started)
         start_program(v);
     if (v->started)
-        sidecar_report_health(s, v->serving);
+        sidecar_check_health_and_heartbeat_if_due(s, v->serving);
 }
 
 static void supervise(struct supervisor *v)

@@ -139,7 +139,7 @@ int sidecar_send_http(const char *address, const char *method, const char *path,
                       struct buf *response_body);
 /* Checks the application's health, registers the instance and sends a heartbeat, each when it is
  * due. */
-void sidecar_report_health(struct sidecar *s, bool envoy_running);
+void sidecar_check_health_and_heartbeat_if_due(struct sidecar *s, bool envoy_running);
 bool sidecar_deregister(struct sidecar *s); /* deregisters; true if the instance was registered */
 
 /* ---- the relay process ---- */

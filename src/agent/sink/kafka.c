@@ -161,7 +161,7 @@ static void on_data_record(void *context, const struct kafka_record *record)
     if (e && e->partition != record->partition && e->written_ms > record->written_ms)
         return;
     c.deleted = !record->value.len;
-    e = sink_record_message_read_back_from_target(t, &c, record->value);
+    e = sink_add_entry_for_message_found_in_target(t, &c, record->value);
     e->partition = record->partition;
     e->written_ms = record->written_ms;
 }

@@ -520,15 +520,16 @@ static int check_ownership(struct runner *r)
     for (size_t i = has_position || !r->cursor.revision; i < 2; i++) {
         bool gaps;
         r->cursor = cursors[i];
-        int status = origin >= OTHER_SCOPE && sink_first_unverified_entry(t)
+        int status = origin >= OTHER_SCOPE && sink_find_first_entry_of_unknown_origin(t)
                          ? compare(r, has_position, &gaps)
                          : EXIT_DONE;
         if (status != EXIT_DONE && (status != SESSION_COMPACTED || i == 1))
             return status;
     }
-    int status =
-        has_position && sink_first_unverified_entry(t) ? mark_deleted(r, &cursors[0]) : EXIT_DONE;
-    const struct sink_entry *e = sink_first_unverified_entry(t);
+    int status = has_position && sink_find_first_entry_of_unknown_origin(t)
+                     ? mark_deleted(r, &cursors[0])
+                     : EXIT_DONE;
+    const struct sink_entry *e = sink_find_first_entry_of_unknown_origin(t);
     if (status != EXIT_DONE || !e)
         return status;
     sink_set_error(

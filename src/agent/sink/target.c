@@ -102,7 +102,7 @@ struct sink_entry *sink_find_next_entry_in_scope(const struct sink_target *t, st
     return e;
 }
 
-const struct sink_entry *sink_first_unverified_entry(const struct sink_target *t)
+const struct sink_entry *sink_find_first_entry_of_unknown_origin(const struct sink_target *t)
 {
     struct sink_entry *e = sink_find_next_entry_in_scope(t, t->content.first);
     while (e && e->verified)
@@ -110,9 +110,9 @@ const struct sink_entry *sink_first_unverified_entry(const struct sink_target *t
     return e;
 }
 
-struct sink_entry *sink_record_message_read_back_from_target(struct sink_target *t,
-                                                             struct feed_change *c,
-                                                             struct span message)
+struct sink_entry *sink_add_entry_for_message_found_in_target(struct sink_target *t,
+                                                              struct feed_change *c,
+                                                              struct span message)
 {
     sink_parse_message_version(message, c);
     struct sink_entry *e = sink_entries_upsert_from_change(&t->content, c);

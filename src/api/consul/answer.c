@@ -266,7 +266,7 @@ static void write_health_entry(struct consul_response_writer *t,
     consul_write_node_json(t, s->agent);
     jsonw_name(&t->w, "Service");
     consul_write_service_instance_json(t, s, false);
-    consul_write_checks_field_of_instance_json(t, s);
+    consul_write_node_and_instance_checks_json(t, s);
     jsonw_object_end(&t->w);
 }
 

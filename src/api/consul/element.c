@@ -455,7 +455,7 @@ void consul_write_node_checks_json(struct consul_response_writer *t, const struc
     write_checks(t, &s, serf ? NULL : consul_find_agent_liveness_check(&s.record));
 }
 
-void consul_write_checks_field_of_instance_json(struct consul_response_writer *t,
+void consul_write_node_and_instance_checks_json(struct consul_response_writer *t,
                                                 const struct consul_parsed_instance *s)
 {
     jsonw_put_array(&t->w, "Checks");

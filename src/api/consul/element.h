@@ -119,7 +119,7 @@ void consul_write_instance_checks_json(struct consul_response_writer *t,
 void consul_write_node_checks_json(struct consul_response_writer *t, const struct catalog_agent *a,
                                    bool with_serf_health);
 /* Writes the field "Checks" with the host's and the instance's checks. */
-void consul_write_checks_field_of_instance_json(struct consul_response_writer *t,
+void consul_write_node_and_instance_checks_json(struct consul_response_writer *t,
                                                 const struct consul_parsed_instance *s);
 /* Returns the node's liveness check, or NULL if it has none. That check passes as long as the
  * node's agent sends heartbeats. */

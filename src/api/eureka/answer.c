@@ -724,7 +724,7 @@ static void write_apps(struct response_writer *t)
         catalog_visit_provisional_value_history(t->view->catalog, visit_provisional, t);
     }
     catalog_iterate_services(t->view->catalog, SPAN(CATALOG_NS), &walk);
-    while ((s = catalog_next_service_of_all(&walk)) != NULL)
+    while ((s = catalog_next_service_including_empty(&walk)) != NULL)
         if ((s->instances.n || (s->hidden.n && t->call->op == EUREKA_DELTA)) && may_read(t, s)) {
             write_service(t, s);
             end_app(t);

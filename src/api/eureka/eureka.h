@@ -220,7 +220,7 @@ bool eureka_vip_list_contains(struct span list, struct span vip);
 bool eureka_instance_might_have_vip(const struct catalog_instance *i, struct span vip);
 /* A cheap test that does not read the text of the instance's record. True means that the instance
  * does not have `vip`, in any letter case; false means that it may. */
-bool eureka_index_rules_out_vip(const struct catalog_instance *i, struct span vip);
+bool eureka_instance_cannot_have_vip(const struct catalog_instance *i, struct span vip);
 /* True if the instance has `vip` as a plain or secure VIP address, ignoring case. */
 bool eureka_instance_has_vip(const struct catalog_instance *i, struct span vip,
                              struct arena *arena);

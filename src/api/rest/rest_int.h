@@ -69,8 +69,9 @@ void rest_page_key_range_add_key(struct rest_page_window *window, struct span ke
 bool rest_page_key_range_contains(const struct rest_page_window *window, struct span key);
 /* Replaces page_size and page_token in the query of a list with the route's own parameters, and
  * sets call->page. ERR_BAD_REQUEST. */
-enum err rest_translate_paging_params(struct http_request *http, struct arena *arena,
-                                      struct rest_call *call, const char **detail) MUST_CHECK;
+enum err rest_convert_paging_params_to_route_params(struct http_request *http, struct arena *arena,
+                                                    struct rest_call *call,
+                                                    const char **detail) MUST_CHECK;
 
 /* ---- filter.c: lists of which the caller may read only a part ---- */
 
@@ -116,9 +117,9 @@ struct kv_txn_result configs_apply_rollout_view(const struct rest_call *call,
                                                 const struct kv_txn_result *found,
                                                 struct arena *arena);
 /* The configs that a list's reply has, those of several environments merged. */
-const struct kv_range_result *configs_from_list_reply(const struct rest_call *call,
-                                                      const struct reply *reply,
-                                                      struct arena *arena);
+const struct kv_range_result *config_list_merge_environments_in_reply(const struct rest_call *call,
+                                                                      const struct reply *reply,
+                                                                      struct arena *arena);
 
 /* The body of a PUT: the bytes to store, their type, and why. ERR_BODY_NOT_JSON, ERR_BAD_REQUEST;
  * then faults has all that is wrong. */

@@ -235,8 +235,8 @@ static void set_field(json_t *out, const struct field *f, const char *name, json
         json_object_setn_nocheck(out, key, f->name.len, value);
 }
 
-json_t *vault_normalize_params(const char *fields, json_t *parameters, struct arena *arena,
-                               const char **why)
+json_t *vault_validate_and_convert_param_types(const char *fields, json_t *parameters,
+                                               struct arena *arena, const char **why)
 {
     struct field_parser r = { arena, NULL };
     const char *name;

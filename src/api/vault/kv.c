@@ -41,7 +41,7 @@ static const char *parse_options(json_t *given, struct arena *arena, struct secr
     const char *why = NULL;
     if (has_unknown_zero_option(given))
         return "options has a field that is not supported; the only option is cas";
-    json_t *options = vault_normalize_params("cas:s", given, arena, &why);
+    json_t *options = vault_validate_and_convert_param_types("cas:s", given, arena, &why);
     const char *cas = jsonr_get_string(options, "cas");
     if (!options)
         return arena_format(arena, "options.%s", why);
@@ -72,7 +72,7 @@ static const char *parse_custom_metadata(json_t *custom, struct arena *arena, st
 {
     const char *why = NULL, *name;
     json_t *given = json_pack("{sO}", "custom_metadata", custom), *value;
-    json_t *read = vault_normalize_params("custom_metadata:m", given, arena, &why);
+    json_t *read = vault_validate_and_convert_param_types("custom_metadata:m", given, arena, &why);
     json_t *map = json_object_get(read, "custom_metadata");
     struct buf b;
     a->custom_merges = a->custom_merges && !json_is_null(custom);

@@ -141,13 +141,13 @@ void vault_drop_params_duplicated_in_url(json_t *parameters, const struct vault_
  *   m map of strings                  o object          a anything
  *   t duration, or "" to keep it as it is: Vault's Go client sends that for each TTL it leaves out
  * Nulls are left out. An unknown field is refused unless its value asks for nothing. NULL: *why. */
-json_t *vault_normalize_params(const char *fields, json_t *parameters, struct arena *arena,
-                               const char **why);
+json_t *vault_validate_and_convert_param_types(const char *fields, json_t *parameters,
+                                               struct arena *arena, const char **why);
 /* If the route updates stored settings, adds to `in` the default of each parameter that
- * vault_normalize_params left out: a null, or "" for a choice. Go clients encode an empty list as
- * null. Durations keep their values, as in Vault. Except in a patch, null resets only fields that
- * grant access: existing clients send it for "unchanged", and must not lose a restriction or
- * data. */
+ * vault_validate_and_convert_param_types left out: a null, or "" for a choice. Go clients encode an
+ * empty list as null. Durations keep their values, as in Vault. Except in a patch, null resets only
+ * fields that grant access: existing clients send it for "unchanged", and must not lose a
+ * restriction or data. */
 void vault_reset_null_settings(const struct vault_route *route, enum vault_method method,
                                json_t *parameters, json_t *in);
 /* Those fields of a record, with defaults for what it lacks. */

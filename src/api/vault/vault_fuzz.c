@@ -61,7 +61,8 @@ static void asked(const struct http_request *http, const struct vault_request *r
     if (vault_route_find(engine, r->method, below, arena, &route, &names) != ERR_OK)
         return;
     json_t *given = vault_parse_params(http, r->method, route, arena, &why);
-    json_t *in = given ? vault_normalize_params(route->fields, given, arena, &why) : NULL;
+    json_t *in =
+        given ? vault_validate_and_convert_param_types(route->fields, given, arena, &why) : NULL;
     CHECK(in || why);
     if (in && (engine == VAULT_ENGINE_KV1 || engine == VAULT_ENGINE_KV2))
         why = vault_kv_parse_request(route->op, r->method, in, arena, &a);

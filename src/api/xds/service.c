@@ -70,7 +70,7 @@ void xds_invalidate_services_and_permissions(struct xds *x)
     tree_path_open(&x->services, &path);
     for (struct xds_service *v; (v = (void *)tree_path_next(&path)) != NULL;)
         v->stale = v->config_stale = true;
-    xds_invalidate_permissions(x);
+    xds_make_sessions_recheck_permissions(x);
 }
 
 void xds_invalidate_resolved_host_names(struct xds *x)
@@ -82,7 +82,7 @@ void xds_invalidate_resolved_host_names(struct xds *x)
     x->touches++;
 }
 
-void xds_invalidate_permissions(struct xds *x)
+void xds_make_sessions_recheck_permissions(struct xds *x)
 {
     x->touches++;
     x->epoch++;

@@ -66,7 +66,7 @@ bool xds_mark_service_changed(struct xds *x, struct mesh_name name, bool config_
 void xds_invalidate_services_and_permissions(struct xds *x);
 void xds_invalidate_resolved_host_names(struct xds *x);
 /* Makes all sessions re-evaluate their clients' permissions. */
-void xds_invalidate_permissions(struct xds *x);
+void xds_make_sessions_recheck_permissions(struct xds *x);
 
 struct xds_session_ops {
     void (*send)(void *context, struct span message);

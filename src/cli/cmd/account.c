@@ -62,7 +62,7 @@ static int print_answer(struct span answer, const char *verb)
 {
     char why[JSONR_WHY_MAX];
     json_t *json;
-    if (jsonr_read_file(answer, false, &json, why) != ERR_OK)
+    if (jsonr_parse_file_contents(answer, false, &json, why) != ERR_OK)
         return cli_report_malformed_response();
     if (*jsonr_get_string(json, "key"))
         puts(jsonr_get_string(json, "key")); /* this once */

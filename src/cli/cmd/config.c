@@ -341,7 +341,7 @@ static int print_document(const struct options *o, struct client *c, const char 
                          "config document: this server is too old to serve documents; upgrade "
                          "it, or use confman export --inherited");
     if (status == EXIT_REFUSED && client_http_status(c) >= 300)
-        return client_report_refusal(c);
+        return client_print_last_error_response(c);
     if (status != EXIT_DONE)
         return status;
     note_if_empty(o, status, span_is(text, "{}\n") ? 0 : text.len);

@@ -51,7 +51,7 @@ static int print_page(struct table *t, struct span answer, struct arena *arena, 
     char why[JSONR_WHY_MAX];
     json_t *json, *client, *s, *member;
     size_t i, k;
-    if (jsonr_read_file(answer, false, &json, why) != ERR_OK)
+    if (jsonr_parse_file_contents(answer, false, &json, why) != ERR_OK)
         return cli_report_malformed_response();
     json_array_foreach(json_object_get(json, "clients"), i, client)
     {

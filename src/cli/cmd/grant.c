@@ -27,7 +27,7 @@ static void note_new_role(const char *role, struct span answer)
 {
     char why[JSONR_WHY_MAX];
     json_t *json;
-    if (jsonr_read_file(answer, false, &json, why) != ERR_OK)
+    if (jsonr_parse_file_contents(answer, false, &json, why) != ERR_OK)
         return;
     if (jsonr_get_bool(json, "created"))
         fprintf(stderr, "note: role %s did not exist and was created\n", role);

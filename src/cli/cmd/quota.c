@@ -64,7 +64,7 @@ static int print_list(struct span answer)
         { 0 },
     };
     json_t *json;
-    if (jsonr_read_file(answer, false, &json, why) != ERR_OK)
+    if (jsonr_parse_file_contents(answer, false, &json, why) != ERR_OK)
         return cli_report_malformed_response();
     table_print(columns, TABLE_HEADINGS, json_object_get(json, "quotas"), quota_cells);
     json_decref(json);

@@ -71,7 +71,7 @@ static int print_message(struct watch_state *w, struct span text)
     w->received_any = true;
     if (w->o->json) {
         printf("%.*s\n", SPAN_ARG(text));
-    } else if (jsonr_read_file(text, false, &message, why) == ERR_OK) {
+    } else if (jsonr_parse_file_contents(text, false, &message, why) == ERR_OK) {
         track_instances(w, message);
         if (jsonr_get_bool(message, "full") && !json_array_size(json_object_get(message, "up")))
             puts("none");
@@ -87,7 +87,7 @@ static int report_failure(int status, struct span text)
 {
     char why[JSONR_WHY_MAX];
     json_t *message;
-    if (jsonr_read_file(text, false, &message, why) != ERR_OK)
+    if (jsonr_parse_file_contents(text, false, &message, why) != ERR_OK)
         return cli_report_malformed_response();
     status = cli_error(status, "cannot watch the service: %s", jsonr_get_string(message, "detail"));
     json_decref(message);

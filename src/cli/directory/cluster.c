@@ -57,7 +57,7 @@ int directory_send_request(struct directory_command *r, const char *method, cons
         status == EXIT_DONE ? SPAN_NONE : arena_copy(r->arena, jdoc_get_text(*out, "code"));
     if (status == EXIT_DONE && !*out && r->http_status != 204)
         status = cli_report_malformed_response();
-    r->uncertain = r->client && client_write_is_uncertain(r->client, status);
+    r->uncertain = r->client && client_failed_write_may_still_commit(r->client, status);
     if (status == EXIT_UNREACHABLE)
         directory_disconnect(r);
     return status;
@@ -66,7 +66,7 @@ int directory_send_request(struct directory_command *r, const char *method, cons
 int directory_print_server_error(struct directory_command *r, int status)
 {
     if (status == EXIT_REFUSED && r->client && r->http_status >= 300 &&
-        client_report_refusal(r->client) == EXIT_UNREACHABLE)
+        client_print_last_error_response(r->client) == EXIT_UNREACHABLE)
         status = EXIT_UNREACHABLE;
     r->http_status = 0;
     return status;
@@ -385,7 +385,7 @@ static int add_role(struct directory_command *r, const struct jdoc *role,
                    permissions ? jdoc_serialize(permissions, &arena) : SPAN_NONE, SPAN("}")),
         &arena);
     if (value)
-        x.value = directory_normalize_role(value, &arena, &defect);
+        x.value = directory_parse_role_to_canonical_json(value, &arena, &defect);
     if (x.value.len)
         add(r, out, x);
     else

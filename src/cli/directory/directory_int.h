@@ -267,8 +267,8 @@ const struct rest_call *directory_validate_put_request_locally(const char *path,
 
 /* ---- role.c ---- */
 
-struct span directory_normalize_role(const struct jdoc *value, struct arena *arena,
-                                     struct directory_error *error);
+struct span directory_parse_role_to_canonical_json(const struct jdoc *value, struct arena *arena,
+                                                   struct directory_error *error);
 
 /* ---- files.c ---- */
 

@@ -192,8 +192,8 @@ static void locate_defect(const struct jdoc *role, struct arena *arena,
     }
 }
 
-struct span directory_normalize_role(const struct jdoc *value, struct arena *arena,
-                                     struct directory_error *error)
+struct span directory_parse_role_to_canonical_json(const struct jdoc *value, struct arena *arena,
+                                                   struct directory_error *error)
 {
     if (value->type == JDOC_NULL)
         return SPAN("{}");

@@ -37,7 +37,7 @@ static int connect_both(struct migration *m)
         return EXIT_UNREACHABLE;
     int status = client_http(m->rest.client, "GET", "/v1/roles", SPAN_NONE, &answer);
     if (status == EXIT_REFUSED && client_http_status(m->rest.client)) {
-        status = client_report_refusal(m->rest.client);
+        status = client_print_last_error_response(m->rest.client);
         return client_http_status(m->rest.client) < 429
                    ? cli_error(EXIT_REFUSED, "import consul: --to needs the role root")
                    : status;
@@ -82,8 +82,8 @@ const struct jdoc *migration_fetch_from_source(struct migration *m, enum jdoc_ty
     return migration_has_failed(m) ? &null_value : import_get_from_consul(m->source, path, type);
 }
 
-const struct jdoc *migration_fetch_from_target(struct migration *m, enum migration_api api,
-                                               const char *format, ...)
+const struct jdoc *migration_fetch_from_confman_cluster(struct migration *m, enum migration_api api,
+                                                        const char *format, ...)
 {
     struct client *c = client_for(m, api);
     struct jdoc_fault error;
@@ -162,7 +162,8 @@ bool migration_node_name_to_address(struct migration *m, struct span node,
 
 static void read_members(struct migration *m)
 {
-    const struct jdoc *all = migration_fetch_from_target(m, MOVE_CONSUL, "/v1/agent/members");
+    const struct jdoc *all =
+        migration_fetch_from_confman_cluster(m, MOVE_CONSUL, "/v1/agent/members");
     struct catalog_member *members = ARENA_ARRAY(m->arena, struct catalog_member, all->n + 1);
     struct catalog_address ip;
     size_t n = 0;
@@ -234,7 +235,8 @@ static void plan_key(struct migration *m, const struct jdoc *entry)
         return;
     const struct jdoc *flags = jdoc_get_typed(entry, "Flags", JDOC_NUMBER);
     struct span value = jdoc_get_text(entry, "Value");
-    const struct jdoc *found = migration_fetch_from_target(m, MOVE_CONSUL, "/v1/kv/%s", path);
+    const struct jdoc *found =
+        migration_fetch_from_confman_cluster(m, MOVE_CONSUL, "/v1/kv/%s", path);
     const struct jdoc *old = found->n ? &found->items[0] : NULL;
     struct buf b;
     if (jdoc_get_text(entry, "Session").len || jdoc_get_text(old, "Session").len) {
@@ -357,7 +359,7 @@ static void plan_queries(struct migration *m)
 {
     const struct jdoc *all = migration_fetch_from_source(m, JDOC_ARRAY, "/v1/query?consistent");
     const struct jdoc *existing =
-        all->n ? migration_fetch_from_target(m, MOVE_CONSUL, "/v1/query") : all;
+        all->n ? migration_fetch_from_confman_cluster(m, MOVE_CONSUL, "/v1/query") : all;
     for (uint32_t i = 0; i < all->n; i++)
         plan_query(m, &all->items[i], existing);
     for (uint32_t i = 0; i < all->n; i++)
@@ -517,7 +519,8 @@ static int read_options(const struct options *o, struct arena *arena, bool chose
 
 static int plan_and_write(struct migration *m, const bool chosen[PARTS])
 {
-    m->datacenters = migration_fetch_from_target(m, MOVE_CONSUL, "/v1/catalog/datacenters");
+    m->datacenters =
+        migration_fetch_from_confman_cluster(m, MOVE_CONSUL, "/v1/catalog/datacenters");
     if (m->datacenters->type != JDOC_ARRAY && !migration_has_failed(m))
         return cli_error(EXIT_USAGE, "import consul: --to must be an address of --listen-consul");
     read_members(m);

@@ -188,7 +188,7 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
     if (!is_first_time(x, name))
         return span_text(name);
     const struct jdoc *old =
-        jdoc_get(migration_fetch_from_target(m, MOVE_REST, "%s", path), "permissions");
+        jdoc_get(migration_fetch_from_confman_cluster(m, MOVE_REST, "%s", path), "permissions");
     if (jdoc_read(permissions, m->arena, &wanted, &error) != ERR_OK ||
         !migration_json_equal(old, wanted))
         migration_add_write_to_plan(
@@ -316,7 +316,7 @@ static void plan_account(struct migration *m, const struct token *t, const struc
     const char *path = arena_format(m->arena, "/v1/service-accounts/%.*s", SPAN_ARG(key->account));
     const char *name =
         arena_format(m->arena, "%.*s for token %s", SPAN_ARG(key->account), token_name);
-    const struct jdoc *old = migration_fetch_from_target(m, MOVE_REST, "%s", path);
+    const struct jdoc *old = migration_fetch_from_confman_cluster(m, MOVE_REST, "%s", path);
     bool exists = old->type == JDOC_OBJECT;
     if (!exists && t->error)
         return;
@@ -397,8 +397,8 @@ static void plan_token(struct acls *x, struct token *t, const struct jdoc *token
 static void warn_of_other_accounts(struct acls *x)
 {
     struct migration *m = x->m;
-    const struct jdoc *users =
-        migration_get_json_array(migration_fetch_from_target(m, MOVE_REST, "/v1/users"), "users");
+    const struct jdoc *users = migration_get_json_array(
+        migration_fetch_from_confman_cluster(m, MOVE_REST, "/v1/users"), "users");
     const struct span prefix = SPAN(ACCOUNT_USER_PREFIX CONSUL_TOKEN_ACCOUNTS);
     for (uint32_t i = 0; i < users->n && !migration_has_failed(m); i++) {
         const struct jdoc *roles = migration_get_json_array(&users->items[i], "roles");
@@ -442,9 +442,10 @@ static bool read_settings(struct acls *x)
                              .services = services,
                              .n_services = names->n };
     x->datacenter = jdoc_get_text(jdoc_get(self, "Config"), "Datacenter");
-    x->has_regions = migration_get_json_array(
-                         migration_fetch_from_target(m, MOVE_REST, "/v1/regions"), "regions")
-                         ->n > 1;
+    x->has_regions =
+        migration_get_json_array(migration_fetch_from_confman_cluster(m, MOVE_REST, "/v1/regions"),
+                                 "regions")
+            ->n > 1;
     return true;
 }
 
@@ -508,7 +509,8 @@ void migration_add_acls_to_plan(struct migration *m)
         consul_acl_close(&t.acl);
     }
     warn_of_other_accounts(&x);
-    if (!jdoc_get_bool(migration_fetch_from_target(m, MOVE_REST, "/v1/login"), "required") &&
+    if (!jdoc_get_bool(migration_fetch_from_confman_cluster(m, MOVE_REST, "/v1/login"),
+                       "required") &&
         !migration_has_failed(m))
         migration_warn(m, "authentication is off, so every client may do "
                           "everything; enable it before the import, with confman auth enable");

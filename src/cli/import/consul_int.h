@@ -47,7 +47,8 @@ __attribute__((format(printf, 3, 4))) const struct jdoc *
 migration_fetch_from_source(struct migration *m, enum jdoc_type type, const char *format, ...);
 /* Reads from the cluster. Returns JSON null if the path is not found, or after an error. */
 __attribute__((format(printf, 3, 4))) const struct jdoc *
-migration_fetch_from_target(struct migration *m, enum migration_api api, const char *format, ...);
+migration_fetch_from_confman_cluster(struct migration *m, enum migration_api api,
+                                     const char *format, ...);
 /* Returns the array in the field `name` of a JSON object, or an empty array if there is none. */
 const struct jdoc *migration_get_json_array(const struct jdoc *object, const char *name);
 /* Returns a field's text for the report, with NUL bytes escaped by import_printable_name. */

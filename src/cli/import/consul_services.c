@@ -66,8 +66,8 @@ static const char *find_obstacle(struct migration *m, const struct instance *i)
         return "its node has a loopback or link-local address; register it from its host";
     if (i->by_address)
         return is_address(i->address, &i->ip) ? NULL : "its node has another address here";
-    const struct jdoc *here = migration_fetch_from_target(m, MOVE_CONSUL, "/v1/catalog/node/%s",
-                                                          migration_url_escape(m, i->node_name));
+    const struct jdoc *here = migration_fetch_from_confman_cluster(
+        m, MOVE_CONSUL, "/v1/catalog/node/%s", migration_url_escape(m, i->node_name));
     struct span address = jdoc_get_text(jdoc_get(here, "Node"), "Address");
     if (address.len && !span_equal(address, i->address))
         return "its node has another address here";
@@ -316,7 +316,7 @@ void migration_add_services_to_plan(struct migration *m)
         }
         const struct jdoc *all = migration_fetch_from_source(
             m, JDOC_ARRAY, "/v1/health/service/%s?consistent", migration_url_escape(m, name));
-        const struct jdoc *existing = migration_fetch_from_target(
+        const struct jdoc *existing = migration_fetch_from_confman_cluster(
             m, MOVE_CONSUL, "/v1/catalog/service/%s?consistent", migration_url_escape(m, name));
         /* Use only instances with exactly this name. Consul's lookup ignores letter case, but its
          * list of services has each spelling separately. */

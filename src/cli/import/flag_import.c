@@ -186,7 +186,8 @@ int cli_run_flag_import_command(const struct options *o, struct arena *arena)
     buf_open(&text, arena->alloc);
     int status = cli_read_file_and_convert_to_json(name, &text);
     if (status == EXIT_DONE) {
-        enum err e = jsonr_read_file(buf_all(&text), strcmp(format, "flagd") == 0, &file, why);
+        enum err e =
+            jsonr_parse_file_contents(buf_all(&text), strcmp(format, "flagd") == 0, &file, why);
         if (e == ERR_BODY_TOO_LARGE)
             status = cli_error(EXIT_USAGE, "flag import: %s has too many values", name);
         else if (e != ERR_OK)

@@ -55,7 +55,7 @@ static json_t *data_of(struct import *im, bool good, struct span body)
 {
     char why[JSONR_WHY_MAX];
     json_t *all = NULL;
-    bool read = !body.len || jsonr_read_file(body, true, &all, why) == ERR_OK;
+    bool read = !body.len || jsonr_parse_file_contents(body, true, &all, why) == ERR_OK;
     json_t *data = json_object_get(all, "data");
     const char *error = json_string_value(json_array_get(json_object_get(all, "errors"), 0));
     /* In Vault's error messages, the actual reason follows a tab and "* ". */
@@ -120,7 +120,7 @@ static json_t *request_confman(struct import *im, const char *path, const json_t
     else if (status != EXIT_DONE &&
              cli_http_error_exit_status(&im->options, client_http_status(im->client), answer) ==
                  EXIT_UNREACHABLE)
-        im->status = client_report_refusal(im->client);
+        im->status = client_print_last_error_response(im->client);
     return data_of(im, status == EXIT_DONE, answer);
 }
 
@@ -672,7 +672,7 @@ static void catch_up_with_home_region(struct import *im)
      * error shows that it has caught up. The import can continue too, because only some items need
      * an unsealed server. */
     if (im->status == EXIT_DONE && http > 404 && strcmp(im->why, "Vault is sealed") != 0)
-        im->status = client_report_refusal(im->client);
+        im->status = client_print_last_error_response(im->client);
 }
 
 int cli_run_secret_import_command(const struct options *o, struct arena *arena)

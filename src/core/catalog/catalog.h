@@ -351,7 +351,8 @@ void catalog_iterate_services(const struct catalog *c, struct span ns,
                               struct catalog_iterator *out);
 const struct catalog_service *catalog_next_service(struct catalog_iterator *iterator);
 /* Like catalog_next_service, but also returns services that have no visible instance. */
-const struct catalog_service *catalog_next_service_of_all(struct catalog_iterator *iterator);
+const struct catalog_service *
+catalog_next_service_including_empty(struct catalog_iterator *iterator);
 /* Iterates over the agents that have an instance, or checks or maintenance of their own. */
 void catalog_iterate_agents(const struct catalog *c, struct span ns, struct catalog_iterator *out);
 const struct catalog_agent *catalog_next_agent(struct catalog_iterator *iterator);
@@ -496,7 +497,8 @@ bool catalog_probe_was_reassigned_to_self(const struct catalog *c,
                                           const struct catalog_instance *i);
 /* Call this when an instance's probes have been reassigned to this member. It schedules an early
  * probe for each check that is failing, or whose last probe may have been missed. */
-void catalog_schedule_probes_after_takeover(struct catalog *c, const struct catalog_instance *i);
+void catalog_schedule_probes_after_reassignment(struct catalog *c,
+                                                const struct catalog_instance *i);
 /* True if any instance has been registered, so that there is probing work to assign. */
 bool catalog_has_registrations(const struct catalog *c);
 
@@ -561,12 +563,12 @@ void catalog_mass_failure_guard_tick(struct catalog_mass_failure_guard *g, int64
 /* True if the instance is allowed to become critical after one member's probe timed out, without
  * confirmation by a second member. Only a limited number of a service's instances are allowed to
  * fail that way (guard.c). If the result is true, this instance counts against that limit. */
-bool catalog_allow_critical_on_unconfirmed_timeout(struct catalog_mass_failure_guard *g,
-                                                   const struct catalog_instance *i, int64_t now_ms,
-                                                   int64_t wall_ms);
+bool catalog_mass_failure_guard_admit_failure(struct catalog_mass_failure_guard *g,
+                                              const struct catalog_instance *i, int64_t now_ms,
+                                              int64_t wall_ms);
 /* True if the recovery of this flapping instance may be delayed. At most half of a service's
  * instances are delayed at a time. */
-bool catalog_may_keep_flapping_instance_unhealthy(const struct catalog_instance *i);
+bool catalog_may_delay_flapping_instance_recovery(const struct catalog_instance *i);
 
 struct span catalog_format_member_id(uint64_t id,
                                      char out[CATALOG_MEMBER_TEXT]); /* in hexadecimal */

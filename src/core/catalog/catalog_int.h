@@ -329,6 +329,8 @@ void catalog_tags_close(struct catalog *c);
 struct catalog_check *catalog_record_find_check(const struct catalog_record *r, struct span id);
 /* Finds up to `max` other instances on the host of `i` that have this check ID, and returns their
  * number. */
-size_t catalog_find_other_check_owners(const struct catalog *c, const struct catalog_instance *i,
-                                       struct span check, const struct catalog_instance **out,
-                                       size_t max, struct arena *arena);
+size_t catalog_find_other_instances_with_check_id(const struct catalog *c,
+                                                  const struct catalog_instance *i,
+                                                  struct span check,
+                                                  const struct catalog_instance **out, size_t max,
+                                                  struct arena *arena);

@@ -411,7 +411,7 @@ bool catalog_build_remove_duplicates_txn(const struct catalog_write_context *con
     catalog_read_instance_record(i, context->arena, &r);
     for (size_t k = 0; k < r.n_checks && !out->n_ops; k++) {
         struct previous_owners others;
-        others.n = catalog_find_other_check_owners(
+        others.n = catalog_find_other_instances_with_check_id(
             context->catalog, i, r.checks[k].id, others.items, CATALOG_CHECKS_MAX, context->arena);
         e = remove_adopted_checks(context, &others, &r, out);
     }

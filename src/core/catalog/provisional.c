@@ -380,8 +380,8 @@ bool provisional_writes_exist_for_instance(struct provisional *p, const struct c
     return provisional_writes_find_for_instance(p, &at) != NULL;
 }
 
-void provisional_writes_mark_client_awaiting_commit(struct provisional *p,
-                                                    const struct catalog_key_parts *key_parts)
+void provisional_writes_mark_newer_write_waiting(struct provisional *p,
+                                                 const struct catalog_key_parts *key_parts)
 {
     struct provisional_instance_writes *g = provisional_writes_find_for_instance(p, key_parts);
     if (g)

@@ -76,8 +76,8 @@ bool provisional_writes_exist_for_instance(struct provisional *p, const struct c
 /* Records that a client's new write is waiting for the instance's earlier provisional writes to be
  * committed. Those writes may themselves be waiting for a heartbeat that proves that the instance
  * is alive. The new write is proof enough, so they can be committed now. */
-void provisional_writes_mark_client_awaiting_commit(struct provisional *p,
-                                                    const struct catalog_key_parts *key_parts);
+void provisional_writes_mark_newer_write_waiting(struct provisional *p,
+                                                 const struct catalog_key_parts *key_parts);
 /* Records that the instance sent a heartbeat or passed a check. Does not update the catalog's
  * index. */
 void provisional_writes_record_instance_heartbeat(struct provisional *p,
@@ -152,13 +152,13 @@ void provisional_writes_select_all_for_next_merge(struct provisional *p);
  * asks how long ago those committed writes were accepted. The caller sends it to the other
  * members. */
 void provisional_writes_begin_merge_batch(struct provisional *p, struct buf *peer_request);
-void provisional_writes_encode_accept_time_reply(const struct provisional *p, struct span request,
-                                                 struct buf *out);
+void provisional_writes_encode_write_age_reply(const struct provisional *p, struct span request,
+                                               struct buf *out);
 /* Records another member's report of how long ago each conflicting write was accepted. We request
  * these reports at the start of a merge batch. `response_age_ms` is the time since the member
  * computed its report. */
-void provisional_writes_on_accept_time_reply(struct provisional *p, struct span response,
-                                             int64_t response_age_ms);
+void provisional_writes_on_write_age_reply(struct provisional *p, struct span response,
+                                           int64_t response_age_ms);
 
 /* ---- merging ---- */
 

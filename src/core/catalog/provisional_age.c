@@ -53,7 +53,7 @@ struct provisional_write_time provisional_writes_get_time_write_was_accepted(str
      * the write, if it is earlier. If it is earlier by more than ESTIMATE_ERROR_MS, a clock must be
      * wrong, so keep the estimate. */
     int64_t stamped_ms =
-        p->now.clock_ms - (p->now.wall_ms - committed_write_accepted_at_unix_ms(v));
+        p->now.clock_ms - (p->now.wall_ms - catalog_get_write_accept_time_unix_ms(v));
     if (stamped_ms < a.at_ms && stamped_ms >= a.at_ms - ESTIMATE_ERROR_MS)
         a.at_ms = stamped_ms;
     return a;
@@ -189,9 +189,10 @@ bool provisional_health_check_write_is_superseded(const struct provisional *p,
     return false;
 }
 
-bool provisional_check_was_defined_later(const struct provisional *p,
-                                         const struct provisional_entry *e,
-                                         const struct catalog_key_parts *at, struct span check)
+bool provisional_write_predates_check_definition(const struct provisional *p,
+                                                 const struct provisional_entry *e,
+                                                 const struct catalog_key_parts *at,
+                                                 struct span check)
 {
     return get_arrival(p, event_id(at, check, CHECK_DEFINED)).at_ms > e->accepted_ms;
 }
@@ -314,15 +315,15 @@ void provisional_writes_begin_merge_batch(struct provisional *p, struct buf *pee
     }
 }
 
-void provisional_writes_encode_accept_time_reply(const struct provisional *p, struct span question,
-                                                 struct buf *out)
+void provisional_writes_encode_write_age_reply(const struct provisional *p, struct span question,
+                                               struct buf *out)
 {
     for (uint64_t id; span_u64(&question, &id);)
         write_age(p, id, out);
 }
 
-void provisional_writes_on_accept_time_reply(struct provisional *p, struct span answer,
-                                             int64_t response_age_ms)
+void provisional_writes_on_write_age_reply(struct provisional *p, struct span answer,
+                                           int64_t response_age_ms)
 {
     struct decoder t = { .rest = answer };
     while (t.rest.len) {

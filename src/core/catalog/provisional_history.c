@@ -10,7 +10,7 @@ int64_t provisional_write_accepted_at_unix_ms(const struct provisional *p,
     return p->now.wall_ms - (p->now.clock_ms - e->accepted_ms);
 }
 
-int64_t committed_write_accepted_at_unix_ms(const struct kv_version *v)
+int64_t catalog_get_write_accept_time_unix_ms(const struct kv_version *v)
 {
     struct span rest;
     return kv_updated_ms(v) - catalog_parse_provisional_commit_delay_ms(kv_value(v), &rest);
@@ -20,7 +20,7 @@ bool provisional_write_predates_committed_version(const struct provisional *p,
                                                   const struct kv_version *v,
                                                   const struct provisional_entry *e)
 {
-    return committed_write_accepted_at_unix_ms(v) > provisional_write_accepted_at_unix_ms(p, e);
+    return catalog_get_write_accept_time_unix_ms(v) > provisional_write_accepted_at_unix_ms(p, e);
 }
 
 /* Returns the key's version before v, or NULL if there is none or it is compacted. */
@@ -125,8 +125,8 @@ static const struct kv_version *committed(struct provisional *p, enum catalog_op
 }
 
 struct catalog_key_parts
-provisional_writes_resolve_committed_service(struct provisional *p,
-                                             struct catalog_key_parts key_parts)
+provisional_writes_find_committed_key_parts(struct provisional *p,
+                                            struct catalog_key_parts key_parts)
 {
     const struct catalog_agent *a =
         catalog_find_agent_in_escaped_ns(p->catalog, key_parts.ns, key_parts.agent);
@@ -158,7 +158,7 @@ struct provisional_history
 provisional_writes_read_committed_history(struct provisional *p, const struct provisional_entry *e,
                                           const struct catalog_key_parts *key_parts)
 {
-    struct catalog_key_parts now = provisional_writes_resolve_committed_service(p, *key_parts);
+    struct catalog_key_parts now = provisional_writes_find_committed_key_parts(p, *key_parts);
     const struct kv_version *v = committed(p, CATALOG_REGISTER, &now), *before;
     const struct kv_version *own = committed(p, CATALOG_REGISTER, key_parts);
     const struct kv_version *health = committed(p, CATALOG_CHECK_UPDATE, &now);

@@ -176,9 +176,10 @@ bool provisional_health_check_write_is_superseded(const struct provisional *p,
                                                   const struct provisional_write *b,
                                                   bool registered);
 /* True if a client defined the check after `e`, even if that changed nothing in the store. */
-bool provisional_check_was_defined_later(const struct provisional *p,
-                                         const struct provisional_entry *e,
-                                         const struct catalog_key_parts *at, struct span check);
+bool provisional_write_predates_check_definition(const struct provisional *p,
+                                                 const struct provisional_entry *e,
+                                                 const struct catalog_key_parts *at,
+                                                 struct span check);
 /* True if version `v` of an instance's record differs from the previous version, `before`, only in
  * its health checks. `before` may be NULL. */
 bool instance_versions_differ_only_in_health_checks(struct provisional *p,
@@ -209,8 +210,8 @@ provisional_writes_read_committed_history(struct provisional *p, const struct pr
  * committed store. The names differ if the same instance ID was registered again under another
  * service. */
 struct catalog_key_parts
-provisional_writes_resolve_committed_service(struct provisional *p,
-                                             struct catalog_key_parts key_parts);
+provisional_writes_find_committed_key_parts(struct provisional *p,
+                                            struct catalog_key_parts key_parts);
 bool provisional_history_has_health_check_edit(const struct provisional_history *h,
                                                struct span check_id);
 bool provisional_history_has_health_check_removal(const struct provisional_history *h,
@@ -224,7 +225,7 @@ provisional_writes_find_last_registration_version(struct provisional *p,
 int64_t provisional_write_accepted_at_unix_ms(const struct provisional *p,
                                               const struct provisional_entry *e);
 /* Returns when the write of this version was accepted, by the proposing member's clock. */
-int64_t committed_write_accepted_at_unix_ms(const struct kv_version *v);
+int64_t catalog_get_write_accept_time_unix_ms(const struct kv_version *v);
 /* True if the committed version `v` has a later timestamp than the provisional write `e`. The
  * timestamps come from the wall clocks of two members, so clock skew can make the result wrong. Use
  * this only as a fallback, when it is unknown how long ago the write of `v` was accepted. */

@@ -471,7 +471,7 @@ static bool must_restore_check(const struct provisional *p,
                                struct span check)
 {
     if (!b->write.replace || catalog_record_find_check(b->write.record, check) ||
-        !provisional_check_was_defined_later(p, e, &b->place, check))
+        !provisional_write_predates_check_definition(p, e, &b->place, check))
         return false;
     for (size_t i = g->entries.n - 1; g->entries.items[i] != e; i--)
         if (g->entries.items[i]->fate == PROVISIONAL_WINS &&
@@ -604,7 +604,7 @@ void provisional_writes_replay_onto_catalog(struct provisional *p,
         /* Look up the instance's committed service name before replaying the first provisional
          * write, because a replayed registration can change the name. */
         if (k == 0)
-            committed = provisional_writes_resolve_committed_service(p, b.place);
+            committed = provisional_writes_find_committed_key_parts(p, b.place);
         authorize(
             p, e, &b,
             provisional_writes_build_store_key_for_op(CATALOG_REGISTER, &b.place, &p->scratch));

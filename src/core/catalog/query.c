@@ -274,7 +274,8 @@ void catalog_iterate_services(const struct catalog *c, struct span ns, struct ca
     open_walk(in ? &in->services : NULL, out);
 }
 
-const struct catalog_service *catalog_next_service_of_all(struct catalog_iterator *iterator)
+const struct catalog_service *
+catalog_next_service_including_empty(struct catalog_iterator *iterator)
 {
     return (const struct catalog_service *)tree_path_next(&iterator->path);
 }
@@ -283,7 +284,7 @@ const struct catalog_service *catalog_next_service(struct catalog_iterator *iter
 {
     const struct catalog_service *s;
     do
-        s = catalog_next_service_of_all(iterator);
+        s = catalog_next_service_including_empty(iterator);
     while (s && !s->instances.n);
     return s;
 }

@@ -232,9 +232,11 @@ catalog_find_instance_by_check_id(const struct catalog *c, const struct catalog_
     return n ? n->instance : NULL;
 }
 
-size_t catalog_find_other_check_owners(const struct catalog *c, const struct catalog_instance *i,
-                                       struct span check, const struct catalog_instance **out,
-                                       size_t max, struct arena *arena)
+size_t catalog_find_other_instances_with_check_id(const struct catalog *c,
+                                                  const struct catalog_instance *i,
+                                                  struct span check,
+                                                  const struct catalog_instance **out, size_t max,
+                                                  struct arena *arena)
 {
     struct span id;
     size_t found = 0, at;

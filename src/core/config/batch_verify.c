@@ -61,8 +61,8 @@ static enum err read_config(struct reading *r)
 {
     struct verifier *v = r->v;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t levels = environment_ancestry_with_index(links_of(v->impact.world), v->kv, NULL,
-                                                    r->environment, r->revision, v->arena, chain);
+    size_t levels = environment_ancestry_after_txn_cached(
+        links_of(v->impact.world), v->kv, NULL, r->environment, r->revision, v->arena, chain);
     const struct kv_version *stored = NULL;
     for (size_t i = 0; i < levels && !stored; i++) {
         r->source = config_build_store_key(v->arena, chain[i], r->name);
@@ -207,8 +207,8 @@ static bool scope_overlaps(const struct verifier *v, struct span prefix)
  * batch cannot affect the environment. */
 static size_t load_affected_chain(struct verifier *v, struct span environment, struct span *chain)
 {
-    size_t levels = environment_ancestry_with_index(links_of(v->impact.world), v->kv, NULL,
-                                                    environment, 0, v->arena, chain);
+    size_t levels = environment_ancestry_after_txn_cached(links_of(v->impact.world), v->kv, NULL,
+                                                          environment, 0, v->arena, chain);
     bool affected = links_may_cross_environments(v->impact.world->links);
     for (size_t i = 0; i < levels && !affected; i++)
         affected = scope_overlaps(v, config_build_store_key(v->arena, chain[i], SPAN_NONE));

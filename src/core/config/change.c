@@ -153,8 +153,8 @@ bool change_would_end_active_rollout(const struct change_set *c, struct span key
                                      struct arena *arena)
 {
     if (!c->world || !c->world->rollouts || !c->consent || c->consent->as_draft ||
-        !rollout_find_active_by_changed_key(rollout_active_set_excluding_ended(c->world->rollouts),
-                                            key))
+        !rollout_find_active_by_changed_key(
+            rollout_get_active_not_ended_by_direct_write(c->world->rollouts), key))
         return false;
     return c->consent->now || c->consent->accepted ||
            (span_starts(key, keys_prefix(KEYS_FLAG)) && flagset_is_flag_switched_off(value, arena));
@@ -166,7 +166,7 @@ void change_set_record_unchanged_key(struct change_set *c, struct span key)
     if (!c->world || !c->world->rollouts)
         return;
     const struct rollout *r = rollout_find_active_by_changed_key(
-        rollout_active_set_excluding_ended(c->world->rollouts), key);
+        rollout_get_active_not_ended_by_direct_write(c->world->rollouts), key);
     if (r)
         c->unchanged_key_rollout = r->id;
 }
@@ -195,7 +195,8 @@ int64_t change_set_find_rollout_on_unchanged_key(const struct change_set *c, str
      * keys that it changes. */
     if (!c->world || !c->world->rollouts || (c->dry_run && c->n && c->consent->now))
         return 0;
-    const struct rollout_set *active = rollout_active_set_excluding_ended(c->world->rollouts);
+    const struct rollout_set *active =
+        rollout_get_active_not_ended_by_direct_write(c->world->rollouts);
     for (size_t i = 0; i < active->n; i++) {
         const struct rollout *r = active->items[i];
         bool found = r->id == c->unchanged_key_rollout;
@@ -218,9 +219,10 @@ int64_t change_set_find_rollout_on_unchanged_key(const struct change_set *c, str
 enum rewrite {
     REWRITE_NEVER,
     REWRITE_FOR_ROLLOUTS, /* write an unchanged value if doing so ends the key's rollout */
-    /* Also write a flag that is already off, if kill_switch_needs_new_version requires it. Such a
-     * write makes a scheduled draft that would switch the flag on fail with a conflict. Imports do
-     * not use this mode, because a periodic import would make those drafts fail by accident. */
+    /* Also write a flag that is already off, if kill_switch_must_rewrite_already_off_flag requires
+     * it. Such a write makes a scheduled draft that would switch the flag on fail with a conflict.
+     * Imports do not use this mode, because a periodic import would make those drafts fail by
+     * accident. */
     REWRITE_FOR_KILL_SWITCHES,
 };
 
@@ -239,7 +241,7 @@ static bool must_rewrite(struct rewriter *r, const struct change_set *c, const s
     return change_would_end_active_rollout(c, x->key, x->value, arena) ||
            (r->when == REWRITE_FOR_KILL_SWITCHES && span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
             flagset_is_flag_switched_off(x->value, arena) &&
-            kill_switch_needs_new_version(&r->kill_switch, x->before));
+            kill_switch_must_rewrite_already_off_flag(&r->kill_switch, x->before));
 }
 
 /* Removes the changes that have no effect from the change set. They stay in the array, from index

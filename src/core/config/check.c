@@ -270,8 +270,9 @@ static void require_rollout(struct validator *c, const struct guard_iterator *w)
      * flag. */
     if (v->kind == LINK_FLAG &&
         (!v->change || (!v->source[IMPACT_BEFORE].len &&
-                        value_memo_test(&c->impact.memo, flagset_flag_is_off_and_serves_false,
-                                        v->stored[IMPACT_AFTER].value, &c->kept))))
+                        value_memo_evaluate_predicate_cached(
+                            &c->impact.memo, flagset_flag_is_off_and_serves_false,
+                            v->stored[IMPACT_AFTER].value, &c->kept))))
         return;
     add_guard_error(c, w, ERR_GUARD_ROLLOUT, rollout_advice(c, v));
 }
@@ -440,7 +441,8 @@ static void check_new_leases(struct validator *c, size_t from, size_t to)
 /* Returns the running rollouts, except those that the transaction ends by writing their keys. */
 static const struct rollout_set *other_rollouts(struct validator *c)
 {
-    const struct rollout_set *all = rollout_active_set_excluding_ended(c->callbacks->rollouts);
+    const struct rollout_set *all =
+        rollout_get_active_not_ended_by_direct_write(c->callbacks->rollouts);
     struct rollout_set *others = ARENA_NEW(&c->kept, struct rollout_set);
     for (size_t i = 0; i < all->n; i++) {
         const struct rollout_plan *p = &all->items[i]->plan;
@@ -549,7 +551,7 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         struct guard_iterator w = { .impact = &all, .value = v, .arena = c->scratch };
         bool guarded = find_review_guard(&w);
         const struct rollout *r =
-            guarded ? impact_find_rollout_changing_new_dependency(&all, v, c->scratch) : NULL;
+            guarded ? impact_find_rollout_of_newly_added_dependency(&all, v, c->scratch) : NULL;
         const struct rollout *hidden = NULL;
         if (guarded && c->err == ERR_OK && !(c->consent->rollout && c->consent->accepted))
             hidden = impact_find_conflicting_rollout(&c->impact, &all, v, c->scratch);
@@ -564,7 +566,7 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         arena_reset(c->scratch);
     }
     if (c->guards)
-        impact_visit_values_affected_only_under_rollout(&all, on_staged_reader, c);
+        impact_visit_changes_only_rollout_clients_see(&all, on_staged_reader, c);
     const struct rollout *user = impact_find_rollout_broken_by_write(&all, c->scratch);
     if (user && !c->consent->forced)
         add_staged_error(c, ERR_ROLLOUT_OVERLAPS, user, "a flag's shared rule would fail");
@@ -645,7 +647,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
 {
     size_t n = txn->n_compares, fixed = CONFIG_RULE_COMPARES, more = 0;
     bool fenced = c->callbacks->guards_11 && (c->guards || c->schemas);
-    bool links = flag_acl_must_force_concurrent_writes_to_retry(c->prerequisites);
+    bool links = flag_acl_write_needs_fence_key(c->prerequisites);
     struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
     ranges[0] = config_build_prefix_unchanged_precondition(c->kv, KEYS_SCHEMA);
     ranges[1] = config_build_prefix_unchanged_precondition(c->kv, KEYS_GUARD);
@@ -655,7 +657,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     if (c->changes_environments && !fenced)
         ranges[fixed++] = config_build_prefix_unchanged_precondition(c->kv, KEYS_ENV);
     if (links || !fenced)
-        fixed += flag_build_txn_compares_for_prerequisite_acl(c->prerequisites, &ranges[fixed],
+        fixed += flag_prerequisite_acl_checker_build_compares(c->prerequisites, &ranges[fixed],
                                                               n + fixed, c->arena);
     c->impact.structural |= links;
     c->impact.seen = &c->seen;
@@ -716,7 +718,7 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
     if (!c->callbacks->rollouts || meant->rollout || meant->as_draft || meant->batch_step)
         return;
     const struct rollout *r = rollout_find_active_by_changed_key(
-        rollout_active_set_excluding_ended(c->callbacks->rollouts), key);
+        rollout_get_active_not_ended_by_direct_write(c->callbacks->rollouts), key);
     if ((!r && (c->conflicts_with_rollouts || !can_be_rolled_out(key))) ||
         (op->type == KV_OP_PUT && span_starts(key, keys_prefix(KEYS_FLAG)) &&
          flagset_is_flag_switched_off(op->put.value, c->scratch)))
@@ -725,7 +727,7 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
     if (!r)
         return;
     if (meant->now &&
-        rollout_caller_may_write_key_immediately(r, key, c->callbacks, c->kv, c->scratch))
+        rollout_caller_may_bypass_with_direct_write(r, key, c->callbacks, c->kv, c->scratch))
         return;
     rollout_parse_key_environment_and_name(key, &f.environment, &f.key);
     f.message = arena_format_span(

@@ -77,7 +77,7 @@ size_t environment_load_ancestry(const struct kv *kv, struct span name, int64_t 
                                  struct arena *arena, struct span *out);
 /* True if the records of these environments can still be read at `revision`; false if they have
  * been compacted. */
-bool environment_ancestry_is_readable_at_revision(const struct kv *kv, int64_t revision,
+bool environment_ancestry_is_retained_at_revision(const struct kv *kv, int64_t revision,
                                                   struct arena *arena, const struct span *chain,
                                                   size_t n);
 /* Fills `out` with the environment and its current ancestors, nearest first, and returns their
@@ -526,12 +526,14 @@ struct change_walk {
 /* Joins the key ranges `a` and `b` by name, which is the key without its prefix. Calls `each` once
  * per name, with the matching key from each range. Returns ERR_HISTORY_WIDE if there are more than
  * CHANGE_KEYS_SCAN_MAX keys, or an error of kv_page. */
-enum err config_merge_join_key_ranges(const struct kv *kv, const struct change_walk *a,
-                                      const struct change_walk *b, struct arena *arena,
-                                      void (*each)(void *context, struct span rest,
-                                                   const struct kv_version *x,
-                                                   const struct kv_version *y),
-                                      void *context) MUST_CHECK;
+enum err config_visit_two_key_ranges_paired_by_name(const struct kv *kv,
+                                                    const struct change_walk *a,
+                                                    const struct change_walk *b,
+                                                    struct arena *arena,
+                                                    void (*each)(void *context, struct span rest,
+                                                                 const struct kv_version *x,
+                                                                 const struct kv_version *y),
+                                                    void *context) MUST_CHECK;
 
 /* An import of a file into one environment. The file normally holds names and values, which become
  * configs. A file of the form {"flags": {name: definition}, "$evaluators": {name: rule}} is
@@ -940,8 +942,8 @@ bool draft_base_key_was_modified(const struct draft *d, size_t i, const struct k
                                  const struct change *x);
 /* Returns the error for a draft that does not exist. A caller who cannot read draft keys gets the
  * same error as for a forbidden draft, and so cannot find out which drafts exist. */
-enum err draft_get_not_found_or_denied_error(const struct change_set *c,
-                                             struct arena *arena) MUST_CHECK;
+enum err draft_get_error_for_missing_draft(const struct change_set *c,
+                                           struct arena *arena) MUST_CHECK;
 /* Checks that the caller can read every key that the draft changes. Errors as for
  * machine_permits. */
 enum err draft_authorize_view(const struct change_set *c, const struct draft *d,

@@ -297,7 +297,8 @@ void change_set_record_unchanged_key(struct change_set *c, struct span key);
  * if they are enabled already). These flags matter because publishing the draft could undo an
  * operator's emergency switch-off. If the drafts are too large to read, the result includes the key
  * prefix of all flags, which stands for every flag. */
-struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena *arena);
+struct change_set *draft_find_flags_due_to_be_enabled_or_deleted(const struct kv *kv,
+                                                                 struct arena *arena);
 /* Removes the changes that would only write a key's current value again, like
  * change_set_drop_noops. It keeps such a change if writing it would end a running rollout of the
  * key (see change_would_end_active_rollout). */

@@ -266,7 +266,7 @@ static void put_event(struct change_set *c, const struct draft *d, const struct 
     jsonw_put_string(&w, "type", type);
     jsonw_put_number(&w, "edit", kv_version(d->record));
     jsonw_put_text(&w, "text", c->draft->text);
-    if (with_scope && !draft_write_approval_scope_json(&w, c, kv, arena))
+    if (with_scope && !draft_write_impact_json_for_approval(&w, c, kv, arena))
         change_set_add_error(c, ERR_REFERENCE_LIMIT, SPAN_NONE, IMPACT_OVER_MESSAGE);
     jsonw_object_end(&w);
     add_compare(c, key, NULL);
@@ -324,7 +324,7 @@ bool draft_find_requested(const struct change_set *c, const struct kv *kv, struc
 {
     const struct draft_request *ask = c->draft;
     if (!draft_find(kv, ask->id, arena, d)) {
-        change_outcome_set_error(out, draft_get_not_found_or_denied_error(c, arena), NULL);
+        change_outcome_set_error(out, draft_get_error_for_missing_draft(c, arena), NULL);
         return false;
     }
     int64_t edit = kv_version(d->record), revision = d->record->mod_revision;

@@ -184,8 +184,8 @@ static void look_up(struct closure *c, struct dependency *d)
     const struct kv_txn *txn = c->side == IMPACT_AFTER ? m->txn : NULL;
     const struct impact_environment *reader = d->reader->environment;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t levels = environment_ancestry_with_index(links_of(m->world), m->kv, txn, d->environment,
-                                                    0, c->scratch, chain);
+    size_t levels = environment_ancestry_after_txn_cached(links_of(m->world), m->kv, txn,
+                                                          d->environment, 0, c->scratch, chain);
     impact_analysis_consume_cpu_budget(m, levels * IMPACT_LOOKUP_COST);
     for (size_t i = 0; i < levels && !d->source.len; i++) {
         struct span key =
@@ -433,8 +433,8 @@ static void write_groups(struct jsonw *w, const struct reached *guarded, struct 
     jsonw_array_end(w);
 }
 
-bool draft_write_approval_scope_json(struct jsonw *w, const struct change_set *c,
-                                     const struct kv *kv, struct arena *arena)
+bool draft_write_impact_json_for_approval(struct jsonw *w, const struct change_set *c,
+                                          const struct kv *kv, struct arena *arena)
 {
     struct approval_scope scope = find_scope(c, kv, true, arena);
     struct reached all = scope.all, guarded = scope.guarded;
@@ -653,8 +653,8 @@ static bool write_changes(const struct staged_search *s, const struct kv_txn *st
      * are checked, because a guarded rollout cannot add a prerequisite flag. */
     if (d->kind != LINK_CONFIG)
         return d->kind == LINK_RULE && map_get(&s->rules, rule_hash(d->environment, d->name));
-    size_t levels = environment_ancestry_with_index(links_of(m->world), m->kv, m->txn,
-                                                    d->environment, 0, scratch, chain);
+    size_t levels = environment_ancestry_after_txn_cached(links_of(m->world), m->kv, m->txn,
+                                                          d->environment, 0, scratch, chain);
     for (size_t i = 0; i < levels; i++) {
         struct span key = config_build_store_key(scratch, chain[i], d->name);
         struct typed_value value;
@@ -700,8 +700,8 @@ static void search_rollout(struct staged_search *s, const struct rollout *r, str
     s->write->over = m.over;
 }
 
-void impact_visit_values_affected_only_under_rollout(struct impact *write_impact,
-                                                     staged_reader_callback *visit, void *context)
+void impact_visit_changes_only_rollout_clients_see(struct impact *write_impact,
+                                                   staged_reader_callback *visit, void *context)
 {
     struct staged_search s = { .write = write_impact, .visit = visit, .context = context };
     struct arena arena;

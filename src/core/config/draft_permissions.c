@@ -154,7 +154,7 @@ enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
     return draft_authorize_read_of_all_keys(&items, SPAN_NONE, arena);
 }
 
-enum err draft_get_not_found_or_denied_error(const struct change_set *c, struct arena *arena)
+enum err draft_get_error_for_missing_draft(const struct change_set *c, struct arena *arena)
 {
     struct request r = { .type = REQUEST_RANGE };
     r.range.key = draft_key(arena, c->draft->id, "");

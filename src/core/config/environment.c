@@ -78,7 +78,7 @@ static bool parse_canonical_record(struct span record, struct span *parent)
            environment_name_is_valid(*parent);
 }
 
-bool environment_record_needs_parser(struct span record)
+bool environment_record_is_noncanonical_json(struct span record)
 {
     struct span parent;
     return record.len <= RECORD_BYTES_MAX && !parse_canonical_record(record, &parent);
@@ -125,12 +125,13 @@ size_t environment_ancestry_after_txn(const struct kv *kv, const struct kv_txn *
                                       struct span name, int64_t revision, struct arena *arena,
                                       struct span *out)
 {
-    return environment_ancestry_with_index(NULL, kv, txn, name, revision, arena, out);
+    return environment_ancestry_after_txn_cached(NULL, kv, txn, name, revision, arena, out);
 }
 
-size_t environment_ancestry_with_index(const struct links *l, const struct kv *kv,
-                                       const struct kv_txn *txn, struct span name, int64_t revision,
-                                       struct arena *arena, struct span *out)
+size_t environment_ancestry_after_txn_cached(const struct links *l, const struct kv *kv,
+                                             const struct kv_txn *txn, struct span name,
+                                             int64_t revision, struct arena *arena,
+                                             struct span *out)
 {
     size_t n = 1;
     out[0] = name;
@@ -146,7 +147,7 @@ size_t environment_ancestry_with_index(const struct links *l, const struct kv *k
     return n;
 }
 
-bool environment_ancestry_is_readable_at_revision(const struct kv *kv, int64_t revision,
+bool environment_ancestry_is_retained_at_revision(const struct kv *kv, int64_t revision,
                                                   struct arena *arena, const struct span *chain,
                                                   size_t n)
 {

@@ -138,9 +138,9 @@ size_t impact_build_race_detecting_txn_compares(const struct impact *m, struct k
     return add_compares(m, out, capacity, arena);
 }
 
-void impact_build_race_detecting_raw_write_compares(const struct impact *m, struct span deleted,
-                                                    struct span deleted_end,
-                                                    struct request_fence *out, struct arena *arena)
+void impact_build_preconditions_for_raw_write(const struct impact *m, struct span deleted,
+                                              struct span deleted_end, struct request_fence *out,
+                                              struct arena *arena)
 {
     struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, KV_OPS_MAX);
     size_t n = 0;

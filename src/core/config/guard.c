@@ -654,8 +654,8 @@ static int64_t count_values(const struct guard_count *c, struct impact *m, struc
 {
     const struct kv *kv = m->kv;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t levels = environment_ancestry_with_index(links_of(m->world), kv, NULL, c->environment, 0,
-                                                    arena, chain);
+    size_t levels = environment_ancestry_after_txn_cached(links_of(m->world), kv, NULL,
+                                                          c->environment, 0, arena, chain);
     int64_t total = 0;
     for (size_t i = 0; i < (c->inherited ? levels : 1); i++) {
         struct span prefix = key_in(c, chain[i], c->name, arena);

@@ -357,8 +357,8 @@ const char *draft_explain_missing_admin_permission(const struct change_set *c,
  *
  * Returns false if a limit was exceeded, except when there are no guards. In that case "reached" is
  * just left incomplete. That is safe: at worst the approval is later treated as outdated. */
-bool draft_write_approval_scope_json(struct jsonw *w, const struct change_set *c,
-                                     const struct kv *kv, struct arena *arena);
+bool draft_write_impact_json_for_approval(struct jsonw *w, const struct change_set *c,
+                                          const struct kv *kv, struct arena *arena);
 /* True if the stored JSON value is an array that contains the name. `list` may be NULL. */
 bool draft_json_array_contains(const struct jdoc *list, struct span name);
 /* Marks the loaded approvals that are outdated, and returns true if there are any. `c` must hold
@@ -382,8 +382,8 @@ typedef void staged_reader_callback(void *context, const struct rollout *r, stru
  *
  * Compute `write_impact` with `ignore_values` and `rollouts` set. If write_impact->over is set
  * afterwards, a limit was exceeded and values may have been missed. */
-void impact_visit_values_affected_only_under_rollout(struct impact *write_impact,
-                                                     staged_reader_callback *visit, void *context);
+void impact_visit_changes_only_rollout_clients_see(struct impact *write_impact,
+                                                   staged_reader_callback *visit, void *context);
 /* True if a value being rolled out (write->rollouts) may depend on a value that the write
  * affects. */
 bool impact_write_may_affect_active_rollouts(struct impact *write);
@@ -412,9 +412,9 @@ bool impact_txn_makes_value_depend_on_leased_key(struct impact *m, const struct 
 /* Checks whether the transaction makes `v` depend on a key that is being rolled out, for example by
  * adding a reference to it. Returns that rollout from m->rollouts, or NULL. `m` must have been
  * computed with `ignore_values` set. */
-const struct rollout *impact_find_rollout_changing_new_dependency(struct impact *m,
-                                                                  const struct impact_value *v,
-                                                                  struct arena *arena);
+const struct rollout *impact_find_rollout_of_newly_added_dependency(struct impact *m,
+                                                                    const struct impact_value *v,
+                                                                    struct arena *arena);
 /* Returns a running rollout that conflicts with the write on the value `v`, or NULL. They conflict
  * if one would hide the other's change. For example, the rollout changes a parent's config, and the
  * write overrides it in a child environment with the old value. Switching a flag off is never a
@@ -472,6 +472,6 @@ size_t impact_build_race_detecting_txn_compares(const struct impact *m, struct k
 /* Builds the compares that make a raw write fail if a concurrent write invalidates the impact
  * analysis `m`. The caller passes one range, [deleted, deleted_end), that encloses everything the
  * raw write deletes. The compares also fail if a concurrent write puts a key in that range. */
-void impact_build_race_detecting_raw_write_compares(const struct impact *m, struct span deleted,
-                                                    struct span deleted_end,
-                                                    struct request_fence *out, struct arena *arena);
+void impact_build_preconditions_for_raw_write(const struct impact *m, struct span deleted,
+                                              struct span deleted_end, struct request_fence *out,
+                                              struct arena *arena);

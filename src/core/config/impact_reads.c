@@ -136,9 +136,9 @@ static bool has_key(struct read_set keys, struct span key)
     return false;
 }
 
-const struct rollout *impact_find_rollout_changing_new_dependency(struct impact *m,
-                                                                  const struct impact_value *v,
-                                                                  struct arena *arena)
+const struct rollout *impact_find_rollout_of_newly_added_dependency(struct impact *m,
+                                                                    const struct impact_value *v,
+                                                                    struct arena *arena)
 {
     struct read_set after = keys_of(m, v, IMPACT_AFTER, arena), before = { .arena = NULL };
     for (size_t i = 0; i < after.n; i++) {
@@ -252,10 +252,10 @@ const struct rollout *impact_find_conflicting_rollout(struct impact *write,
     bool written;
     if (!r || changes_stored_value(write, v))
         return find_pinning_rollout(write, worst_case, v, arena);
-    bool kills =
-        span_starts(v->cause, keys_prefix(KEYS_FLAG)) &&
-        config_lookup_after_txn(worst_case->kv, worst_case->txn, NULL, v->cause, 0, &written,
-                                &flag) &&
-        value_memo_test(&write->memo, flagset_is_flag_switched_off, flag.value, write->arena);
+    bool kills = span_starts(v->cause, keys_prefix(KEYS_FLAG)) &&
+                 config_lookup_after_txn(worst_case->kv, worst_case->txn, NULL, v->cause, 0,
+                                         &written, &flag) &&
+                 value_memo_evaluate_predicate_cached(&write->memo, flagset_is_flag_switched_off,
+                                                      flag.value, write->arena);
     return kills ? NULL : r;
 }

@@ -27,7 +27,7 @@ static const struct jdoc *bytes_in(const struct import *m, const struct jdoc *v)
 /* True if the object only wraps a value in a single "$bytes" or "$json" field. */
 static bool is_wrapped(const struct import *m, const struct jdoc *v)
 {
-    return !m->no_bytes && export_json_looks_like_bytes_wrapper(v);
+    return !m->no_bytes && export_json_could_be_mistaken_for_binary(v);
 }
 
 static const struct jdoc *tree_of(struct span text, struct arena *arena)
@@ -290,5 +290,5 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
         kv, all.prefixes[0], kv_prefix_end(all.prefixes[0], arena));
     c->n_guards = 1;
     struct removal_scan r = { .c = c, .arena = arena, .n = c->n };
-    return config_merge_join_key_ranges(kv, &all, &all, arena, remove_missing, &r);
+    return config_visit_two_key_ranges_paired_by_name(kv, &all, &all, arena, remove_missing, &r);
 }

@@ -306,7 +306,7 @@ static void index_environment(struct links *l, struct span key, struct span reco
     struct span parent = environment_parse_parent(record, &l->arena);
     if (parent.len)
         link_to(l, source_at(l, key), ARENA_JOIN(&l->arena, PARENT_ENVIRONMENT, parent));
-    if (environment_record_needs_parser(record)) {
+    if (environment_record_is_noncanonical_json(record)) {
         struct source *s = source_at(l, key);
         s->record = mem_alloc(l->alloc, sizeof(*s->record));
         buf_open(s->record, l->alloc);

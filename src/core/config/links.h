@@ -20,12 +20,13 @@ void links_for_each_target(const struct links *l,
 struct span links_parse_parent(const struct links *l, struct span key, struct span record,
                                struct arena *arena);
 /* Like environment_ancestry_after_txn, but uses links_parse_parent. Use it in loops. */
-size_t environment_ancestry_with_index(const struct links *l, const struct kv *kv,
-                                       const struct kv_txn *txn, struct span name, int64_t revision,
-                                       struct arena *arena, struct span *out);
+size_t environment_ancestry_after_txn_cached(const struct links *l, const struct kv *kv,
+                                             const struct kv_txn *txn, struct span name,
+                                             int64_t revision, struct arena *arena,
+                                             struct span *out);
 /* True if environment_parse_parent needs the JSON parser to read this record. That can be the case
  * for a record from a raw write. */
-bool environment_record_needs_parser(struct span record);
+bool environment_record_is_noncanonical_json(struct span record);
 
 /* Returns the index, or NULL if there is none or `callbacks` is NULL. */
 static inline const struct links *links_of(const struct config_callbacks *callbacks)

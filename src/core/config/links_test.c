@@ -195,8 +195,8 @@ TEST(links_parse_a_raw_environment_record_once)
     EXPECT(resolve(&r, SPAN("confman/config/a/r"), SPAN("a"), SPAN("${k}"), KV_STRING, &value) ==
            ERR_OK);
     EXPECT(span_is(value, "v") && json_allocations == 0);
-    EXPECT(environment_ancestry_with_index(f.links, f.kv, NULL, SPAN("a"), earlier, &f.arena,
-                                           chain) == 2);
+    EXPECT(environment_ancestry_after_txn_cached(f.links, f.kv, NULL, SPAN("a"), earlier, &f.arena,
+                                                 chain) == 2);
     EXPECT(span_is(chain[1], "c") && json_allocations > 0);
     fixture_close(&f);
 }

@@ -16,8 +16,8 @@ static int compare_result(const void *key, const struct tree_node *node)
     return memcmp(key, r->key, sizeof(r->key));
 }
 
-bool value_memo_test(struct value_memo *memo, value_test *test, struct span value,
-                     struct arena *arena)
+bool value_memo_evaluate_predicate_cached(struct value_memo *memo, value_test *test,
+                                          struct span value, struct arena *arena)
 {
     static const struct tree_type type = { .compare = compare_result };
     struct result wanted = { .key = { (uintptr_t)value.data, value.len, (uintptr_t)test } };
@@ -43,6 +43,7 @@ static bool has_references(struct span value, struct arena *scratch)
 
 bool value_memo_has_references(struct value_memo *memo, struct span value, struct arena *arena)
 {
-    return value.len <= SCAN_BYTES_MAX ? resolve_has_references(value)
-                                       : value_memo_test(memo, has_references, value, arena);
+    return value.len <= SCAN_BYTES_MAX
+               ? resolve_has_references(value)
+               : value_memo_evaluate_predicate_cached(memo, has_references, value, arena);
 }

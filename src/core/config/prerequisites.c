@@ -95,9 +95,9 @@ static struct level *level_of(struct prerequisite_checker *c, struct span name)
     struct span flags = flagset_key(c->arena, name, SPAN_NONE);
     *l = (struct level){ .name = arena_copy(c->arena, name), .next = c->levels };
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
-        l->n_chain[side] = environment_ancestry_with_index(links_of(c->callbacks), c->kv,
-                                                           side == IMPACT_AFTER ? c->txn : NULL,
-                                                           l->name, 0, c->arena, l->chain[side]);
+        l->n_chain[side] = environment_ancestry_after_txn_cached(
+            links_of(c->callbacks), c->kv, side == IMPACT_AFTER ? c->txn : NULL, l->name, 0,
+            c->arena, l->chain[side]);
     l->flags_readable = may_read(c, flags, kv_prefix_end(flags, c->arena));
     /* A caller who can list all flags can also read the shared rules, because the list of flags
      * includes them. */
@@ -318,7 +318,7 @@ static struct span staged_definition(struct prerequisite_checker *c, struct span
     const struct rollout *r =
         c->callbacks->rollouts
             ? rollout_find_active_by_changed_key(
-                  rollout_active_set_excluding_ended(c->callbacks->rollouts), key)
+                  rollout_get_active_not_ended_by_direct_write(c->callbacks->rollouts), key)
             : NULL;
     struct kv_txn txn;
     struct typed_value found;
@@ -468,12 +468,12 @@ bool flag_put_uses_unauthorized_prerequisite(struct prerequisite_checker *c,
     return denied;
 }
 
-bool flag_acl_must_force_concurrent_writes_to_retry(const struct prerequisite_checker *c)
+bool flag_acl_write_needs_fence_key(const struct prerequisite_checker *c)
 {
     return c && c->links_unreadable && c->callbacks->guards_11;
 }
 
-size_t flag_build_txn_compares_for_prerequisite_acl(const struct prerequisite_checker *c,
+size_t flag_prerequisite_acl_checker_build_compares(const struct prerequisite_checker *c,
                                                     struct kv_compare *out, size_t used,
                                                     struct arena *arena)
 {
@@ -544,7 +544,7 @@ void flag_txn_require_env_inheritance_unchanged(const struct config_callbacks *c
     /* Add a compare that fails if an environment's parent changes before the write commits. If the
      * guard check has already added compares, they detect such a change too. */
     if (!fence->condition.n_compares && !raw_write_is_denied(&c, r) &&
-        flag_build_txn_compares_for_prerequisite_acl(&c, compare, KV_OPS_MAX - 1, arena))
+        flag_prerequisite_acl_checker_build_compares(&c, compare, KV_OPS_MAX - 1, arena))
         fence->condition = (struct kv_txn){ .compares = compare, .n_compares = 1 };
 }
 

@@ -16,7 +16,7 @@ bool flag_put_uses_unauthorized_prerequisite(struct prerequisite_checker *c,
 /* True if the write changes an environment's parent, and thereby links flags to an environment that
  * the caller cannot read, as their new ancestor or descendant. The transaction must then put the
  * fence key, so that concurrent writes are validated again (fence.c). `c` may be NULL. */
-bool flag_acl_must_force_concurrent_writes_to_retry(const struct prerequisite_checker *c);
+bool flag_acl_write_needs_fence_key(const struct prerequisite_checker *c);
 enum { PARENT_COMPARES_MAX = 32 };
 /* The permission check on a flag's prerequisites can become invalid if a flag write races with a
  * change of an environment's parent. This function builds the transaction compares that detect such
@@ -24,7 +24,7 @@ enum { PARENT_COMPARES_MAX = 32 };
  *
  * `used` is the number of compares that the transaction already has. If there is no room for one
  * compare per environment, a single compare covers all flags. */
-size_t flag_build_txn_compares_for_prerequisite_acl(const struct prerequisite_checker *c,
+size_t flag_prerequisite_acl_checker_build_compares(const struct prerequisite_checker *c,
                                                     struct kv_compare *out, size_t used,
                                                     struct arena *arena);
 /* Adds a compare to `fence` so that the raw write `r` fails if any environment's parent changes

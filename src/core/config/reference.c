@@ -234,8 +234,8 @@ static const struct chain *chain_of(struct cycles *r, struct span environment)
         return c;
     c = ARENA_NEW(r->arena, struct chain);
     c->environment = arena_copy(r->arena, environment);
-    c->n = environment_ancestry_with_index(r->links, r->kv, r->txn, c->environment, 0, r->arena,
-                                           c->levels);
+    c->n = environment_ancestry_after_txn_cached(r->links, r->kv, r->txn, c->environment, 0,
+                                                 r->arena, c->levels);
     c->next = r->chains;
     return r->chains = c;
 }

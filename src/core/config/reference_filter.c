@@ -161,7 +161,7 @@ static bool passes_name(const struct reference_filter *f, struct span name)
     return entry && entry->passes;
 }
 
-bool reference_filter_passes_config(const struct reference_filter *f, struct span key)
+bool reference_filter_config_may_be_affected(const struct reference_filter *f, struct span key)
 {
     struct span environment, name;
     if (!f->built)
@@ -186,9 +186,9 @@ static bool is_visible(const struct kv *kv, struct span key, const struct span *
     return visible;
 }
 
-bool reference_filter_passes_environments(const struct reference_filter *f,
-                                          const struct span *levels, size_t n_levels,
-                                          size_t n_configs)
+bool reference_filter_environments_may_be_affected(const struct reference_filter *f,
+                                                   const struct span *levels, size_t n_levels,
+                                                   size_t n_configs)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
     struct arena scratch;
@@ -198,7 +198,7 @@ bool reference_filter_passes_environments(const struct reference_filter *f,
     arena_open(&scratch, f->arena.alloc);
     /* References are looked up in all ancestors, even if the reader lists only its own configs. */
     size_t n =
-        environment_ancestry_with_index(f->links, f->kv, NULL, levels[0], 0, &scratch, chain);
+        environment_ancestry_after_txn_cached(f->links, f->kv, NULL, levels[0], 0, &scratch, chain);
     for (size_t i = 0; i < f->origins.n && !passes; i++)
         passes = is_visible(f->kv, f->origins.items[i], chain, n, &scratch) ||
                  is_visible(f->kv, f->origins.items[i], levels, n_levels, &scratch);

@@ -51,11 +51,11 @@ void reference_filter_build(struct reference_filter *f);
 
 /* True if the config with this store key may depend on one of the changed configs or secrets. False
  * means that it certainly does not. */
-bool reference_filter_passes_config(const struct reference_filter *f, struct span key);
-/* Like reference_filter_passes_config, for all configs of the environments in `levels`, as read in
- * levels[0]. False means that none of them depends on a change; true means that some might. Returns
- * true without checking if it is cheaper for the caller to examine its `n_configs` configs one by
- * one. */
-bool reference_filter_passes_environments(const struct reference_filter *f,
-                                          const struct span *levels, size_t n_levels,
-                                          size_t n_configs);
+bool reference_filter_config_may_be_affected(const struct reference_filter *f, struct span key);
+/* Like reference_filter_config_may_be_affected, for all configs of the environments in `levels`, as
+ * read in levels[0]. False means that none of them depends on a change; true means that some might.
+ * Returns true without checking if it is cheaper for the caller to examine its `n_configs` configs
+ * one by one. */
+bool reference_filter_environments_may_be_affected(const struct reference_filter *f,
+                                                   const struct span *levels, size_t n_levels,
+                                                   size_t n_configs);

@@ -152,8 +152,8 @@ static void check_environment(struct deleted_target *t, struct span environment)
 {
     struct dangling_refs_search *m = t->m;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t n = environment_ancestry_with_index(links_of(m->world), m->kv, NULL, environment, 0,
-                                               m->scratch, chain);
+    size_t n = environment_ancestry_after_txn_cached(links_of(m->world), m->kv, NULL, environment,
+                                                     0, m->scratch, chain);
     bool concerned = false, before = false, after = false;
     for (size_t i = 0; i < n; i++)
         concerned = concerned || span_equal(chain[i], m->environment);
@@ -162,8 +162,8 @@ static void check_environment(struct deleted_target *t, struct span environment)
     if (!before)
         return;
     /* The write can also give the environment other ancestors. */
-    n = environment_ancestry_with_index(links_of(m->world), m->kv, m->txn, environment, 0,
-                                        m->scratch, chain);
+    n = environment_ancestry_after_txn_cached(links_of(m->world), m->kv, m->txn, environment, 0,
+                                              m->scratch, chain);
     for (size_t i = 0; i < n; i++)
         after = after || presence_in(t, chain[i])->after;
     if (after)
@@ -305,7 +305,8 @@ static void match_secret(void *context, const struct reference *r)
 int64_t rollout_find_id_using_secret(const struct rollout_index *rollouts, const struct kv *kv,
                                      struct span name_space, struct span path, struct arena *arena)
 {
-    const struct rollout_set *set = rollouts ? rollout_active_set_excluding_ended(rollouts) : NULL;
+    const struct rollout_set *set =
+        rollouts ? rollout_get_active_not_ended_by_direct_write(rollouts) : NULL;
     struct secret_search search = { .name_space = name_space, .path = path };
     for (size_t i = 0; set && i < set->n; i++) {
         const struct rollout *r = set->items[i];

@@ -123,9 +123,9 @@ static struct guard_requirements find_rollout_demands(const struct rollout *r, s
                                         : (struct guard_requirements){ .keys = *c };
 }
 
-bool rollout_caller_may_write_key_immediately(const struct rollout *r, struct span key,
-                                              const struct config_callbacks *callbacks,
-                                              const struct kv *kv, struct arena *arena)
+bool rollout_caller_may_bypass_with_direct_write(const struct rollout *r, struct span key,
+                                                 const struct config_callbacks *callbacks,
+                                                 const struct kv *kv, struct arena *arena)
 {
     struct change_set *c = items_of(r, callbacks, arena);
     c->items += rollout_plan_find_change(&r->plan, key) - r->plan.changes;
@@ -266,7 +266,7 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ch
     p->changes = ARENA_ARRAY(arena, struct rollout_change, c->n);
     for (const struct change *x = c->items; x < c->items + c->n; x++) {
         const struct rollout *other = rollout_find_active_by_changed_key(
-            rollout_active_set_excluding_ended(c->world->rollouts), x->key);
+            rollout_get_active_not_ended_by_direct_write(c->world->rollouts), x->key);
         bool flag = span_starts(x->key, keys_prefix(KEYS_FLAG));
         if (!flag && !span_starts(x->key, keys_prefix(KEYS_CONFIG)))
             return refuse(out, ERR_ROLLOUT_INVALID,
@@ -381,7 +381,8 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
 
 static void check_free_slot(const struct config_callbacks *callbacks, struct change_outcome *out)
 {
-    const struct rollout_set *active = rollout_active_set_excluding_ended(callbacks->rollouts);
+    const struct rollout_set *active =
+        rollout_get_active_not_ended_by_direct_write(callbacks->rollouts);
     struct span user = user_name_for_fair_share_limit(callbacks);
     size_t own = 0;
     for (size_t i = 0; i < active->n && user.len; i++)
@@ -949,13 +950,13 @@ static bool environment_refers_to_plan(const struct rollout_plan *p,
     bool does = found.more && !reader->exact && !reader->flags;
     arena_open(&scratch, arena->alloc);
     bool filtered = reader->filter->built;
-    if (!reference_filter_passes_environments(reader->filter, reader->levels, reader->n_levels,
-                                              found.n))
+    if (!reference_filter_environments_may_be_affected(reader->filter, reader->levels,
+                                                       reader->n_levels, found.n))
         found.n = 0;
     for (size_t i = 0; i < found.n && !does && filtered == reader->filter->built; i++) {
         struct rollout_change own = { .key = kv_key(found.items[i]) };
         does = resolve_has_references(kv_value(found.items[i])) &&
-               reference_filter_passes_config(reader->filter, own.key) &&
+               reference_filter_config_may_be_affected(reader->filter, own.key) &&
                reads_directly(&own, reader, kv, &scratch) &&
                refers_to_plan(p, found.items[i], reader, kv, &scratch, &work);
         arena_reset(&scratch);

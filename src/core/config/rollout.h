@@ -61,9 +61,9 @@ bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *are
 /* True if the caller may bypass the running rollout `r` by writing `key` with now=true. If a guard
  * requires a rollout for that key's change, the caller needs the "approve" permission. That holds
  * even if the write leaves the stored value unchanged. */
-bool rollout_caller_may_write_key_immediately(const struct rollout *r, struct span key,
-                                              const struct config_callbacks *callbacks,
-                                              const struct kv *kv, struct arena *arena);
+bool rollout_caller_may_bypass_with_direct_write(const struct rollout *r, struct span key,
+                                                 const struct config_callbacks *callbacks,
+                                                 const struct kv *kv, struct arena *arena);
 
 /* These two functions check that the caller may view a rollout, or run a command on it. They return
  * the errors of machine_permits. *detail names the missing permission, or is NULL. */

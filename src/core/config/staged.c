@@ -55,8 +55,8 @@ static enum err read_config(struct search *s, const struct impact_value *v, enum
                                  .on_lookup = on_lookup,
                                  .on_lookup_context = s };
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t levels = environment_ancestry_with_index(links_of(m->world), m->kv, r.txn,
-                                                    v->environment->name, 0, r.arena, chain);
+    size_t levels = environment_ancestry_after_txn_cached(links_of(m->world), m->kv, r.txn,
+                                                          v->environment->name, 0, r.arena, chain);
     for (size_t i = 0; i < levels; i++) {
         struct span key = config_build_store_key(r.arena, chain[i], v->name);
         const struct kv_version *stored = kv_get(m->kv, key, 0);

@@ -170,7 +170,7 @@ static void load_declared(struct surveyor *s)
     s->declared = ARENA_ARRAY(s->arena, struct lineage, found.n + 1);
     s->n_declared = found.n;
     for (size_t i = 0; i < found.n; i++)
-        s->declared[i].levels = environment_ancestry_with_index(
+        s->declared[i].levels = environment_ancestry_after_txn_cached(
             links_of(s->callbacks), s->kv, NULL, span_from(kv_key(found.items[i]), all.key.len), 0,
             s->arena, s->declared[i].chain);
 }
@@ -190,7 +190,7 @@ void schema_validate_existing_configs(const struct config_callbacks *callbacks, 
     arena_open(&s.scratch, arena->alloc);
     load_declared(&s);
     if (callbacks->rollouts)
-        survey_rollouts(&s, rollout_active_set_excluding_ended(callbacks->rollouts));
+        survey_rollouts(&s, rollout_get_active_not_ended_by_direct_write(callbacks->rollouts));
     for (int i = 0; !s.over && environment_next_name(kv, &from, arena, &environment); i++) {
         s.over = i == ENVIRONMENTS_MAX;
         if (!s.over)

@@ -68,8 +68,8 @@ static void scope_load(struct variant_checker *c, struct rule_scope *s, struct s
         return;
     arena_reset(&s->arena);
     s->environment = arena_copy(&s->arena, environment);
-    s->n_levels = environment_ancestry_with_index(links_of(c->callbacks), c->kv, s->txn,
-                                                  s->environment, 0, &s->arena, chain);
+    s->n_levels = environment_ancestry_after_txn_cached(links_of(c->callbacks), c->kv, s->txn,
+                                                        s->environment, 0, &s->arena, chain);
     for (size_t i = 0; i < s->n_levels; i++) {
         struct fval *rules = &s->levels[i].rules;
         *rules = (struct fval){ .type = FVAL_NULL };
@@ -198,8 +198,8 @@ static bool find_definition(const struct variant_checker *c, const struct kv_txn
                             struct span *out)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t n = environment_ancestry_with_index(links_of(c->callbacks), c->kv, txn, environment, 0,
-                                               arena, chain);
+    size_t n = environment_ancestry_after_txn_cached(links_of(c->callbacks), c->kv, txn,
+                                                     environment, 0, arena, chain);
     for (size_t i = 0; i < n; i++)
         if (lookup(c->kv, txn, flag_build_store_key(KEYS_FLAG, chain[i], name, arena), out))
             return true;
@@ -241,8 +241,8 @@ static bool inherits(const struct variant_checker *c, struct span heir, struct s
                      struct arena *arena)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t n = environment_ancestry_with_index(links_of(c->callbacks), c->kv, c->after.txn, heir, 0,
-                                               arena, chain);
+    size_t n = environment_ancestry_after_txn_cached(links_of(c->callbacks), c->kv, c->after.txn,
+                                                     heir, 0, arena, chain);
     for (size_t i = 0; i < n; i++)
         if (span_equal(chain[i], ancestor))
             return true;

@@ -111,9 +111,9 @@ struct flagset_period {
     int64_t from_ms, until_ms;
 };
 /* Returns the period that contains now_ms, for all flags and shared rules, or for flag i alone. */
-struct flagset_period flagset_period_of_constant_results(struct flagset *s, int64_t now_ms);
-struct flagset_period flagset_period_of_constant_result_for_flag(struct flagset *s, size_t i,
-                                                                 int64_t now_ms);
+struct flagset_period flagset_get_cacheable_period_of_all_flags(struct flagset *s, int64_t now_ms);
+struct flagset_period flagset_get_cacheable_period_of_flag(struct flagset *s, size_t i,
+                                                           int64_t now_ms);
 
 /* By which hash a client that evaluates by itself deals out users: flagd's core before 0.19, and
  * from then on. */

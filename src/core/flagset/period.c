@@ -42,8 +42,8 @@ static void add_rule_bounds(struct flagset_period *p, const struct fval *v, int6
     }
 }
 
-struct flagset_period flagset_period_of_constant_result_for_flag(struct flagset *s, size_t i,
-                                                                 int64_t now_ms)
+struct flagset_period flagset_get_cacheable_period_of_flag(struct flagset *s, size_t i,
+                                                           int64_t now_ms)
 {
     struct flagset_period *p = &s->entries.items[i]->stable;
     if (p->from_ms <= now_ms && now_ms < p->until_ms)
@@ -69,7 +69,7 @@ struct flagset_period flagset_period_of_constant_result_for_flag(struct flagset 
     return *p;
 }
 
-struct flagset_period flagset_period_of_constant_results(struct flagset *s, int64_t now_ms)
+struct flagset_period flagset_get_cacheable_period_of_all_flags(struct flagset *s, int64_t now_ms)
 {
     struct flagset_period *p = &s->stable;
     if (p->from_ms <= now_ms && now_ms < p->until_ms)
@@ -77,7 +77,7 @@ struct flagset_period flagset_period_of_constant_results(struct flagset *s, int6
     *p = (struct flagset_period){ 0, INT64_MAX };
     add_rule_bounds(p, &s->shared, now_ms);
     for (size_t i = 0; i < s->entries.n; i++) {
-        struct flagset_period flag = flagset_period_of_constant_result_for_flag(s, i, now_ms);
+        struct flagset_period flag = flagset_get_cacheable_period_of_flag(s, i, now_ms);
         add_bound(p, flag.from_ms, now_ms);
         add_bound(p, flag.until_ms, now_ms);
     }

@@ -117,7 +117,7 @@ void kv_enable_tracking_creation_time_and_author(struct kv *kv)
     CHECK(!kv->writing && k->rules.on && !k->births_on);
     k->births_on = true;
     buf_open(&at, kv->alloc);
-    while ((key = kv_next_key_with_retention(kv, &at)) != NULL) {
+    while ((key = kv_next_key_with_retained_history(kv, &at)) != NULL) {
         buf_u8(&at, 0);
         size_t first = kv_first_retained_version_index(&k->rules, key, kv->compact);
         const struct kv_version *v = first < key_count(key) ? key_at(key, first) : NULL;

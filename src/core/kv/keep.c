@@ -66,7 +66,7 @@ bool kv_trim_old_versions(struct kv *kv, struct kv_key *key, size_t passed)
 
 /* ---- the trimming scan ---- */
 
-struct kv_key *kv_next_key_with_retention(const struct kv *kv, struct buf *at)
+struct kv_key *kv_next_key_with_retained_history(const struct kv *kv, struct buf *at)
 {
     for (;;) {
         struct span from = keys_seek_next_prefix_with_history(buf_all(at));
@@ -87,7 +87,7 @@ bool kv_retention_scan_step(struct kv *kv, size_t *budget)
 {
     struct kv_keeping *k = &kv->keeping;
     for (; k->walking && *budget > 0; --*budget) {
-        struct kv_key *key = kv_next_key_with_retention(kv, &k->at);
+        struct kv_key *key = kv_next_key_with_retained_history(kv, &k->at);
         if (!key) {
             k->walking = false;
             buf_shrink(&k->at, 0);
@@ -185,7 +185,7 @@ void kv_enable_history_retention(struct kv *kv)
     struct kv_key *key;
     CHECK(!kv->writing && !k->rules.on);
     struct kv_day first = { .day = newest_day(kv), .revision = 1 };
-    while ((key = kv_next_key_with_retention(kv, &k->at)) != NULL) {
+    while ((key = kv_next_key_with_retained_history(kv, &k->at)) != NULL) {
         buf_u8(&k->at, 0);
         for (size_t i = key_before(key, kv->compact, 0); i < key_count(key); i++) {
             struct kv_version *v = key_at(key, i);

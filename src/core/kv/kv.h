@@ -133,7 +133,7 @@ bool kv_range_cursor_step(struct kv_ranging *x, size_t budget); /* false: done *
 const struct kv_range_result *kv_range_cursor_result(const struct kv_ranging *x);
 void kv_range_cursor_close(struct kv_ranging *x);
 /* How many keys kv_range would look at, or more: SIZE_MAX when that is not known. O(log n). */
-size_t kv_range_cost(const struct kv *kv, const struct kv_range *r);
+size_t kv_range_estimate_keys_scanned(const struct kv *kv, const struct kv_range *r);
 
 /* Live keys in [key, range_end) now; range_end is a key, not one of etcd's signs. O(log n). */
 int64_t kv_count(const struct kv *kv, struct span key, struct span range_end);

@@ -335,7 +335,7 @@ bool kv_trim_old_versions(struct kv *kv, struct kv_key *key, size_t passed);
 bool kv_retention_scan_step(struct kv *kv, size_t *budget);
 
 /* The next key that keeps its history, from `at` on; NULL: there is none. */
-struct kv_key *kv_next_key_with_retention(const struct kv *kv, struct buf *at);
+struct kv_key *kv_next_key_with_retained_history(const struct kv *kv, struct buf *at);
 
 /* ---- birth.c ---- */
 

@@ -125,7 +125,7 @@ void kv_range_cursor_close(struct kv_ranging *x)
     mem_free(x->alloc, x, sizeof(*x));
 }
 
-size_t kv_range_cost(const struct kv *kv, const struct kv_range *r)
+size_t kv_range_estimate_keys_scanned(const struct kv *kv, const struct kv_range *r)
 {
     struct kv_range_plan p = kv_range_plan(kv, r);
     if (p.bounds.single || (p.newest && r->count_only))

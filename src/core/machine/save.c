@@ -8,8 +8,8 @@
  *   7 ALARMS   as alarm_save; not before format 5                                      the fifth
  *   8 LIMITS   as limit_save; not before format 6                                      the sixth
  *   9 JOURNAL  as journal_save; not before format 10                                   the seventh
- *  10 REGION   as region_state_save; from format 10 on, and only of a region                 the
- * eighth
+ *  10 REGION   as region_state_begin_checkpoint_save; from format 10 on, and only  the eighth
+ *              of a region
  *  11 ENTRIES  as region_snapshot_save_non_kv_items_step: tombstones, users and roles; behind
  *  REGION      any number
  *   3 STORE    as kv_save_step                                                         any number
@@ -102,7 +102,7 @@ struct machine_save *machine_save_open(struct machine *m, struct alloc *alloc)
     if (m->level >= MACHINE_LEVEL_JOURNAL)
         journal_save(m->journal, begin_piece(s, PIECE_JOURNAL));
     if (m->region)
-        s->entries = region_state_save(m->region, begin_piece(s, PIECE_REGION));
+        s->entries = region_state_begin_checkpoint_save(m->region, begin_piece(s, PIECE_REGION));
     s->kv = kv_save_open(m->kv);
     return s;
 }

@@ -39,7 +39,7 @@ static json_t *with_capabilities(json_t *rule, unsigned capabilities)
     return out;
 }
 
-json_t *policy_normalize(struct span text)
+json_t *policy_parse_to_canonical_json(struct span text)
 {
     char why[POLICY_WHY_MAX];
     json_t *rules = policy_parse_acl(text, why);
@@ -112,7 +112,7 @@ json_t *policy_find_paths_losing_access(json_t *policy, json_t *edit)
     return narrowed;
 }
 
-bool policy_apply_revocations(json_t *policy, json_t *edit)
+bool policy_remove_access_revoked_by_edit(json_t *policy, json_t *edit)
 {
     json_t *narrowed = policy_find_paths_losing_access(policy, edit);
     bool changed = json_object_size(narrowed) > 0;

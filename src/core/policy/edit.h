@@ -13,13 +13,13 @@
 
 /* Returns a new reference to the policy as {"path": {PATTERN: [RULE]}}, which is a valid policy
  * too. Returns NULL if the text is invalid. */
-json_t *policy_normalize(struct span text);
+json_t *policy_parse_to_canonical_json(struct span text);
 /* Returns a new object that maps each changed pattern to its new rules, or to null if it was
  * removed. Both policies are normalized; `before` may be NULL. */
 json_t *policy_diff(json_t *before, json_t *after);
-/* Returns a new object with the patterns that policy_apply_revocations would change,
+/* Returns a new object with the patterns that policy_remove_access_revoked_by_edit would change,
  * and their new rules. */
 json_t *policy_find_paths_losing_access(json_t *policy, json_t *edit);
 /* Removes from a normalized policy the access that the edit removed. Returns true if the policy
  * changed. */
-bool policy_apply_revocations(json_t *policy, json_t *edit);
+bool policy_remove_access_revoked_by_edit(json_t *policy, json_t *edit);

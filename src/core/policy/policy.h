@@ -87,8 +87,9 @@ void policy_generate_password(json_t *policy, const uint64_t random[2 * POLICY_P
 
 /* False if checking these parameters against the matching rules would exceed
  * POLICY_COMPARISONS_MAX. */
-bool policy_parameters_fit_budget(const struct policy_match *m, json_t *parameters);
+bool policy_parameters_are_within_comparison_limit(const struct policy_match *m,
+                                                   json_t *parameters);
 /* Checks a policy that is about to be written. In the block `path "a/b" { ... }`, "a/b" is the
  * label. The JSON form can list many blocks under one label, and parsing copies the label for each
  * block. Returns false if these copies total more than POLICY_BYTES_MAX bytes. */
-bool policy_labels_fit_budget(struct span text, char *why);
+bool policy_check_size_after_label_expansion(struct span text, char *why);

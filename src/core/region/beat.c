@@ -5,7 +5,7 @@
 
 enum { BEAT_FORMAT = 1 };
 
-bool sync_local_region_can_serve_as_copy_source(const struct region_state *s, uint32_t group)
+bool sync_local_region_can_serve_anti_entropy(const struct region_state *s, uint32_t group)
 {
     const struct region_table *t = state_table(s);
     const struct group *g = &s->groups[group];
@@ -38,7 +38,7 @@ void region_encode_heartbeat(const struct region_state *s, struct span to, struc
             !region_is_in_replication_group(state_table(s), to, group))
             continue;
         buf_u8(out, (uint8_t)group);
-        buf_u8(out, sync_local_region_can_serve_as_copy_source(s, group));
+        buf_u8(out, sync_local_region_can_serve_anti_entropy(s, group));
         buf_u8(out, region_is_catching_up(s, group));
         buf_reset(&heads);
         region_encode_group_replication_positions(s, group, false, &heads);
@@ -311,8 +311,8 @@ enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span 
     return err;
 }
 
-void region_sync_set_peer_state_time(struct region_sync *sync, struct span region,
-                                     int64_t peer_state_as_of_ms)
+void region_sync_set_peer_heartbeat_freshness(struct region_sync *sync, struct span region,
+                                              int64_t peer_state_as_of_ms)
 {
     struct sync_peer *p = sync_peer_find(sync, region);
     if (!p)

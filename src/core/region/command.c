@@ -84,7 +84,8 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
     if (c->rule_type && !region_find_prefix_rule_for_key(s->table, c->prefix) &&
         region_prefix_has_keys(s, c->prefix))
         return ERR_REGION_TYPE_KEYS;
-    return c->prefix.len && region_prefix_has_leases(s, c->prefix) ? ERR_REGION_LEASE : ERR_OK;
+    return c->prefix.len && region_prefix_has_keys_with_leases(s, c->prefix) ? ERR_REGION_LEASE
+                                                                             : ERR_OK;
 }
 
 /* Keeps the change `c` from adding a region to a replication group that a prefix is moving out of.
@@ -137,7 +138,7 @@ static enum err do_table(struct execution *x)
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
     uint64_t cut = state_table(s)->cut, confirmed = region_last_acked_prefix_rule_change_time(s);
-    struct saved_failover_epoch eras = key_version_range_save_before_sharing_change(s, x->arena);
+    struct saved_failover_epoch eras = key_version_range_save_before_rule_change(s, x->arena);
     bool new_cluster = epoch && s->cluster && x->c->cluster && s->cluster != x->c->cluster;
     record_cluster_identity(x);
     struct state_before_table_change before = {
@@ -168,7 +169,7 @@ static enum err do_table(struct execution *x)
         if (x->c->kind != REGION_DO_CHANGE)
             region_pause_writes_if_disk_rolled_back(s, confirmed, x->now_ms);
         region_move_crdts_to_new_replication_group(s);
-        key_version_range_restore_after_sharing_change(s, eras, x->now_ms);
+        key_version_range_restore_after_rule_change(s, eras, x->now_ms);
     }
     if (epoch != state_table(s)->epoch)
         key_version_range_init_for_newly_shared_prefixes(s, x->now_ms);
@@ -266,7 +267,7 @@ static enum err do_stable(struct execution *x)
     if (!decoder_consumed_all_input(&in) || x->c->number != s->table->version ||
         region_is_catching_up(s, x->c->group) || !version_vector_dominates(&g->applied, &v))
         return ERR_REGION_PENDING;
-    region_advance_fully_replicated_positions(s, x->c->group, &v);
+    region_advance_stable_version_vector(s, x->c->group, &v);
     region_purge_fully_replicated_tombstones(s, x->c->group, x->now_ms);
     region_expire_request_ids(s, x->now_ms - REGION_REQUEST_MS);
     return ERR_OK;
@@ -303,8 +304,8 @@ static enum err do_leftover(struct execution *x)
 {
     if (x->c->number >= REGION_SPACES || !x->c->bytes.len)
         return ERR_BAD_REQUEST;
-    region_delete_leftover_key_after_sharing_change(x->s, (uint8_t)x->c->number, x->c->bytes,
-                                                    x->c->flag, x->now_ms);
+    region_delete_key_left_by_old_prefix_rule(x->s, (uint8_t)x->c->number, x->c->bytes, x->c->flag,
+                                              x->now_ms);
     return ERR_OK;
 }
 
@@ -416,6 +417,6 @@ struct region_command_result region_execute_command(struct region_state *s,
     if (!err)
         region_resolve_concurrent_home_takeovers(s, now_ms);
     s->command_ms = 0;
-    crdt_flush_merged_value_if_key_differs(s, SPAN_NONE);
+    crdt_store_merged_value_before_next_key(s, SPAN_NONE);
     return (struct region_command_result){ err, x.outcome, s->began };
 }

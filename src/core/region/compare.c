@@ -126,7 +126,7 @@ void anti_entropy_start(struct region_sync *sync, struct sync_peer *p, uint32_t 
     arena_open(&c->arena, sync->alloc);
     map_open(&c->received, sync->alloc);
     map_open(&c->lacked, sync->alloc);
-    sync_reset_exchange_with_peer(sync, p);
+    sync_abandon_request_and_set_peer(sync, p);
     region_encode_group_replication_positions(*sync->state, group, !p,
                                               sync_get_scratch_buffer(sync));
     if (!p) {
@@ -156,7 +156,7 @@ void anti_entropy_close(struct region_sync *sync)
             buf_u8(q, 1);
         sync_send_request_to_peer(sync);
     }
-    sync_reset_exchange_with_peer(sync, NULL);
+    sync_abandon_request_and_set_peer(sync, NULL);
     /* Tombstone collection was paused during this comparison. Make it due now, so that it runs
      * before the next comparison pauses it again. */
     sync->stable_ms = 0;
@@ -236,8 +236,8 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
         return true;
     if (s->features.failover) {
         propose_for(y, &here, REGION_DO_LEFTOVER, REGION_KEY, key);
-    } else if (conflict_encode_command_to_store_loser(s, rule->group, &here, &none,
-                                                      sync_get_scratch_buffer(y))) {
+    } else if (conflict_encode_command_to_save_losing_write(s, rule->group, &here, &none,
+                                                            sync_get_scratch_buffer(y))) {
         c->entries++;
         propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
     }
@@ -379,8 +379,8 @@ static void keep_unverified_entry(struct region_sync *y, const struct region_ent
     struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key);
     if (!anti_entropy_entry_may_be_from_forked_log(y, &c->verification, &here) ||
         region_entry_compare_write_order(s, theirs, &here) <= 0 ||
-        !conflict_encode_command_to_store_loser(s, c->group, &here, theirs,
-                                                sync_get_scratch_buffer(y)))
+        !conflict_encode_command_to_save_losing_write(s, c->group, &here, theirs,
+                                                      sync_get_scratch_buffer(y)))
         return;
     c->entries++;
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
@@ -403,8 +403,8 @@ static void keep_discarded_deletion(struct region_sync *y, const struct region_e
     if (here.there != THERE_DELETED || here.fate != FATE_REVIEW ||
         !writer_ids_are_of_same_region(here.origin, s->table->origin) ||
         sync_vector_covers_writes_before_table_change(y, c->group, &c->theirs) ||
-        !conflict_encode_command_to_store_loser(s, c->group, &here, theirs,
-                                                sync_get_scratch_buffer(y)))
+        !conflict_encode_command_to_save_losing_write(s, c->group, &here, theirs,
+                                                      sync_get_scratch_buffer(y)))
         return;
     c->entries++;
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));

@@ -93,13 +93,13 @@ static bool takes_effect(const struct region_state *s, const struct region_entry
     if (lost->space == REGION_KEY && is_bookkeeping(s, lost->key))
         return true;
     if (s->features.denylists && lost->space == REGION_KEY && region_is_denylist_key(lost->key))
-        return !denylist_value_revokes_more_than_current(lost->value, won->value, 0);
+        return !denylist_losing_revocation_is_stricter(lost->value, won->value, 0);
     if (secret_losing_write_made_only_revocations(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
         return (won->there != THERE_VALUE && !may_be_undone) || entry_is_marker(lost) ||
                region_deletion_overrides_concurrent_writes(s, lost) ||
-               revocation_parent_delete_overrides_write(s, lost, won);
+               revocation_mount_or_approle_was_deleted_too(s, lost, won);
     return won->there == THERE_VALUE && lost->type == won->type &&
            span_equal(lost->value, won->value);
 }
@@ -129,8 +129,8 @@ static struct region_entry make_conflict(const struct region_state *s, uint32_t 
     struct jsonw w;
     if (!why)
         why = lost->fate ? "expelled"
-              : region_home_generation_when_entry_written(s, lost) <
-                      region_home_generation_when_entry_written(s, won)
+              : region_count_home_moves_as_of_entry(s, lost) <
+                      region_count_home_moves_as_of_entry(s, won)
                   ? "moved"
                   : "concurrent";
     buf_open(&name, s->alloc);
@@ -198,7 +198,7 @@ static void erase_from_earlier_conflicts(struct region_state *s, const struct re
 {
     enum { PAGE = 1000, HASH_DIGITS = 16 };
     struct arena arena;
-    if (!s->table->restore_rules || !secret_writer_region_has_revoked_a_version(s, lost))
+    if (!s->table->restore_rules || !secret_has_revocation_marker_from_same_writer(s, lost))
         return;
     arena_open_small(&arena, s->alloc);
     struct span end = conflict_key(lost, lost, &arena),
@@ -234,7 +234,7 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
         (!revoked_key && keyring_archive_keys_of_conflict_loser(s, lost, won)) ||
         takes_effect(s, lost, won, deletion_may_be_undone(s, group, lost)) ||
         (lost->space == REGION_PART &&
-         !crdt_describe_lost_write_as_json_op(s, &write, won, may_exist)))
+         !crdt_convert_losing_write_to_client_operation(s, &write, won, may_exist)))
         return;
     /* The losing value may have been written as a local key, before its prefix was shared. Every
      * region can have its own such value for the key, and each must become a separate conflict. To
@@ -259,9 +259,10 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
     arena_close(&arena);
 }
 
-bool conflict_encode_command_to_store_loser(const struct region_state *s, uint32_t group,
-                                            const struct region_entry *loser,
-                                            const struct region_entry *winner, struct buf *out)
+bool conflict_encode_command_to_save_losing_write(const struct region_state *s, uint32_t group,
+                                                  const struct region_entry *loser,
+                                                  const struct region_entry *winner,
+                                                  struct buf *out)
 {
     struct arena arena;
     bool discarded = loser->fate == FATE_REVIEW && loser->there == THERE_DELETED;

@@ -16,8 +16,8 @@ bool region_is_denylist_key(struct span key)
            span_starts(key, keys_prefix(KEYS_MESH_REVOKED));
 }
 
-bool denylist_value_revokes_more_than_current(struct span losing_value, struct span current,
-                                              int64_t now_ms)
+bool denylist_losing_revocation_is_stricter(struct span losing_value, struct span current,
+                                            int64_t now_ms)
 {
     int64_t until_ms;
     if (!number_read(span_cut(&losing_value, ' '), &until_ms) || until_ms <= now_ms)
@@ -35,7 +35,7 @@ bool denylist_local_entry_is_stricter(const struct region_state *s,
      * its clock. */
     return s->features.denylists && local->fate == FATE_REVIEW && local->space == REGION_KEY &&
            region_is_denylist_key(local->key) &&
-           denylist_value_revokes_more_than_current(local->value, remote->value, 0);
+           denylist_losing_revocation_is_stricter(local->value, remote->value, 0);
 }
 
 struct discarded {

@@ -138,8 +138,8 @@ uint32_t region_entry_replication_group_id(const struct region_state *s,
                                   : AUTH_GROUP;
 }
 
-uint64_t region_home_generation_when_entry_written(const struct region_state *s,
-                                                   const struct region_entry *e)
+uint64_t region_count_home_moves_as_of_entry(const struct region_state *s,
+                                             const struct region_entry *e)
 {
     if (e->space == REGION_PART)
         return 0;
@@ -150,9 +150,9 @@ uint64_t region_home_generation_when_entry_written(const struct region_state *s,
 int region_entry_compare_write_order(const struct region_state *s, const struct region_entry *a,
                                      const struct region_entry *b)
 {
-    const uint64_t x[] = { region_home_generation_when_entry_written(s, a), a->hlc, a->origin,
+    const uint64_t x[] = { region_count_home_moves_as_of_entry(s, a), a->hlc, a->origin,
                            a->number };
-    const uint64_t y[] = { region_home_generation_when_entry_written(s, b), b->hlc, b->origin,
+    const uint64_t y[] = { region_count_home_moves_as_of_entry(s, b), b->hlc, b->origin,
                            b->number };
     /* Writes are normally ordered first by element 0, the count of home region moves at the time of
      * the write. Revocation markers skip that element, so the later timestamp wins. The reason is
@@ -203,7 +203,7 @@ static void store_key(struct region_state *s, uint32_t group, const struct regio
 static void store_part(struct region_state *s, const struct region_entry *e)
 {
     region_begin_store_txn_if_needed(s, e->time_ms, e->author);
-    crdt_flush_merged_value_if_key_differs(s, crdt_get_owning_key_of_part(e->key));
+    crdt_store_merged_value_before_next_key(s, crdt_get_owning_key_of_part(e->key));
 }
 
 /* When the record that carried a revocation marker is discarded, we must send the marker again.

@@ -207,8 +207,8 @@ bool region_write_may_be_split_brain(const struct region_state *s, const struct 
            (forced && forced->mark.number > version_vector_get(&g->stable, forced->mark.origin));
 }
 
-struct saved_failover_epoch
-key_version_range_save_before_sharing_change(const struct region_state *s, struct arena *arena)
+struct saved_failover_epoch key_version_range_save_before_rule_change(const struct region_state *s,
+                                                                      struct arena *arena)
 {
     struct span prefix = state_table(s)->target.prefix;
     if (!s->features.failover || !prefix.len ||
@@ -224,9 +224,8 @@ key_version_range_save_before_sharing_change(const struct region_state *s, struc
  * change resets that count to 0. The region that shares the prefix restores the count before its
  * first write, by recording `saved.takeovers` dummy moves. These look like real moves, so older
  * releases apply them too. */
-void key_version_range_restore_after_sharing_change(struct region_state *s,
-                                                    struct saved_failover_epoch saved,
-                                                    int64_t now_ms)
+void key_version_range_restore_after_rule_change(struct region_state *s,
+                                                 struct saved_failover_epoch saved, int64_t now_ms)
 {
     const struct regions *r = s->table;
     const struct region_prefix_rule *rule =

@@ -98,9 +98,9 @@ static void store_if_newer(struct region_state *s, uint32_t group, const struct 
         store(s, group, here, encode(s, loser));
 }
 
-void anti_entropy_back_up_losing_write_from_record(struct region_state *s, uint32_t group,
-                                                   const struct region_entry *local,
-                                                   const struct region_entry *loser)
+void anti_entropy_back_up_losing_replicated_write(struct region_state *s, uint32_t group,
+                                                  const struct region_entry *local,
+                                                  const struct region_entry *loser)
 {
     if (s->features.data_loss_recovery && !entry_is_in_vector(local, &s->groups[group].applied))
         store_if_newer(s, group, local, loser);
@@ -119,8 +119,8 @@ void clock_correction_save_losing_write_if_needed(struct region_state *s, uint32
                                                   const struct region_entry *loser)
 {
     if (region_entry_is_unacked_local_write(s, group, local) &&
-        region_home_generation_when_entry_written(s, loser) ==
-            region_home_generation_when_entry_written(s, local))
+        region_count_home_moves_as_of_entry(s, loser) ==
+            region_count_home_moves_as_of_entry(s, local))
         store_if_newer(s, group, local, loser);
 }
 

@@ -100,7 +100,7 @@ void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct
     VEC_CLOSE(&others.entries, s->alloc);
 }
 
-void keyring_save_deleted_keys_after_anti_entropy(struct region_state *s)
+void keyring_save_copied_deleted_keys_as_conflicts(struct region_state *s)
 {
     struct entry_list all = entries_below(s, SPAN(KEYRING_KEPT));
     for (size_t i = 0; i < all.entries.n; i++)

@@ -156,7 +156,7 @@ enum err anti_entropy_finish_merging_remote_entries(struct region_state *s,
         !heads_acceptable(s, c->group, &heads))
         return ERR_REGION_PENDING;
     if (c->group == AUTH_GROUP)
-        keyring_save_deleted_keys_after_anti_entropy(s);
+        keyring_save_copied_deleted_keys_as_conflicts(s);
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
         struct writer_state *row = region_find_writer_replication_state(s, c->group, h->origin);
         if (!row || h->applied.number < version_vector_get(&g->applied, h->origin))
@@ -168,7 +168,7 @@ enum err anti_entropy_finish_merging_remote_entries(struct region_state *s,
     /* Adopt the source region's stable vector, which lists the replication records that all regions
      * have. The source has already dropped the tombstones that those records created, so the data
      * that we copied from it lacks them too. */
-    region_advance_fully_replicated_positions(s, c->group, &heads.stable);
+    region_advance_stable_version_vector(s, c->group, &heads.stable);
     anti_entropy_abort_merging_remote_entries(s, c->group);
     regions_mark_local_region_joined(s->table, c->group);
     g->voids = false;
@@ -309,7 +309,7 @@ static bool replace_outdated(struct region_state *s, uint32_t group,
 {
     struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key);
     if (!(region_key_existed_before_prefix_was_shared(s, &here) ||
-          region_entry_was_resent_after_sharing_change(s, &here)) ||
+          region_entry_was_resent_under_new_prefix_rule(s, &here)) ||
         !anti_entropy_must_replace_local_entry(s, group, &here))
         return false;
     region_store_replicated_entry(s, group, theirs);
@@ -389,6 +389,6 @@ enum err anti_entropy_apply_repair_command(struct region_state *s, const struct 
     region_store_replicated_entry(s, c->group, &theirs);
     if (here.there)
         region_store_write_conflict(s, c->group, &here, &theirs, "repair");
-    s->counts.repaired += !revocation_entry_marks_access_granted_again(&theirs);
+    s->counts.repaired += !revocation_entry_is_regrant_marker(&theirs);
     return ERR_OK;
 }

@@ -15,8 +15,8 @@ static const struct {
     { "userpass", "54c6dedf-fe89-9cd8-e53b-99181ec418fc", "" },
 };
 
-struct span mount_build_key_from_uuid(const struct region_state *s, const struct region_entry *e,
-                                      struct arena *arena)
+struct span mount_build_acl_restriction_key(const struct region_state *s,
+                                            const struct region_entry *e, struct arena *arena)
 {
     if (!s->features.unique_key_versions || e->space != REGION_KEY ||
         !span_starts(e->key, SPAN(MOUNT_RECORDS)))

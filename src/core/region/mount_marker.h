@@ -11,14 +11,14 @@
 /* If `e` is the record of a Vault mount, returns a key built from the mount's UUID; otherwise
  * returns an empty span. Restrictions of the mount, such as a lowered TTL, are replicated under
  * that key so that they survive a remount. */
-struct span mount_build_key_from_uuid(const struct region_state *s, const struct region_entry *e,
-                                      struct arena *arena);
+struct span mount_build_acl_restriction_key(const struct region_state *s,
+                                            const struct region_entry *e, struct arena *arena);
 /* True if the write created this Vault mount record by moving an existing mount from another path
  * (a remount). */
 bool mount_entry_was_created_by_vault_remount(const struct region_entry *before,
                                               const struct region_entry *after);
 /* Revocations that affect a Vault mount are recorded under a key made from the mount's UUID
- * (mount_build_key_from_uuid). Given such a key, appends to `out` the store keys
+ * (mount_build_acl_restriction_key). Given such a key, appends to `out` the store keys
  * of the mounts that may have that UUID. */
 void mount_list_store_keys_by_uuid(const struct region_state *s, struct span marker_key,
                                    struct arena *arena, struct revocation_children *out);

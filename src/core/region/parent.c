@@ -152,10 +152,10 @@ void revocation_find_keys_under_mount_or_approle(const struct region_state *s,
  * Disabling a mount writes the key KEYS_DISABLED_STORE, but so does a tool that copies or restores
  * all keys. If such a restore were mistaken for disabling, the mount's keys would be deleted. The
  * write therefore counts only if none of the mount's keys remain. */
-bool revocation_get_vault_mount_if_write_disabled_it(const struct region_state *s,
-                                                     const struct region_entry *e,
-                                                     struct arena *arena,
-                                                     struct revocation_parent *out)
+bool revocation_find_vault_mount_disabled_by_write(const struct region_state *s,
+                                                   const struct region_entry *e,
+                                                   struct arena *arena,
+                                                   struct revocation_parent *out)
 {
     struct revocation_children left = { 0 };
     if (e->space != REGION_KEY || !span_is(e->key, KEYS_DISABLED_STORE) || !e->value.len ||
@@ -168,7 +168,7 @@ bool revocation_get_vault_mount_if_write_disabled_it(const struct region_state *
     return empty;
 }
 
-bool key_reserves_vault_mount_storage_name(struct span key)
+bool store_key_is_vault_storage_name_reservation(struct span key)
 {
     return span_starts(key, SPAN(MOUNT_STORES));
 }

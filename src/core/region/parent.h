@@ -34,9 +34,9 @@ void revocation_find_keys_under_mount_or_approle(const struct region_state *s,
 
 /* True if the applied write `e` records that a Vault mount was disabled, and no key of that mount
  * exists any more. In that case, *out identifies the mount. */
-bool revocation_get_vault_mount_if_write_disabled_it(const struct region_state *s,
-                                                     const struct region_entry *e,
-                                                     struct arena *arena,
-                                                     struct revocation_parent *out);
+bool revocation_find_vault_mount_disabled_by_write(const struct region_state *s,
+                                                   const struct region_entry *e,
+                                                   struct arena *arena,
+                                                   struct revocation_parent *out);
 /* True for the key that marks a mount's storage name as in use. */
-bool key_reserves_vault_mount_storage_name(struct span key);
+bool store_key_is_vault_storage_name_reservation(struct span key);

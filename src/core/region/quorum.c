@@ -265,7 +265,7 @@ static bool lacks_takeover(const struct region_state *s, uint32_t group,
 
 static bool has_new_home(const struct region_state *s, uint32_t group)
 {
-    return lacks_takeover(s, group, region_get_fully_replicated_positions(s, group));
+    return lacks_takeover(s, group, region_get_stable_version_vector(s, group));
 }
 
 bool region_is_caught_up_after_failover(struct region_sync *sync, uint32_t group)

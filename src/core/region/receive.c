@@ -67,8 +67,8 @@ static bool deps_proposed(const struct region_state *s, const struct region_rece
 }
 
 enum region_admission
-region_decide_admission_of_remote_record(const struct region_state *s,
-                                         const struct region_received_record *received)
+region_decide_if_received_record_must_wait(const struct region_state *s,
+                                           const struct region_received_record *received)
 {
     enum region_outcome outcome = region_predict_outcome_of_applying_record(
         s, received->group, received->origin, received->chain, received->record);
@@ -131,7 +131,7 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct r
             keyring_back_up_keys_destroyed_in_split_brain(s, &here, op);
         return;
     }
-    anti_entropy_back_up_losing_write_from_record(s, group, &here, op);
+    anti_entropy_back_up_losing_replicated_write(s, group, &here, op);
     /* The incoming write `op` loses to our entry `here`, which is normally recorded as a conflict.
      * But `here` may not be concurrent with `op` at all. Anti-entropy may have copied it from a
      * region that had already applied `op`, so that a later write simply arrived first. Record no

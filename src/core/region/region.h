@@ -199,8 +199,8 @@ struct version_vector region_client_visible_version_vector(const struct region_s
                                                            uint32_t group, struct arena *arena);
 /* Returns the version vector of the records that every region of the group has. Tombstones from
  * those records can be dropped. */
-const struct version_vector *region_get_fully_replicated_positions(const struct region_state *s,
-                                                                   uint32_t group);
+const struct version_vector *region_get_stable_version_vector(const struct region_state *s,
+                                                              uint32_t group);
 /* Returns the chain hash of the writer's applied records, or 0 if none is applied. */
 uint64_t region_get_chain_hash_of_applied_records(const struct region_state *s, uint32_t group,
                                                   uint64_t writer_id);
@@ -273,7 +273,7 @@ int64_t region_clock_skew_wait_ms(const struct region_state *s, uint64_t hlc, in
  * by one record. It jumps when anti-entropy ends, or when diverged records are discarded. Code that
  * sends or receives records must then restart from region_applied_version_vector and
  * region_get_chain_hash_of_applied_records. */
-uint64_t region_get_version_vector_reset_count(const struct region_state *s);
+uint64_t region_count_replication_position_jumps(const struct region_state *s);
 /* True while this region is catching up with the other regions of the replication group. The stored
  * keys may then not match the list of applied replication records (the version vector). */
 bool region_is_catching_up(const struct region_state *s, uint32_t group);
@@ -386,8 +386,8 @@ bool region_is_denylist_key(struct span key);
  * than the key's `current` value (denylist.c). Any revocation is stricter than an empty value, and
  * an immediate one is stricter than a scheduled one. An expired `losing_value` is never
  * stricter. */
-bool denylist_value_revokes_more_than_current(struct span losing_value, struct span current,
-                                              int64_t now_ms);
+bool denylist_losing_revocation_is_stricter(struct span losing_value, struct span current,
+                                            int64_t now_ms);
 
 /* True for the key of a revocation marker: an internal tombstone that replicates a revocation
  * (revocation.c). Users never write such keys. */
@@ -396,7 +396,7 @@ bool region_is_revocation_marker(struct span key);
 /* ---- where a request may write: machine_check_request_is_allowed_in_local_region ---- */
 
 /* True if the key is below a prefix that another region has proposed to share. */
-bool region_key_will_be_replicated(const struct region_state *s, struct span key);
+bool region_peer_has_proposed_sharing_key(const struct region_state *s, struct span key);
 
 struct region_verdict {
     /* The result of the check. It is ERR_REGION_ELSEWHERE if all keys have the same remote home, so

@@ -8,7 +8,7 @@ enum {
     RETRY_MS = 1000,       /* delay after a source could not continue the stream */
 };
 
-static int find_usable_offer(const struct region_relay_candidates *c, struct span name)
+static int find_usable_offer(const struct replication_source_candidates *c, struct span name)
 {
     for (int i = 0; i < c->n; i++)
         if (c->offers[i].usable && span_equal(c->offers[i].name, name))
@@ -16,7 +16,7 @@ static int find_usable_offer(const struct region_relay_candidates *c, struct spa
     return -1;
 }
 
-static int preferred_source(const struct region_relay_candidates *c)
+static int preferred_source(const struct replication_source_candidates *c)
 {
     for (const char *at = c->hubs; *at;) {
         struct span name = span_of(at, 0);
@@ -34,7 +34,7 @@ static int preferred_source(const struct region_relay_candidates *c)
 
 /* Returns the index of the region, other than the current source, that has the most replication
  * records that we lack, or -1 if none has any. */
-static int furthest_source(const struct region_relay_candidates *c, int source)
+static int furthest_source(const struct replication_source_candidates *c, int source)
 {
     uint64_t most = c->received;
     int best = -1;
@@ -48,7 +48,8 @@ static int furthest_source(const struct region_relay_candidates *c, int source)
     return best;
 }
 
-static int choose(struct region_relay *r, const struct region_relay_candidates *c, int64_t now_ms)
+static int choose(struct replication_source *r, const struct replication_source_candidates *c,
+                  int64_t now_ms)
 {
     int source = c->source >= 0 && c->offers[c->source].usable ? c->source : -1;
     if (c->received >= c->last)
@@ -67,8 +68,8 @@ static int choose(struct region_relay *r, const struct region_relay_candidates *
     return first >= 0 ? first : source >= 0 ? source : other;
 }
 
-int region_relay_choose_region_to_pull_from(struct region_relay *r,
-                                            const struct region_relay_candidates *c, int64_t now_ms)
+int replication_source_choose_region(struct replication_source *r,
+                                     const struct replication_source_candidates *c, int64_t now_ms)
 {
     int chosen = choose(r, c, now_ms);
     if (chosen != c->source)
@@ -76,12 +77,12 @@ int region_relay_choose_region_to_pull_from(struct region_relay *r,
     return chosen;
 }
 
-void region_relay_reset_stall_timer(struct region_relay *r)
+void replication_source_on_records_received(struct replication_source *r)
 {
     r->wanting_ms = 0;
 }
 
-void region_relay_reset_and_back_off(struct region_relay *r, int64_t now_ms)
+void replication_source_on_records_missing(struct replication_source *r, int64_t now_ms)
 {
-    *r = (struct region_relay){ .stay_ms = now_ms + RETRY_MS };
+    *r = (struct replication_source){ .stay_ms = now_ms + RETRY_MS };
 }

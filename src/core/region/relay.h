@@ -22,7 +22,7 @@ struct region_offer {
     bool in_contact;
 };
 
-struct region_relay_candidates {
+struct replication_source_candidates {
     const char *hubs; /* region names, separated by commas or spaces */
     struct span self; /* this region's name */
     /* The name of the region that writes the records; empty if their writer id is permanently
@@ -37,18 +37,18 @@ struct region_relay_candidates {
 };
 
 /* The state for choosing which region sends us one writer's records. Starts zeroed. */
-struct region_relay {
+struct replication_source {
     int64_t wanting_ms, stay_ms;
 };
 
 /* Chooses the region from which to receive one writer's replication records. Returns its index in
  * c->offers, or -1 if there is none. Call this every 100 ms. */
-int region_relay_choose_region_to_pull_from(struct region_relay *r,
-                                            const struct region_relay_candidates *c,
-                                            int64_t now_ms);
-void region_relay_reset_stall_timer(struct region_relay *r); /* Call when records have arrived. */
+int replication_source_choose_region(struct replication_source *r,
+                                     const struct replication_source_candidates *c, int64_t now_ms);
+void replication_source_on_records_received(
+    struct replication_source *r); /* Call when records have arrived. */
 /* Call when the source region cannot send the next records. */
-void region_relay_reset_and_back_off(struct region_relay *r, int64_t now_ms);
+void replication_source_on_records_missing(struct replication_source *r, int64_t now_ms);
 
 /* ---- proposing a received record ---- */
 
@@ -81,5 +81,5 @@ enum region_admission {
  * replication forever. The one exception is a record whose timestamp is in the future
  * (REGION_WAIT_CLOCK). */
 enum region_admission
-region_decide_admission_of_remote_record(const struct region_state *s,
-                                         const struct region_received_record *received);
+region_decide_if_received_record_must_wait(const struct region_state *s,
+                                           const struct region_received_record *received);

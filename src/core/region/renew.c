@@ -69,8 +69,7 @@ static bool end_is_verified(const struct region_sync *y, const struct region_ret
 {
     const struct region_state *s = *y->state;
     uint64_t chain;
-    if (e->last <=
-        version_vector_get(region_get_fully_replicated_positions(s, e->group), e->origin))
+    if (e->last <= version_vector_get(region_get_stable_version_vector(s, e->group), e->origin))
         return true;
     /* We lack the final records of the retired writer id e->origin. If the id belongs to another
      * region, that is harmless, because the records will arrive later. If the id is ours, our
@@ -199,8 +198,8 @@ static bool query_next_region(struct region_sync *y, struct bisection *b, size_t
         const struct report *r = &t->reports.items[b->report];
         if (r->group == b->group && r->tail.number == last.number && r->tail.chain == last.chain) {
             b->low = b->common;
-            sync_reset_exchange_with_peer(y,
-                                          sync_peer_find(y, t->next.table.regions[r->place].name));
+            sync_abandon_request_and_set_peer(
+                y, sync_peer_find(y, t->next.table.regions[r->place].name));
             return true;
         }
     }
@@ -230,7 +229,7 @@ static void begin_group(struct region_sync *y, struct bisection *b)
     b->low = b->common = other ? 0 : b->high;
     b->begun = true;
     b->diverged = false;
-    sync_reset_exchange_with_peer(y, NULL);
+    sync_abandon_request_and_set_peer(y, NULL);
     if (other)
         query_next_region(y, b, 0);
 }

@@ -250,8 +250,8 @@ static bool restore_is_only_failure(const struct region_state *s, struct backup_
  * 1. A region writes `e` in a group that has no other region.
  * 2. The prefix moves to a new group, and the region resends its keys there.
  * 3. The region is removed, which discards its writes in the old group. */
-bool region_entry_was_resent_after_sharing_change(const struct region_state *s,
-                                                  const struct region_entry *e)
+bool region_entry_was_resent_under_new_prefix_rule(const struct region_state *s,
+                                                   const struct region_entry *e)
 {
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     return s->table->restore_rules && e->fate == FATE_REVIEW && rule && rule->previous_group &&
@@ -267,7 +267,7 @@ bool region_value_is_from_stale_backup(const struct region_sync *sync, const str
     if (!v || (uint64_t)v->mod_revision > backup.revision)
         return false;
     struct region_entry here = region_entry_from_kv_version(s, v);
-    if (region_entry_was_resent_after_sharing_change(s, &here))
+    if (region_entry_was_resent_under_new_prefix_rule(s, &here))
         return true;
     return region_key_existed_before_prefix_was_shared(s, &here) &&
            restore_is_only_failure(s, backup, region_entry_find_prefix_rule(s, &here));
@@ -329,8 +329,8 @@ bool region_key_lacks_replication_metadata(const struct region_state *s,
     return rule->type ? !crdt_count_parts_of_key(s, e->key) : !e->hlc && is_settled(s, rule);
 }
 
-void region_delete_leftover_key_after_sharing_change(struct region_state *s, uint8_t space,
-                                                     struct span key, bool outdated, int64_t now_ms)
+void region_delete_key_left_by_old_prefix_rule(struct region_state *s, uint8_t space,
+                                               struct span key, bool outdated, int64_t now_ms)
 {
     struct region_entry here = region_find_replicated_entry_by_key(s, space, key);
     struct region_entry none = { .key = key, .space = space, .time_ms = now_ms };
@@ -367,7 +367,7 @@ static bool peers_are_frozen(const struct region_sync *y, uint32_t group,
     return true;
 }
 
-void region_activate_prefix_sharing_change_if_ready(struct region_sync *sync)
+void region_activate_prefix_rule_change_if_ready(struct region_sync *sync)
 {
     const struct region_state *s = *sync->state;
     const struct region_table *t = state_table(s);
@@ -394,7 +394,7 @@ void region_activate_prefix_sharing_change_if_ready(struct region_sync *sync)
                   .kind = REGION_DO_CHANGE, .chain = t->epoch, .bytes = buf_all(&sync->bytes) });
 }
 
-void region_stop_key_cleanup_after_sharing_change(struct region_sync *sync)
+void region_stop_prefix_rule_change_cleanup(struct region_sync *sync)
 {
     region_snapshot_close(sync->sweep.pin);
     sync->sweep = (struct sweep){ 0 };
@@ -431,14 +431,14 @@ static uint32_t settled_groups(const struct region_state *s)
     return changed & ~unsettled;
 }
 
-bool region_continue_key_cleanup_after_sharing_change(struct region_sync *sync)
+bool region_prefix_rule_change_cleanup_step(struct region_sync *sync)
 {
     struct region_state *s = *sync->state;
     struct sweep *w = &sync->sweep;
     if (!state_table(s)->cut)
         return false;
     if (w->version != s->table->version || (w->pin && !region_snapshot_is_valid(w->pin)))
-        region_stop_key_cleanup_after_sharing_change(sync);
+        region_stop_prefix_rule_change_cleanup(sync);
     w->version = s->table->version;
     uint32_t settled = settled_groups(s), due = settled & ~w->done;
     if (!w->pin && !due)

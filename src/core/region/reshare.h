@@ -62,8 +62,8 @@ void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t la
 
 /* True if the discarded write `e` has been replaced by a resent copy: the prefix rule changed
  * later, and the writer then replicated the value again. The value is not lost in that case. */
-bool region_entry_was_resent_after_sharing_change(const struct region_state *s,
-                                                  const struct region_entry *e);
+bool region_entry_was_resent_under_new_prefix_rule(const struct region_state *s,
+                                                   const struct region_entry *e);
 
 struct region_sync;
 /* True if the local value of e's key is a stale leftover from a backup: this region deleted or

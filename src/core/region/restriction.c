@@ -422,7 +422,7 @@ static enum record_kind kind_of(const struct region_state *s, const struct regio
     return store_key_holds_vault_transit_key(e->key) ? TRANSIT : OTHER;
 }
 
-bool acl_key_is_tracked_for_access_reduction(const struct region_state *s, struct span key)
+bool acl_key_can_have_restrictions(const struct region_state *s, struct span key)
 {
     return kind_of(s, &(struct region_entry){ .key = key }) != OTHER;
 }
@@ -452,7 +452,7 @@ static json_t *read_record(const struct region_state *s, const struct region_ent
     if (kind == OTHER || e->there != THERE_VALUE)
         return NULL;
     if (kind == POLICY)
-        return policy_normalize(e->value);
+        return policy_parse_to_canonical_json(e->value);
     if (kind == TRANSIT)
         return read_settings(e->value, arena);
     if (s->features.failover && span_starts(e->key, keys_prefix(KEYS_APPROLE)) &&
@@ -466,7 +466,7 @@ static json_t *read_record(const struct region_state *s, const struct region_ent
 static json_t *default_record(const struct region_state *s, const struct region_entry *e)
 {
     if (span_is(e->key, RESTRICTION_DEFAULT_POLICY))
-        return policy_normalize(span_text(policy_default));
+        return policy_parse_to_canonical_json(span_text(policy_default));
     return kind_of(s, e) == LOGIN ? NULL : json_object();
 }
 
@@ -588,7 +588,7 @@ static bool repeat_changes(const struct region_state *s, enum record_kind kind, 
 {
     bool changed = false;
     if (kind == POLICY)
-        return policy_apply_revocations(record, changes);
+        return policy_remove_access_revoked_by_edit(record, changes);
     for (const struct field *f = fields; f < fields_end(s); f++) {
         json_t *one = json_object_get(changes, f->name);
         struct change c = { f, record, json_object_get(one, "old"), json_object_get(one, "new") };
@@ -622,9 +622,8 @@ bool revocation_marker_tightens_vault_settings(const struct region_state *s,
     return kind_of(s, e) != OTHER && span_starts(key_suffix, SPAN("{"));
 }
 
-bool acl_apply_tightened_vault_settings_to_entry(const struct region_state *s,
-                                                 struct region_entry *e, struct span restriction,
-                                                 struct arena *arena)
+bool acl_restriction_apply_to_entry(const struct region_state *s, struct region_entry *e,
+                                    struct span restriction, struct arena *arena)
 {
     json_t *record = read_record(s, e, arena), *changes = record ? read_object(restriction) : NULL;
     bool changed = changes && repeat_changes(s, kind_of(s, e), record, changes);
@@ -638,7 +637,7 @@ bool acl_apply_tightened_vault_settings_to_entry(const struct region_state *s,
 static bool policy_violates(struct acl_restriction_checker *c, struct span restriction)
 {
     if (!c->policy)
-        c->policy = policy_normalize(c->entry->value);
+        c->policy = policy_parse_to_canonical_json(c->entry->value);
     if (!c->policy)
         return false;
     json_t *edit = read_object(restriction),
@@ -655,16 +654,16 @@ void acl_restriction_checker_clear_cache(struct acl_restriction_checker *c)
     c->policy = NULL;
 }
 
-bool acl_vault_record_still_allows_revoked_access(const struct region_state *s,
-                                                  struct acl_restriction_checker *c,
-                                                  struct span restriction)
+bool acl_restriction_is_violated_by_entry(const struct region_state *s,
+                                          struct acl_restriction_checker *c,
+                                          struct span restriction)
 {
     if (c->entry->there == THERE_VALUE && kind_of(s, c->entry) == POLICY)
         return policy_violates(c, restriction);
     struct region_entry copy = *c->entry;
     struct arena arena;
     arena_open_small(&arena, s->alloc);
-    bool violated = acl_apply_tightened_vault_settings_to_entry(s, &copy, restriction, &arena);
+    bool violated = acl_restriction_apply_to_entry(s, &copy, restriction, &arena);
     arena_close(&arena);
     return violated;
 }

@@ -20,7 +20,7 @@
 
 /* True if writes to this key are checked for ACL restrictions, which are changes that reduce
  * access. */
-bool acl_key_is_tracked_for_access_reduction(const struct region_state *s, struct span key);
+bool acl_key_can_have_restrictions(const struct region_state *s, struct span key);
 /* Returns a description of how the write reduces access (a restriction), allocated in the arena.
  * Returns an empty span if it does not reduce access. */
 struct span acl_describe_access_reduced_by_write(const struct region_state *s,
@@ -35,9 +35,8 @@ bool revocation_marker_tightens_vault_settings(const struct region_state *s,
                                                struct span key_suffix);
 /* Applies `restriction`, a JSON description of tightened Vault settings, to the value of the entry
  * `e`. Returns true if the value changed. */
-bool acl_apply_tightened_vault_settings_to_entry(const struct region_state *s,
-                                                 struct region_entry *e, struct span restriction,
-                                                 struct arena *arena);
+bool acl_restriction_apply_to_entry(const struct region_state *s, struct region_entry *e,
+                                    struct span restriction, struct arena *arena);
 
 /* Caches the parsed Vault policy of `entry` while it is checked against many restrictions. A
  * restriction is the access-reducing part of an edit. Many of them can accumulate while a region is
@@ -49,7 +48,7 @@ struct acl_restriction_checker {
     const struct region_entry *entry;
     struct json_t *policy;
 };
-bool acl_vault_record_still_allows_revoked_access(const struct region_state *s,
-                                                  struct acl_restriction_checker *c,
-                                                  struct span restriction);
+bool acl_restriction_is_violated_by_entry(const struct region_state *s,
+                                          struct acl_restriction_checker *c,
+                                          struct span restriction);
 void acl_restriction_checker_clear_cache(struct acl_restriction_checker *c);

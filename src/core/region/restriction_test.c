@@ -26,7 +26,7 @@ static struct region_state state = { .features.failover = true };
 static bool violates(const struct region_entry *e, struct span restriction)
 {
     struct acl_restriction_checker check = { .entry = e };
-    bool violated = acl_vault_record_still_allows_revoked_access(&state, &check, restriction);
+    bool violated = acl_restriction_is_violated_by_entry(&state, &check, restriction);
     acl_restriction_checker_clear_cache(&check);
     return violated;
 }
@@ -44,7 +44,7 @@ static bool merges_at(const char *key, const struct merge *m)
     struct region_entry e = entry_of(key, m->other, &arena);
     struct span restriction = acl_describe_access_reduced_by_write(&state, &before, &after, &arena);
     bool violated = violates(&e, restriction);
-    bool changed = acl_apply_tightened_vault_settings_to_entry(&state, &e, restriction, &arena);
+    bool changed = acl_restriction_apply_to_entry(&state, &e, restriction, &arena);
     bool good = span_equal(e.value, entry_of(key, m->wanted, &arena).value) &&
                 changed == (strcmp(m->other, m->wanted) != 0) && violated == changed &&
                 !violates(&e, restriction) && !violates(&after, restriction);
@@ -193,11 +193,11 @@ TEST(region_restriction_check_parses_a_policy_once)
                               .there = THERE_VALUE,
                               .value = SPAN("path \"a\" { policy = \"read\" }") };
     struct acl_restriction_checker check = { .entry = &e };
-    EXPECT(acl_vault_record_still_allows_revoked_access(&state, &check, removal));
+    EXPECT(acl_restriction_is_violated_by_entry(&state, &check, removal));
     e.value = SPAN("path \"b\" { policy = \"read\" }");
-    EXPECT(acl_vault_record_still_allows_revoked_access(&state, &check, removal));
+    EXPECT(acl_restriction_is_violated_by_entry(&state, &check, removal));
     acl_restriction_checker_clear_cache(&check);
-    EXPECT(!acl_vault_record_still_allows_revoked_access(&state, &check, removal));
+    EXPECT(!acl_restriction_is_violated_by_entry(&state, &check, removal));
     acl_restriction_checker_clear_cache(&check);
     EXPECT(!heap.used);
 }

@@ -52,7 +52,7 @@ bool region_is_revocation_marker(struct span key)
     return span_starts(key, keys_prefix(KEYS_REVOCATION));
 }
 
-bool revocation_entry_marks_access_granted_again(const struct region_entry *e)
+bool revocation_entry_is_regrant_marker(const struct region_entry *e)
 {
     size_t space_at = keys_prefix(KEYS_REVOCATION).len;
     return entry_is_marker(e) && e->key.len > space_at && (e->key.data[space_at] & REGRANTED);
@@ -66,7 +66,7 @@ static bool is_secret(const struct region_entry *e)
 static bool is_tracked(const struct region_state *s, uint8_t space, struct span key)
 {
     return region_key_can_hold_access_grants(space, key) ||
-           (space == REGION_KEY && acl_key_is_tracked_for_access_reduction(s, key));
+           (space == REGION_KEY && acl_key_can_have_restrictions(s, key));
 }
 
 static bool marker_read(const struct non_kv_item *x, struct marker *out)
@@ -123,7 +123,7 @@ static void find_markers_for(const struct region_state *s, const struct region_e
     if (e->space == REGION_USER)
         find_markers(s, REGION_USER, SPAN_NONE, NULL, out);
     arena_open_small(&arena, s->alloc);
-    struct span mount = mount_build_key_from_uuid(s, e, &arena);
+    struct span mount = mount_build_acl_restriction_key(s, e, &arena);
     if (mount.len)
         find_markers(s, REGION_KEY, mount, NULL, out);
     arena_close(&arena);
@@ -231,8 +231,8 @@ static void note_restrictions(struct region_state *s, const struct region_entry 
     find_markers_for(s, after, &found);
     for (size_t i = 0; i < found.list.n; i++)
         if (marker_read(found.list.items[i], &m) && is_restriction(s, &m) &&
-            acl_vault_record_still_allows_revoked_access(s, &is, m.replacement) &&
-            !acl_vault_record_still_allows_revoked_access(s, &was, m.replacement))
+            acl_restriction_is_violated_by_entry(s, &is, m.replacement) &&
+            !acl_restriction_is_violated_by_entry(s, &was, m.replacement))
             add_marker(s, &(struct marker){ m.space | REGRANTED, after->key, m.grant, SPAN_NONE });
     VEC_CLOSE(&found.list, s->alloc);
     acl_restriction_checker_clear_cache(&was);
@@ -241,7 +241,7 @@ static void note_restrictions(struct region_state *s, const struct region_entry 
                          acl_describe_access_reduced_by_write(s, before, after, arena) };
     if (m.replacement.len)
         add_marker(s, &m);
-    m.key = mount_build_key_from_uuid(s, after, arena);
+    m.key = mount_build_acl_restriction_key(s, after, arena);
     if (m.replacement.len && m.key.len && !mount_entry_was_created_by_vault_remount(before, after))
         add_marker(s, &m);
 }
@@ -278,7 +278,7 @@ void revocation_queue_markers_for_local_write(struct region_state *s,
                                         secret_hash_settings_for_revocation(before, &arena),
                                         SPAN_NONE });
     if (s->features.cascading_deletes &&
-        revocation_get_vault_mount_if_write_disabled_it(s, after, &arena, &mount))
+        revocation_find_vault_mount_disabled_by_write(s, after, &arena, &mount))
         add_parent_marker(s, mount);
     arena_close(&arena);
 }
@@ -346,8 +346,8 @@ static bool was_unseen(const struct region_state *s, const struct region_entry *
         return false;
     if (before && entry_is_in_vector(e, before) && !entry_is_in_vector(marker, before))
         return true;
-    return region_home_generation_when_entry_written(s, e) <
-               region_home_generation_when_entry_written(s, marker) ||
+    return region_count_home_moves_as_of_entry(s, e) <
+               region_count_home_moves_as_of_entry(s, marker) ||
            !entry_is_in_vector(marker,
                                region_writer_last_known_version_vector(s, AUTH_GROUP, e->origin));
 }
@@ -409,9 +409,9 @@ static bool is_orphan(const struct region_state *s, const struct region_entry *e
     return orphan;
 }
 
-bool revocation_parent_delete_overrides_write(const struct region_state *s,
-                                              const struct region_entry *losing_deletion,
-                                              const struct region_entry *winner)
+bool revocation_mount_or_approle_was_deleted_too(const struct region_state *s,
+                                                 const struct region_entry *losing_deletion,
+                                                 const struct region_entry *winner)
 {
     struct items markers = { 0 };
     bool deletes = false;
@@ -520,9 +520,9 @@ static bool remove_revoked(const struct region_state *s, struct region_entry *e,
                          : !applies(s, e, &marker, m.grant, before)))
             continue;
         if (is_restriction(s, &m)) {
-            if (!acl_vault_record_still_allows_revoked_access(s, &check, m.replacement))
+            if (!acl_restriction_is_violated_by_entry(s, &check, m.replacement))
                 continue;
-            restricted |= acl_apply_tightened_vault_settings_to_entry(s, e, m.replacement, arena);
+            restricted |= acl_restriction_apply_to_entry(s, e, m.replacement, arena);
             acl_restriction_checker_clear_cache(&check);
         }
         replacements[i] = m.replacement;
@@ -543,8 +543,8 @@ static bool remove_revoked(const struct region_state *s, struct region_entry *e,
     return changed || restricted;
 }
 
-bool secret_writer_region_has_revoked_a_version(const struct region_state *s,
-                                                const struct region_entry *e)
+bool secret_has_revocation_marker_from_same_writer(const struct region_state *s,
+                                                   const struct region_entry *e)
 {
     struct items markers = { 0 };
     bool marked = false;
@@ -631,7 +631,7 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
     /* The key may be the record of a Vault mount or AppRole. If the code below deletes it, the keys
      * that belong to that mount or AppRole must be deleted too. `deleted` identifies the mount or
      * AppRole for that purpose. */
-    struct revocation_parent deleted = { key, key_reserves_vault_mount_storage_name(key)
+    struct revocation_parent deleted = { key, store_key_is_vault_storage_name_reservation(key)
                                                   ? GRANT_CONTENTS
                                                   : GRANT_EXISTS };
     if (orphan) {
@@ -762,7 +762,7 @@ bool revocation_any_not_yet_enforced_by_home_region(const struct region_state *s
 static bool has_grant(const struct region_state *s, struct acl_restriction_checker *c,
                       const struct marker *m)
 {
-    return is_restriction(s, m) ? acl_vault_record_still_allows_revoked_access(s, c, m->replacement)
+    return is_restriction(s, m) ? acl_restriction_is_violated_by_entry(s, c, m->replacement)
                                 : region_entry_contains_access_grant(
                                       c->entry, m->grant, s->features.cascading_deletes, s->alloc);
 }

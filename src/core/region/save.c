@@ -14,7 +14,7 @@ static void save_hash_run(size_t row, const struct hash_run *run, struct buf *ou
         buf_u64(out, run->hashes.items[i]);
 }
 
-struct region_snapshot *region_state_save(struct region_state *s, struct buf *out)
+struct region_snapshot *region_state_begin_checkpoint_save(struct region_state *s, struct buf *out)
 {
     regions_save(s->table, out);
     buf_u64(out, s->last_hlc);

@@ -119,7 +119,7 @@ static bool handle_open(struct anti_entropy_server *x, struct decoder *in)
     x->repair = decoder_read_bounded_u8(in, 1);
     bool trusted = decoder_read_bounded_u8(in, 1);
     if (in->bad || !peer_may_read(x, group) ||
-        !(sync_local_region_can_serve_as_copy_source(s, group) || (trusted && !s->table->renewing)))
+        !(sync_local_region_can_serve_anti_entropy(s, group) || (trusted && !s->table->renewing)))
         return false;
     CHECK(!x->pin);
     x->pin = region_snapshot_open(s, group);

@@ -69,7 +69,7 @@ void region_free_last_command_result(struct region_state *s)
         non_kv_items_free_removed(s);
 }
 
-void region_set_features(struct region_state *s, struct region_features features)
+void region_set_cluster_version_features(struct region_state *s, struct region_features features)
 {
     s->features = features;
     s->table->restore_rules = features.repeated_restores;
@@ -195,8 +195,8 @@ bool region_may_apply_writes_from_other_regions(const struct region_state *s, ui
     return !region_is_replication_paused(s, group);
 }
 
-void region_advance_fully_replicated_positions(struct region_state *s, uint32_t group,
-                                               const struct version_vector *v)
+void region_advance_stable_version_vector(struct region_state *s, uint32_t group,
+                                          const struct version_vector *v)
 {
     struct group *g = &s->groups[group];
     for (size_t i = 0; i < v->n; i++) {
@@ -373,8 +373,8 @@ struct version_vector region_client_visible_version_vector(const struct region_s
     return out;
 }
 
-const struct version_vector *region_get_fully_replicated_positions(const struct region_state *s,
-                                                                   uint32_t group)
+const struct version_vector *region_get_stable_version_vector(const struct region_state *s,
+                                                              uint32_t group)
 {
     return s && group <= REGION_GROUPS_MAX ? &s->groups[group].stable : &empty;
 }
@@ -433,7 +433,7 @@ size_t region_count_tombstones(const struct region_state *s)
     return s ? s->tombstones - s->held : 0;
 }
 
-uint64_t region_get_version_vector_reset_count(const struct region_state *s)
+uint64_t region_count_replication_position_jumps(const struct region_state *s)
 {
     return s ? s->jumps : 0;
 }

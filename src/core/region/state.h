@@ -17,7 +17,7 @@ void region_state_close(struct region_state *s); /* also closes its table; s may
 void region_free_last_command_result(struct region_state *s);
 
 /* Must be called before each command, and after a checkpoint is loaded. */
-void region_set_features(struct region_state *s, struct region_features features);
+void region_set_cluster_version_features(struct region_state *s, struct region_features features);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty
  * span. The caller cannot find this out from the stored users, because the user may have been
@@ -77,12 +77,13 @@ void region_replicate_auth_change(struct region_state *s, enum region_space spac
 
 /* Appends the replication state to a checkpoint, except for tombstones, users and roles. Returns a
  * pinned snapshot; pass it to region_snapshot_save_non_kv_items_step to write those in steps. */
-struct region_snapshot *region_state_save(struct region_state *s, struct buf *out);
-/* Appends the next items that region_state_save omitted, until about `budget_bytes` are written.
- * Returns true if it must be called again. */
+struct region_snapshot *region_state_begin_checkpoint_save(struct region_state *s, struct buf *out);
+/* Appends the next items that region_state_begin_checkpoint_save omitted, until about
+ * `budget_bytes` are written. Returns true if it must be called again. */
 bool region_snapshot_save_non_kv_items_step(struct region_snapshot *snapshot, size_t budget_bytes,
                                             struct buf *out);
 void region_snapshot_close(struct region_snapshot *snapshot); /* `snapshot` may be NULL */
-/* Loads the replication state that region_state_save wrote. `s` must be newly opened. */
+/* Loads the replication state that region_state_begin_checkpoint_save wrote. `s` must be newly
+ * opened. */
 enum err region_state_load(struct region_state *s, struct span *in) MUST_CHECK;
 enum err region_load_non_kv_items(struct region_state *s, struct span *in) MUST_CHECK;

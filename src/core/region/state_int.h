@@ -212,8 +212,8 @@ bool region_may_apply_writes_from_other_regions(const struct region_state *s, ui
 /* True if anti-entropy has copied some writes from another region, but the replication records that
  * made those writes do not count as applied here yet. */
 bool region_has_data_from_unfinished_anti_entropy(const struct region_state *s, uint32_t group);
-void region_advance_fully_replicated_positions(struct region_state *s, uint32_t group,
-                                               const struct version_vector *v);
+void region_advance_stable_version_vector(struct region_state *s, uint32_t group,
+                                          const struct version_vector *v);
 /* Begins a store transaction, unless this command already has one. */
 void region_begin_store_txn_if_needed(struct region_state *s, int64_t time_ms, struct span author);
 void region_remember_request_id(struct region_state *s, struct span id, int64_t revision,
@@ -285,8 +285,8 @@ struct region_entry region_find_replicated_entry_by_key(const struct region_stat
 /* Returns the id of the entry's replication group, or 0 if its key is local to this region. */
 uint32_t region_entry_replication_group_id(const struct region_state *s,
                                            const struct region_entry *e);
-uint64_t region_home_generation_when_entry_written(const struct region_state *s,
-                                                   const struct region_entry *e);
+uint64_t region_count_home_moves_as_of_entry(const struct region_state *s,
+                                             const struct region_entry *e);
 int region_entry_compare_write_order(const struct region_state *s, const struct region_entry *a,
                                      const struct region_entry *b);
 struct kv_stamp region_entry_pack_timestamp_and_record_id(struct region_state *s, uint32_t group,
@@ -334,9 +334,9 @@ void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_
  * anti-entropy run copied `local` here, aborting that run would remove it, and `loser` should then
  * win after all. This function saves `loser` for that case, unless a newer value is already
  * saved. */
-void anti_entropy_back_up_losing_write_from_record(struct region_state *s, uint32_t group,
-                                                   const struct region_entry *local,
-                                                   const struct region_entry *loser);
+void anti_entropy_back_up_losing_replicated_write(struct region_state *s, uint32_t group,
+                                                  const struct region_entry *local,
+                                                  const struct region_entry *loser);
 /* Call this when anti-entropy has received the entry `loser`, and it has lost to our entry
  * `winner`. Saves `loser`, so that it can be restored if `winner` is discarded later. It is saved
  * only if both of these hold:
@@ -414,9 +414,10 @@ void region_store_write_conflict(struct region_state *s, uint32_t group,
  *
  * A deletion whose record was discarded counts as lost data. That holds even if `winner` also
  * leaves the key without a value. */
-bool conflict_encode_command_to_store_loser(const struct region_state *s, uint32_t group,
-                                            const struct region_entry *loser,
-                                            const struct region_entry *winner, struct buf *out);
+bool conflict_encode_command_to_save_losing_write(const struct region_state *s, uint32_t group,
+                                                  const struct region_entry *loser,
+                                                  const struct region_entry *winner,
+                                                  struct buf *out);
 /* Stores the write `loser` as a conflict. It was undone because it granted access that another
  * region revoked concurrently. `revoker` is the writer id of that region. `winner` is the write
  * with which the home region then removed the access. */
@@ -446,7 +447,7 @@ void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct
 /* Anti-entropy may copy archived versions of a Vault transit key that another region has deleted.
  * The deletion makes those versions unusable, so this function saves them as conflicts. Call it
  * when the anti-entropy run ends, before the version vector advances. */
-void keyring_save_deleted_keys_after_anti_entropy(struct region_state *s);
+void keyring_save_copied_deleted_keys_as_conflicts(struct region_state *s);
 /* True if `e` holds archived versions of a transit key. If a concurrent deletion removes such an
  * entry, the entry must be saved as a conflict. */
 bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
@@ -526,11 +527,10 @@ struct saved_failover_epoch {
     struct span prefix; /* the key prefix whose sharing changes; empty if no state was saved */
     uint64_t takeovers;
 };
-struct saved_failover_epoch
-key_version_range_save_before_sharing_change(const struct region_state *s, struct arena *arena);
-void key_version_range_restore_after_sharing_change(struct region_state *s,
-                                                    struct saved_failover_epoch saved,
-                                                    int64_t now_ms);
+struct saved_failover_epoch key_version_range_save_before_rule_change(const struct region_state *s,
+                                                                      struct arena *arena);
+void key_version_range_restore_after_rule_change(struct region_state *s,
+                                                 struct saved_failover_epoch saved, int64_t now_ms);
 /* Makes new versions of the prefix's keys start above all version numbers that were assigned under
  * earlier prefix rules (era.h). Call this in the home region. */
 void key_version_range_advance_to_unused(struct region_state *s,
@@ -553,7 +553,7 @@ struct span revocation_marker_get_deleted_user_name(const struct region_state *s
 /* True if `e` is a marker which says that revoked access was deliberately granted again. Each
  * region can create this marker by itself from the writes that it receives, so it is normal for the
  * regions' copies to have different timestamps. */
-bool revocation_entry_marks_access_granted_again(const struct region_entry *e);
+bool revocation_entry_is_regrant_marker(const struct region_entry *e);
 /* Finds the access that a local write has revoked, such as a role removed from a user. For each
  * item, queues a marker for the other regions, so that a concurrent write cannot undo the
  * revocation (revocation.c). */
@@ -569,9 +569,9 @@ void region_replicate_user_and_role_changes(struct region_state *s, uint64_t hlc
 /* `losing_deletion` deletes a key, but lost a conflict to the write `winner`. Returns true if the
  * key will be deleted anyway, because the deleting region also deleted the Vault mount or AppRole
  * that contains the key. The home region then deletes all keys of that mount or AppRole. */
-bool revocation_parent_delete_overrides_write(const struct region_state *s,
-                                              const struct region_entry *losing_deletion,
-                                              const struct region_entry *winner);
+bool revocation_mount_or_approle_was_deleted_too(const struct region_state *s,
+                                                 const struct region_entry *losing_deletion,
+                                                 const struct region_entry *winner);
 /* `loser` and `winner` are concurrent writes to one secret. Returns true if nothing of `loser` is
  * lost, because it only made revocations, such as destroying a version. Revocations are replicated
  * separately, and will be applied to `winner` too. */
@@ -580,8 +580,8 @@ bool secret_losing_write_made_only_revocations(const struct region_state *s,
                                                const struct region_entry *winner);
 /* True if `e` is a secret, and the region that wrote `e` has also written a revocation marker for
  * that secret, for example by destroying a version. */
-bool secret_writer_region_has_revoked_a_version(const struct region_state *s,
-                                                const struct region_entry *e);
+bool secret_has_revocation_marker_from_same_writer(const struct region_state *s,
+                                                   const struct region_entry *e);
 
 /* Call before storing the secret `loser` as a conflict. Erases the versions that another home
  * region has destroyed, so that the conflict does not preserve their data. */
@@ -723,11 +723,10 @@ void region_save_old_prefix_rule_write_as_conflict(struct region_state *s,
 /* Call after prefix rules were replaced. Moves CRDT parts to their new replication group, and drops
  * the items that are no longer needed. */
 void region_move_crdts_to_new_replication_group(struct region_state *s);
-void region_delete_leftover_key_after_sharing_change(struct region_state *s, uint8_t space,
-                                                     struct span key, bool outdated,
-                                                     int64_t now_ms);
+void region_delete_key_left_by_old_prefix_rule(struct region_state *s, uint8_t space,
+                                               struct span key, bool outdated, int64_t now_ms);
 
 /* ---- verdict.c ---- */
 
 bool region_prefix_has_keys(void *state, struct span prefix);
-bool region_prefix_has_leases(const struct region_state *s, struct span prefix);
+bool region_prefix_has_keys_with_leases(const struct region_state *s, struct span prefix);

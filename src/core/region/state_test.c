@@ -23,7 +23,7 @@ static struct region_state *reload(struct region_state *s)
     struct region_state *loaded = region_state_open(s->alloc, s->kv, NULL, &table);
     struct buf saved;
     buf_open(&saved, s->alloc);
-    region_snapshot_close(region_state_save(s, &saved));
+    region_snapshot_close(region_state_begin_checkpoint_save(s, &saved));
     struct span bytes = buf_all(&saved);
     CHECK(region_state_load(loaded, &bytes) == ERR_OK);
     buf_close(&saved);

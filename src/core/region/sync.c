@@ -28,7 +28,7 @@ void region_sync_on_leadership_change(struct region_sync *sync, bool leads)
     sync->exchange.waits = false;
     anti_entropy_close(sync);
     region_stop_rereplicating_entries(sync);
-    region_stop_key_cleanup_after_sharing_change(sync);
+    region_stop_prefix_rule_change_cleanup(sync);
     sync->bisection.version = 0;
     sync->restamp = (struct restamp){ 0 };
     sync->pending = 0;
@@ -90,7 +90,7 @@ void sync_write_message_header(struct buf *out, uint8_t kind, uint64_t id, uint6
     buf_varint(out, serial);
 }
 
-void sync_reset_exchange_with_peer(struct region_sync *sync, struct sync_peer *peer_or_null)
+void sync_abandon_request_and_set_peer(struct region_sync *sync, struct sync_peer *peer_or_null)
 {
     struct exchange *x = &sync->exchange;
     x->peer = peer_or_null;
@@ -246,12 +246,12 @@ static void each_second(struct region_sync *y, const struct region_state *s)
                 y, (struct region_change){ .kind = REGION_CHANGE_RECOUNT });
     for (size_t i = 0; i < t->n_groups; i++)
         region_sync_propose_stable_version_vector(y, t->groups[i].id);
-    region_activate_prefix_sharing_change_if_ready(y);
+    region_activate_prefix_rule_change_if_ready(y);
 }
 
 static void step_while_removed(struct region_sync *y, const struct region_state *s)
 {
-    region_stop_key_cleanup_after_sharing_change(y);
+    region_stop_prefix_rule_change_cleanup(y);
     anti_entropy_close(y);
     region_stop_rereplicating_entries(y);
     if (regions_local_region_removal_reason(s->table) == REGION_END_LEFT &&
@@ -288,7 +288,7 @@ bool region_sync_run_leader_tasks(struct region_sync *sync, int64_t now_ms, int6
     if (sync->comparison && !sync->pending)
         more = anti_entropy_client_continue_comparing_with_peer(sync) || more;
     if (!sync->pending)
-        more = region_continue_key_cleanup_after_sharing_change(sync) || more;
+        more = region_prefix_rule_change_cleanup_step(sync) || more;
     if (now_ms >= sync->stable_ms)
         each_second(sync, s);
     return more;

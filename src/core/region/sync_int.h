@@ -198,7 +198,7 @@ struct buf *sync_get_scratch_buffer(struct region_sync *sync); /* clears and ret
 void sync_propose_region_table_change(struct region_sync *sync, struct region_change c);
 /* Abandons the current request-reply exchange with another region. Starts a new exchange with
  * `peer_or_null`, unless it is NULL. */
-void sync_reset_exchange_with_peer(struct region_sync *sync, struct sync_peer *peer_or_null);
+void sync_abandon_request_and_set_peer(struct region_sync *sync, struct sync_peer *peer_or_null);
 /* Begins a request and returns the buffer for its body. sync_send_request_to_peer sends it. */
 struct buf *sync_begin_request_to_peer(struct region_sync *sync, enum message_kind kind);
 void sync_send_request_to_peer(struct region_sync *sync);
@@ -239,7 +239,7 @@ bool sync_peer_chain_hash_differs_from_local(const struct region_sync *sync, uin
 uint64_t sync_find_writer_whose_log_diverged(const struct region_sync *sync, uint32_t group,
                                              const struct replication_positions *positions);
 /* True if another region can catch up by copying this region's data for the replication group. */
-bool sync_local_region_can_serve_as_copy_source(const struct region_state *s, uint32_t group);
+bool sync_local_region_can_serve_anti_entropy(const struct region_state *s, uint32_t group);
 void region_sync_propose_stable_version_vector(struct region_sync *sync, uint32_t group);
 
 /* ---- restamp.c ---- */
@@ -269,9 +269,9 @@ bool region_detect_diverged_history(struct region_sync *sync); /* true if it pro
 bool region_continue_switch_to_new_writer_id(struct region_sync *sync);
 bool region_continue_rereplicating_entries(struct region_sync *sync);
 void region_stop_rereplicating_entries(struct region_sync *sync);
-void region_activate_prefix_sharing_change_if_ready(struct region_sync *sync);
-bool region_continue_key_cleanup_after_sharing_change(struct region_sync *sync);
-void region_stop_key_cleanup_after_sharing_change(struct region_sync *sync);
+void region_activate_prefix_rule_change_if_ready(struct region_sync *sync);
+bool region_prefix_rule_change_cleanup_step(struct region_sync *sync);
+void region_stop_prefix_rule_change_cleanup(struct region_sync *sync);
 void anti_entropy_start_if_needed(struct region_sync *sync);
 
 /* ---- verify.c ---- */

@@ -90,16 +90,17 @@ bool crdt_compute_merged_value(struct region_state *s, const struct crdt *crdt, 
  * Before storing a part, call this with the part's CRDT key as `next_key`. When `next_key` changes,
  * the previous key's value is recomputed and stored. At the end of the command, pass an empty span
  * to update the last key. */
-void crdt_flush_merged_value_if_key_differs(struct region_state *s, struct span next_key);
+void crdt_store_merged_value_before_next_key(struct region_state *s, struct span next_key);
 /* Rewrites `loser`, a CRDT part that lost a conflict, as a client operation such as {"add": 5}.
  * Users can read that operation in the conflict list and apply it again. Returns false if there is
  * nothing to report.
  *
  * Set `may_exist_elsewhere` if other regions may still have the part. A lost deletion is then
  * reported even if the part no longer exists here. */
-bool crdt_describe_lost_write_as_json_op(struct region_state *s, struct region_entry *loser,
-                                         const struct region_entry *winner,
-                                         bool may_exist_elsewhere);
+bool crdt_convert_losing_write_to_client_operation(struct region_state *s,
+                                                   struct region_entry *loser,
+                                                   const struct region_entry *winner,
+                                                   bool may_exist_elsewhere);
 
 /* ---- typed_write.c ---- */
 

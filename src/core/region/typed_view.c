@@ -174,7 +174,7 @@ static void record_losing_writers(struct region_state *s, const struct crdt *t)
     }
 }
 
-void crdt_flush_merged_value_if_key_differs(struct region_state *s, struct span next_key)
+void crdt_store_merged_value_before_next_key(struct region_state *s, struct span next_key)
 {
     struct kv_put put = { .key = s->stale };
     struct kv_delete_result gone;
@@ -256,9 +256,10 @@ static bool continues_winner(const struct region_state *s, const struct region_e
     return won->origin == lost->origin;
 }
 
-bool crdt_describe_lost_write_as_json_op(struct region_state *s, struct region_entry *loser,
-                                         const struct region_entry *winner,
-                                         bool may_exist_elsewhere)
+bool crdt_convert_losing_write_to_client_operation(struct region_state *s,
+                                                   struct region_entry *loser,
+                                                   const struct region_entry *winner,
+                                                   bool may_exist_elsewhere)
 {
     struct crdt_part p, kept;
     struct span key;

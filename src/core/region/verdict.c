@@ -219,7 +219,7 @@ void region_check_kv_op_is_allowed_in_local_region(const struct region_state *s,
 
 /* ---- before a prefix is shared ---- */
 
-bool region_key_will_be_replicated(const struct region_state *s, struct span key)
+bool region_peer_has_proposed_sharing_key(const struct region_state *s, struct span key)
 {
     bool ours;
     return s && region_proposed_table_replicates_key(s->table, key, &ours) && !ours;
@@ -268,7 +268,7 @@ bool region_prefix_has_keys(void *state, struct span prefix)
     return x.found;
 }
 
-bool region_prefix_has_leases(const struct region_state *s, struct span prefix)
+bool region_prefix_has_keys_with_leases(const struct region_state *s, struct span prefix)
 {
     struct search x = { .prefix = prefix, .leases = true };
     kv_scan(s->kv, prefix, 0, search_key, &x);

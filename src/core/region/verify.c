@@ -21,8 +21,8 @@ static bool is_stable(const struct region_sync *y, const struct fork_check *v,
 {
     bool stable =
         dot.number <= version_vector_get(&v->theirs.stable, dot.origin) ||
-        dot.number <= version_vector_get(region_get_fully_replicated_positions(*y->state, v->group),
-                                         dot.origin);
+        dot.number <=
+            version_vector_get(region_get_stable_version_vector(*y->state, v->group), dot.origin);
     for (size_t i = 0; !stable && i < y->peers.n; i++) {
         const struct peer_group *g = &y->peers.items[i]->groups[v->group];
         stable = g->received && dot.number <= version_vector_get(&g->heads.stable, dot.origin);

@@ -654,8 +654,9 @@ static bool might_be_emergency_write(const struct kv *kv, struct span key, struc
     }
 }
 
-enum reserve_class space_reserve_class_of_replicated_put(const struct kv *kv, struct span key,
-                                                         struct span value, struct arena *arena)
+enum reserve_class space_reserve_get_priority_of_replicated_put(const struct kv *kv,
+                                                                struct span key, struct span value,
+                                                                struct arena *arena)
 {
     if (might_be_emergency_write(kv, key, value, arena))
         return RESERVE_EMERGENCY;

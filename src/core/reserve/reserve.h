@@ -50,6 +50,7 @@ enum log_priority request_priority_for_log_space_on_full_disk(const struct machi
  *
  * This is only an estimate. Earlier writes of the key may still be queued, so the value that the
  * put will replace is unknown. */
-enum reserve_class space_reserve_class_of_replicated_put(const struct kv *kv, struct span key,
-                                                         struct span value, struct arena *arena);
+enum reserve_class space_reserve_get_priority_of_replicated_put(const struct kv *kv,
+                                                                struct span key, struct span value,
+                                                                struct arena *arena);
 bool deleting_key_might_revoke_access(struct span key);

@@ -13,8 +13,8 @@
  * This leaves room for the error message, because the text that contains both may be truncated. */
 enum { TAG_BYTES_MAX = 160 };
 
-struct span client_error_restrict_to_readers_of_key(struct span error, struct span readable_key,
-                                                    bool is_prefix, struct arena *arena)
+struct span client_error_tag_with_required_read_access(struct span error, struct span readable_key,
+                                                       bool is_prefix, struct arena *arena)
 {
     struct buf b;
     buf_open(&b, arena->alloc);

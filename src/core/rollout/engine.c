@@ -451,7 +451,7 @@ bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_s
         &r->plan, next, inputs, rollout_census_interval_ms(leader, inputs->now_ms), arena);
     struct rollout_counts k = rollout_count_client_groups_by_status(next, inputs->census);
     struct step_context x = { r, leader, inputs, arena, next, &k };
-    rollout_evaluate_local_gates(r, leader, inputs, &k);
+    rollout_evaluate_gates_needing_no_remote_call(r, leader, inputs, &k);
     rebake_after_restarts(&x);
     struct span gate = SPAN_NONE;
     const char *why = rollback_reason(&x, &gate);

@@ -169,9 +169,10 @@ static struct rollout_gate_result evaluate_approvals(const struct rollout *r, in
         "wave %zu has %zu of %lld approvals", s->n_waves + 1, s->n_approvals, (long long)persons);
 }
 
-void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader_state *leader,
-                                  const struct rollout_inputs *inputs,
-                                  const struct rollout_counts *counts)
+void rollout_evaluate_gates_needing_no_remote_call(const struct rollout *r,
+                                                   struct rollout_leader_state *leader,
+                                                   const struct rollout_inputs *inputs,
+                                                   const struct rollout_counts *counts)
 {
     struct rollout_gate_result *clients = &leader->gates[ROLLOUT_CLIENTS];
     *clients = evaluate_clients(r, leader, inputs, counts);

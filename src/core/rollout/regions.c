@@ -128,7 +128,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
         s->roster.partial = s->roster.partial || fewer;
         k = rollout_count_client_groups_by_status(s, inputs->census);
     }
-    rollout_evaluate_local_gates(r, leader, inputs, &k);
+    rollout_evaluate_gates_needing_no_remote_call(r, leader, inputs, &k);
     for (size_t i = 0; i < r->plan.n_gates; i++)
         if (r->plan.gates[i].kind != ROLLOUT_PERSON)
             leader->gates[ROLLOUT_BUILTIN_GATES + i] =

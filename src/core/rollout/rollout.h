@@ -445,11 +445,12 @@ const struct rollout_set *rollout_get_active_rollouts(const struct rollout_index
 /* Returns the rollouts that a write must be validated against: the active ones, except those that
  * have in effect already ended. A direct write to one of a rollout's keys ends the rollout, but it
  * stays in the active set until the leader records that. */
-const struct rollout_set *rollout_active_set_excluding_ended(const struct rollout_index *index);
+const struct rollout_set *
+rollout_get_active_not_ended_by_direct_write(const struct rollout_index *index);
 /* Returns the rollouts that were active before the last rollout_index_apply_changes. If that call
  * did not change the set, this returns the same pointer as rollout_get_active_rollouts. */
 const struct rollout_set *
-rollouts_active_before_last_index_update(const struct rollout_index *index);
+rollout_index_get_previous_active_rollouts(const struct rollout_index *index);
 /* Returns the revision since which the set of active rollouts has not changed. */
 int64_t rollout_active_set_mod_revision(const struct rollout_index *index);
 /* Returns the rollouts that were active at a revision. The set is empty for a compacted
@@ -616,8 +617,8 @@ size_t rollout_count_client_groups_per_zone(const struct rollout_state *s,
 /* True if the first wave is too large for some guarded environment, because it selects more of the
  * client groups there than a 50% wave would. Only a wave whose size is given as a count, and that
  * has no label filter, is checked. */
-bool rollout_first_wave_count_exceeds_half(const struct rollout_plan *p,
-                                           const struct rollout_census *c);
+bool rollout_first_wave_exceeds_half_of_clients(const struct rollout_plan *p,
+                                                const struct rollout_census *c);
 struct rollout_regions {
     const struct span *names; /* the local region first */
     size_t n;

@@ -116,9 +116,10 @@ int64_t rollout_cap_wave_size_to_limit_app_restarts(const struct rollout_plan *p
 /* ---- gates.c ---- */
 
 /* Evaluates the gates that need no remote call: clients, health and approvals. */
-void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader_state *leader,
-                                  const struct rollout_inputs *inputs,
-                                  const struct rollout_counts *counts);
+void rollout_evaluate_gates_needing_no_remote_call(const struct rollout *r,
+                                                   struct rollout_leader_state *leader,
+                                                   const struct rollout_inputs *inputs,
+                                                   const struct rollout_counts *counts);
 
 /* Returns the time since the previous call, or 0 on the first. */
 static inline int64_t rollout_census_interval_ms(struct rollout_leader_state *m, int64_t now_ms)

@@ -285,13 +285,14 @@ const struct rollout_set *rollout_get_active_rollouts(const struct rollout_index
     return index->now;
 }
 
-const struct rollout_set *rollout_active_set_excluding_ended(const struct rollout_index *index)
+const struct rollout_set *
+rollout_get_active_not_ended_by_direct_write(const struct rollout_index *index)
 {
     return &index->in_effect;
 }
 
 const struct rollout_set *
-rollouts_active_before_last_index_update(const struct rollout_index *index)
+rollout_index_get_previous_active_rollouts(const struct rollout_index *index)
 {
     return index->before;
 }

@@ -79,8 +79,8 @@ static bool next_environment(struct rollout_census *c)
     return next != 0;
 }
 
-bool rollout_first_wave_count_exceeds_half(const struct rollout_plan *p,
-                                           const struct rollout_census *c)
+bool rollout_first_wave_exceeds_half_of_clients(const struct rollout_plan *p,
+                                                const struct rollout_census *c)
 {
     const struct rollout_wave *w = p->waves;
     if (!p->n_waves || w->count <= 1 || w->where || w->each.len ||

@@ -194,11 +194,12 @@ static size_t visits_of(struct visits *v, struct kv_range r)
         r = (struct kv_range){ .key = r.key, .range_end = r.range_end };
     r.revision = 0;
     if (!old)
-        return kv_range_cost(v->kv, &r);
+        return kv_range_estimate_keys_scanned(v->kv, &r);
     /* A range at a past revision also scans old versions, whose number is estimated. */
     struct kv_stats stats;
     kv_stats(v->kv, &stats);
-    return kv_range_cost(v->kv, &r) + (size_t)(stats.versions - stats.keys) / KV_OPS_MAX;
+    return kv_range_estimate_keys_scanned(v->kv, &r) +
+           (size_t)(stats.versions - stats.keys) / KV_OPS_MAX;
 }
 
 static void count_visits(struct visits *v, const struct kv_txn *t)

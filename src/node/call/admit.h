@@ -69,13 +69,13 @@ bool admit_stream_has_space(struct call *call);
  * does not pause and resume for every message. Includes admit_stream_may_grow_now. */
 bool admit_stream_has_drained(struct call *call);
 /* Counts the changes queued for a watch or subscription against this loop iteration's limit. */
-void admit_count_queued_changes(struct call *call, size_t bytes);
+void admit_charge_stream_iteration_budget(struct call *call, size_t bytes);
 /* False once streams of the call's kind have reached that limit. The stream then catches up in a
  * later iteration. */
 bool admit_stream_may_grow_now(const struct call *call);
 /* Call at the end of each event loop iteration. Returns true if streams were paused because the
  * iteration had queued too much, and can now continue. */
-bool admit_end_stream_iteration(struct node *n);
+bool admit_reset_stream_iteration_budget(struct node *n);
 /* True if there is memory to send a new client its initial state. */
 bool admit_has_space_for_new_stream(const struct node *n);
 /* Records the size of a push stream's queue, after a message was added to it. */

@@ -57,7 +57,7 @@ inline bool admit_stream_has_space(struct call *call)
            (limit > 1 || queues_are_below(call->node->state.serve, percent_for(call)));
 }
 
-inline void admit_count_queued_changes(struct call *call, size_t bytes)
+inline void admit_charge_stream_iteration_budget(struct call *call, size_t bytes)
 {
     struct serve *s = call->node->state.serve;
     *(call->watch ? &s->watch_change_bytes : &s->subscription_change_bytes) += bytes;
@@ -70,7 +70,7 @@ inline bool admit_stream_may_grow_now(const struct call *call)
                        : s->subscription_change_bytes < SUBSCRIPTION_ITERATION_BYTES;
 }
 
-bool admit_end_stream_iteration(struct node *n)
+bool admit_reset_stream_iteration_budget(struct node *n)
 {
     struct serve *s = n->state.serve;
     bool paused = s->watch_change_bytes >= WATCH_ITERATION_BYTES ||

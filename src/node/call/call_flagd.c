@@ -166,9 +166,8 @@ void call_flagd_send_names(struct call *call, struct span user,
     struct flagd_change *changes = ARENA_ARRAY(&arena, struct flagd_change, total + 1);
     unsigned restricted = restricted_levels(n, user, set, &arena);
     for (size_t i = 0; i < total; i++) {
-        if (elapsed &&
-            flagset_period_of_constant_result_for_flag(set, i, elapsed->until_ms).from_ms <=
-                elapsed->from_ms)
+        if (elapsed && flagset_get_cacheable_period_of_flag(set, i, elapsed->until_ms).from_ms <=
+                           elapsed->from_ms)
             continue;
         if (!restricted || may_read_flag(n, user, set, i))
             changes[count++] = (struct flagd_change){ .name = flagset_name(set, i) };

@@ -94,12 +94,13 @@ bool chunked_range_is_needed_for_request(const struct call *call, const struct r
     if (!call->method || call_flagd(call) || call->conn->relay || call->method->kind != GRPC_UNARY)
         return false;
     if (r->type == REQUEST_RANGE)
-        return r->range.range_end.len && is_large(n, kv_range_cost(kv, &r->range));
+        return r->range.range_end.len && is_large(n, kv_range_estimate_keys_scanned(kv, &r->range));
     if (r->type != REQUEST_TXN)
         return false;
     const struct kv_op *ops = ranges_of(n, &r->txn, &succeeded, &count);
     for (size_t i = 0; ops && i < count; i++) {
-        size_t cost = ops[i].range.range_end.len ? kv_range_cost(kv, &ops[i].range) : 1;
+        size_t cost =
+            ops[i].range.range_end.len ? kv_range_estimate_keys_scanned(kv, &ops[i].range) : 1;
         keys = cost > SIZE_MAX - keys ? SIZE_MAX : keys + cost;
     }
     return is_large(n, keys);

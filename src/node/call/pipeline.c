@@ -67,7 +67,7 @@ static enum err identify(struct call_request *request, struct request *who)
      * would give the caller an empty list instead of an error. */
     if (again &&
         (login_credential_is_revoked(call, who->author) || (request->was_user && !is_user)))
-        return login_error_for_lost_credential(call);
+        return login_get_error_for_invalid_credential(call);
     if (again && !request->auth_enabled && !is_user)
         return ERR_USER_EMPTY;
     request->was_user = is_user;
@@ -602,7 +602,7 @@ void call_reauthorize_suspended_requests(struct node *n)
     }
     for (size_t i = 0; i < s->calls.n; i++)
         if (s->calls.items[i]->method && !s->calls.items[i]->asked)
-            login_recheck_before_first_message(s->calls.items[i]);
+            login_recheck_credential_on_first_message(s->calls.items[i]);
 }
 
 /* ---- starting and ending a request ---- */

@@ -109,7 +109,7 @@ static void send_sorted(struct range_stream *s, const struct request *r)
     struct reply reply;
     struct kv_range now = r->range; /* the cost is known only for the current revision */
     now.revision = 0;
-    if (kv_range_cost(n->machine.kv, &now) > RANGE_STREAM_SORTED) {
+    if (kv_range_estimate_keys_scanned(n->machine.kv, &now) > RANGE_STREAM_SORTED) {
         call_end(s->call, ERR_STREAM_SORT);
         return;
     }

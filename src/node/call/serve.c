@@ -189,7 +189,7 @@ static bool connections_run(struct node *n)
 {
     bool more = net_flush(n->state.serve->net);
     n->state.room = n->state.room || conn_any_bytes_sent_this_loop_iteration(n);
-    if (admit_end_stream_iteration(n))
+    if (admit_reset_stream_iteration_budget(n))
         more = n->state.room = true;
     call_free_ended(n);
     call_gateway_clear_cache(n);

@@ -79,7 +79,7 @@ static struct kv_txn_result *read_ranges(const struct kv *kv, const struct kv_tx
         } else if (ops[i].type == KV_OP_RANGE) {
             struct kv_range r = ops[i].range;
             if (r.target == KV_BY_VALUE) {
-                r.limit = (int64_t)(kv_range_cost(kv, &r) & INT64_MAX);
+                r.limit = (int64_t)(kv_range_estimate_keys_scanned(kv, &r) & INT64_MAX);
                 r.target = KV_BY_KEY;
                 r.order = KV_ORDER_NONE;
                 r.keys_only = false;

@@ -184,8 +184,8 @@ static void put_state(struct node *n, const struct batch *b, enum batch_state st
     if (replica_propose(n, &r, NULL, 0) != ERR_OK)
         return;
     audit_log_internal_write(n, &r, "batch");
-    replica_count_on_commit(n, &n->metrics.batches_stopped, state == BATCH_STOPPED);
-    replica_count_on_commit(n, &n->metrics.batches_done, state == BATCH_DONE);
+    replica_add_to_metric_on_commit(n, &n->metrics.batches_stopped, state == BATCH_STOPPED);
+    replica_add_to_metric_on_commit(n, &n->metrics.batches_done, state == BATCH_DONE);
     if (why)
         replica_log_on_commit(n, SLOG_WARN, "stopped a batch", "batch=%lld why=%s",
                               (long long)b->id, slog_quote(why));

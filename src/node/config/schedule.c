@@ -170,6 +170,6 @@ void schedule_remove_old_drafts(struct node *n)
         if (replica_propose(n, &old[i], NULL, 0) != ERR_OK)
             return;
         audit_log_internal_write(n, &old[i], "retention");
-        replica_count_on_commit(n, &n->metrics.drafts_put_away, 1);
+        replica_add_to_metric_on_commit(n, &n->metrics.drafts_put_away, 1);
     }
 }

@@ -88,7 +88,7 @@ static bool certificate_lacks_address(struct node *n)
 static bool on_begin(struct node *n)
 {
     listen_set_awaits_certificate(n, n->params.managed_tls_dir[0] && certificate_lacks_address(n));
-    replica_set_join_admission_hook(n, enroll_admit_member);
+    replica_set_join_admission_hook(n, enroll_start_adding_joining_member);
     return true;
 }
 

@@ -140,7 +140,7 @@ enum err enroll_handle_join(struct enroll_call *c);
 /* Called when a new server at `peer_url` asks to join. Returns NULL if that server has not used a
  * join token, or is already a member. Otherwise tries to start adding the server, and returns a
  * message for it to log. The message may be a refusal, or may refer the server to the leader. */
-const char *enroll_admit_member(struct node *n, struct span peer_url);
+const char *enroll_start_adding_joining_member(struct node *n, struct span peer_url);
 
 /* ---- region.c ---- */
 

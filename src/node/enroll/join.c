@@ -372,7 +372,7 @@ static const char *refer_to_leader(struct node *n)
  *
  * Only the leader starts the removal. A follower cannot tell whether the old member is down or just
  * unreachable from that follower. */
-const char *enroll_admit_member(struct node *n, struct span peer_url)
+const char *enroll_start_adding_joining_member(struct node *n, struct span peer_url)
 {
     struct enroll *s = n->state.enroll;
     const struct cluster *cluster = replica_members(n);

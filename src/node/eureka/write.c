@@ -230,7 +230,7 @@ static bool owns_vip(struct node *n, const struct catalog_service *s, struct spa
     bool owns = false;
     for (uint32_t k = 0; k < s->instances.n && !owns; k++) {
         const struct catalog_instance *i = s->instances.items[k];
-        if (eureka_index_rules_out_vip(i, vip) ||
+        if (eureka_instance_cannot_have_vip(i, vip) ||
             span_equal(kv_author(n->machine.kv, i->record), refused))
             continue;
         if (eureka_instance_owner_may_register_service(n, i, escaped))

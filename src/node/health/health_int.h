@@ -51,7 +51,7 @@ void heartbeat_request_ttl_check_ages_from_peers(struct node *n);
 bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 /* Handles the result of probing the port of an instance whose TTL has expired. t is NULL if
  * the check no longer exists. */
-void heartbeat_extend_or_expire_ttl_after_probe(struct node *n, struct catalog_check_timer *t,
+void heartbeat_on_expired_instance_probe_result(struct node *n, struct catalog_check_timer *t,
                                                 enum catalog_status status);
 
 /* ---- probe.c: running one health check on this member ---- */

@@ -111,7 +111,7 @@ static void adopt_instance(void *context, const struct catalog_instance *i)
 {
     struct catalog *c = context;
     if (i->ttl && catalog_probe_was_reassigned_to_self(c, i))
-        catalog_schedule_probes_after_takeover(c, i);
+        catalog_schedule_probes_after_reassignment(c, i);
 }
 
 static bool adopt_assignment(struct node *n)
@@ -141,8 +141,8 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
         return 0;
     if (c->held == CATALOG_UNCONFIRMED && catalog_member_runs_health_probes(d->catalog, c->second))
         return c->second;
-    if (catalog_allow_critical_on_unconfirmed_timeout(
-            d->guard, i, registry_clock_excluding_stalls_ms(n), loop_wall_ms(n->loop)))
+    if (catalog_mass_failure_guard_admit_failure(d->guard, i, registry_clock_excluding_stalls_ms(n),
+                                                 loop_wall_ms(n->loop)))
         return 0;
     n->metrics.probes_unconfirmed++;
     return catalog_pick_prober_to_confirm_timeout(d->catalog, i, from);
@@ -169,7 +169,7 @@ static void record_result(struct node *n, uint64_t from, const struct catalog_pr
                                           .status = f->status,
                                           .output = f->output,
                                           .second = second_opinion(n, from, i, check, f),
-                                          .damps = catalog_may_keep_flapping_instance_unhealthy(i),
+                                          .damps = catalog_may_delay_flapping_instance_recovery(i),
                                           .assignment = SPAN(CATALOG_PROBERS),
                                           .assigned = p->revision };
     enum err e = catalog_build_probe_result_txn(&x, &found, &t);
@@ -205,7 +205,7 @@ void health_probe_report_result_if_needed(struct node *n, struct catalog_probe_r
         registry_get_catalog_if_ready(n) ? catalog_find_instance_by_key(d->catalog, &place) : NULL;
     struct catalog_check_timer *t = catalog_find_check_timer(i, report->at);
     if (report->look && !registry_is_accepting_writes_without_quorum(n)) {
-        heartbeat_extend_or_expire_ttl_after_probe(n, t, report->status);
+        heartbeat_on_expired_instance_probe_result(n, t, report->status);
         return;
     }
     if (t)
@@ -214,7 +214,7 @@ void health_probe_report_result_if_needed(struct node *n, struct catalog_probe_r
         return;
     /* The result is outdated if the check or its instance's address changed during the probe. */
     bool outdated = catalog_instance_mod_revision(i) != report->revision;
-    if (!outdated && registry_try_handle_probe_result_locally(n, i, report))
+    if (!outdated && registry_try_apply_probe_result_provisionally(n, i, report))
         return;
     bool needed =
         outdated || catalog_probe_result_changes_check_state(i, report->at, report->status);

@@ -232,7 +232,7 @@ static void propose_expiry(struct node *n, const struct catalog_check_timer *t)
         catalog_build_update_check_txn(&x, c->id, CATALOG_CRITICAL, buf_all(&output), false, &txn);
     buf_close(&output);
     if (e == ERR_OK && txn.n_ops && replica_propose_txn(n, &txn) == ERR_OK)
-        replica_count_on_commit(n, &n->metrics.heartbeats_missed, 1);
+        replica_add_to_metric_on_commit(n, &n->metrics.heartbeats_missed, 1);
 }
 
 /* True if the leader may mark an overdue TTL check critical at once, without probing the port or
@@ -245,9 +245,9 @@ static bool may_expire_now(struct node *n, const struct catalog_check_timer *t)
     const struct catalog_instance *i = t->instance;
     bool alone = i->service && i->service->instances.n == 1;
     return receiver_is_reachable(n, t) &&
-           (alone ||
-            catalog_allow_critical_on_unconfirmed_timeout(
-                d->guard, i, registry_clock_excluding_stalls_ms(n), loop_wall_ms(n->loop)));
+           (alone || catalog_mass_failure_guard_admit_failure(d->guard, i,
+                                                              registry_clock_excluding_stalls_ms(n),
+                                                              loop_wall_ms(n->loop)));
 }
 
 /* Returns how long the check's expiry has been postponed, or 0 if it is not postponed. The start
@@ -313,7 +313,7 @@ static void handle_overdue(struct node *n, struct catalog_check_timer *t)
     }
 }
 
-void heartbeat_extend_or_expire_ttl_after_probe(struct node *n, struct catalog_check_timer *t,
+void heartbeat_on_expired_instance_probe_result(struct node *n, struct catalog_check_timer *t,
                                                 enum catalog_status status)
 {
     struct health_checks *d = n->state.health;

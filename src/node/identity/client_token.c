@@ -182,7 +182,7 @@ static bool infer_origin(struct node *n, struct bearer_token *t)
     if (created ? auth_has_role(auth, t->user, AUTH_ROOT)
                 : !span_is(t->path, "auth/userpass/login"))
         return false;
-    t->origin = credential_build_password_login_origin(n, t->user, &n->turn);
+    t->origin = credential_describe_for_password_login(n, t->user, &n->turn);
     if (created && span_starts(t->user, SPAN(ACCOUNT_USER_PREFIX))) {
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_KEY };
     } else if (!t->origin.password.len) {

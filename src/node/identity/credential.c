@@ -46,7 +46,7 @@ int64_t credential_verified_token_expiry_ms(struct call *call, struct span token
 
 /* ---- recording ---- */
 
-struct bearer_origin credential_build_password_login_origin(struct node *n, struct span user,
+struct bearer_origin credential_describe_for_password_login(struct node *n, struct span user,
                                                             struct arena *arena)
 {
     return (struct bearer_origin){ .kind = BEARER_ORIGIN_PASSWORD,
@@ -57,7 +57,7 @@ static struct bearer_origin session_origin(struct call *call, struct span token)
 {
     struct node *n = call->node;
     struct bearer_origin o =
-        credential_build_password_login_origin(n, principal_name(call->caller.who), &call->arena);
+        credential_describe_for_password_login(n, principal_name(call->caller.who), &call->arena);
     uint8_t *hash = arena_alloc(&call->arena, TOKEN_HASH);
     struct span letters;
     uint64_t index;
@@ -79,7 +79,7 @@ static int64_t certificate_end_ms(struct node *n, const struct bearer_origin *o)
     return end_ms > 0 ? end_ms : BEARER_ENDED;
 }
 
-struct bearer_origin credential_get_caller_login_origin(struct call *call, struct span token)
+struct bearer_origin credential_describe_for_caller(struct call *call, struct span token)
 {
     struct node *n = call->node;
     const struct caller *c = &call->caller;
@@ -92,7 +92,7 @@ struct bearer_origin credential_get_caller_login_origin(struct call *call, struc
         o.ends_ms = certificate_end_ms(n, &o);
         o.password = password_fingerprint(n, login_connection_user(call), &call->arena);
     } else if (c->basic) {
-        o = credential_build_password_login_origin(n, principal_name(c->who), &call->arena);
+        o = credential_describe_for_password_login(n, principal_name(c->who), &call->arena);
     } else if (span_starts(token, SPAN(BEARER_PREFIX))) {
         o.kind = BEARER_ORIGIN_TOKEN;
         o.id = arena_copy(&call->arena, client_token_to_store_key(n, token, &index));
@@ -166,7 +166,7 @@ int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t)
                                    : BEARER_ENDED;
 }
 
-bool credential_expiry_is_unconfirmed(struct node *n, int64_t expiry_ms)
+bool credential_expired_after_member_last_synced(struct node *n, int64_t expiry_ms)
 {
     int64_t now_ms = loop_wall_ms(n->loop);
     return expiry_ms > BEARER_ENDED && expiry_ms <= now_ms && !replica_members(n)->alone &&
@@ -179,7 +179,7 @@ bool credential_may_have_been_renewed(struct node *n, struct span token)
     int64_t expiry_ms = span_starts(token, SPAN(BEARER_PREFIX))
                             ? client_token_expiry_ms(n, client_token_to_store_key(n, token, &index))
                             : token_revoked_from_ms(n, token);
-    return credential_expiry_is_unconfirmed(n, expiry_ms);
+    return credential_expired_after_member_last_synced(n, expiry_ms);
 }
 
 /* Parsing and verifying a certificate is slow, so a positive result is cached for
@@ -214,7 +214,7 @@ struct span credential_encode_id_for_revocation_check(struct call *call)
         (!c->who && (call->from->relayed || call->from->child || !call->from->certificate.len)))
         return SPAN_NONE;
     struct bearer_token t = { .user = principal_name(c->who),
-                              .origin = credential_get_caller_login_origin(call, c->said) };
+                              .origin = credential_describe_for_caller(call, c->said) };
     if (!c->who)
         /* The caller used a client certificate. Do not tie the credential to the user's password,
          * because changing the password must not revoke it. */

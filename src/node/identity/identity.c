@@ -102,7 +102,7 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
 static bool on_iteration(struct node *n)
 {
     if (!n->state.identity->logins.caught_up_ms)
-        login_record_when_replica_was_caught_up(n);
+        login_update_last_caught_up_time(n);
     initial_root_user_setup_step(n);
     return login_resume_waiting_calls(n);
 }
@@ -110,7 +110,7 @@ static bool on_iteration(struct node *n)
 static void on_tick(struct node *n)
 {
     n->state.identity->initial_root.paused = false;
-    login_record_when_replica_was_caught_up(n);
+    login_update_last_caught_up_time(n);
     login_tick(n);
     revocations_tick(n);
     client_tokens_delete_expired(n);
@@ -135,7 +135,7 @@ const struct subsystem identity_subsystem = { .name = "identity",
                                               .installed = installed,
                                               .iteration = on_iteration,
                                               .tick = on_tick,
-                                              .frame = token_extend_ttl_when_used_on_peer,
+                                              .frame = token_on_peer_usage_report,
                                               .measure = measure };
 
 int64_t login_token_ttl_ms(const struct node *n)

@@ -199,13 +199,13 @@ bool login_credential_is_revoked(struct call *call, struct span user);
 /* Returns the error that ends a stream or waiting request whose credential is no longer valid:
  * normally ERR_AUTH_TOKEN. If this member lags and may have missed the credential's renewal,
  * returns ERR_UNHEALTHY, so that the client tries again. */
-enum err login_error_for_lost_credential(const struct call *call);
+enum err login_get_error_for_invalid_credential(const struct call *call);
 /* True if the user must be refused even with a valid credential. Either the user is a disabled
  * service account, or this region's copy of the users and roles is too stale to be trusted. */
 bool login_user_is_blocked(struct node *n, struct span user);
 /* True if the credential that opened this stream is no longer valid, but the stream has not been
  * ended yet. No data may be sent on such a stream; treat it as if its send queue were full. */
-bool login_stream_must_pause(struct call *call, struct span user);
+bool login_stream_credential_is_no_longer_valid(struct call *call, struct span user);
 /* Ends the streams and waiting requests that have lost their credential. Must be called on every
  * tick, with all open calls. */
 void login_recheck_streams_if_due(struct node *n, struct call *const *calls, size_t count);
@@ -215,7 +215,7 @@ void login_identify_refused_caller(struct call *call);
 /* Checks the credential again when a gRPC call's first message arrives, and makes the request fail
  * if it is no longer valid. The call was authenticated from its headers, and a client can send the
  * message much later. */
-void login_recheck_before_first_message(struct call *call);
+void login_recheck_credential_on_first_message(struct call *call);
 /* True if the token has a revocation record that is in effect, as after a logout (revoke.h). */
 bool token_is_revoked(struct node *n, struct span token);
 /* True if the call's credential must still be checked against up-to-date state. The credential may
@@ -285,8 +285,8 @@ int64_t login_token_ttl_ms(const struct node *n); /* lifetime of a token that a 
 
 /* Returns a record of the credential that has just authenticated the call, allocated in the call's
  * arena. token is the string that the caller presented. */
-struct bearer_origin credential_get_caller_login_origin(struct call *call, struct span token);
-struct bearer_origin credential_build_password_login_origin(struct node *n, struct span user,
+struct bearer_origin credential_describe_for_caller(struct call *call, struct span token);
+struct bearer_origin credential_describe_for_password_login(struct node *n, struct span user,
                                                             struct arena *arena);
 /* Returns the expiry time of the credential that was used to obtain the Vault token t, according to
  * the replicated state. The time is in Unix milliseconds and may be in the past; 0 means never. */

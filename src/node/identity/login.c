@@ -531,7 +531,7 @@ static void reauthenticate(struct call *call)
     if (c->err == ERR_AUTH_TOKEN && c->was_authenticated &&
         credential_may_have_been_renewed(call->node, c->said) &&
         login_credential_is_revoked(call, SPAN_NONE))
-        c->err = login_error_for_lost_credential(call);
+        c->err = login_get_error_for_invalid_credential(call);
 }
 
 struct span login_connection_user(const struct call *call)
@@ -890,7 +890,7 @@ enum err login_recheck_credential(struct call *call)
                : mesh_cert_is_valid(call))
         return ERR_OK;
     c->lost = true;
-    c->err = login_error_for_lost_credential(call);
+    c->err = login_get_error_for_invalid_credential(call);
     return c->err;
 }
 

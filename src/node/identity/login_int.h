@@ -142,10 +142,10 @@ bool login_user_is_unchanged(const struct call *call, struct span user);
 /* Adds the simple token of an applied login, unless it has already expired. */
 void login_cache_newly_issued_token(struct node *n, const struct reply *reply);
 /* Updates caught_up_ms. It must not be called while an entry is being applied. */
-void login_record_when_replica_was_caught_up(struct node *n);
+void login_update_last_caught_up_time(struct node *n);
 /* Restarts a simple token's idle time, here and at the other members. */
 void token_record_use(struct node *n, struct proof *p);
-bool token_extend_ttl_when_used_on_peer(struct node *n, uint64_t from, const struct peer_frame *f);
+bool token_on_peer_usage_report(struct node *n, uint64_t from, const struct peer_frame *f);
 
 /* Reads the Vault token stored at `key`. True if it is valid, also outside Vault's API. */
 bool client_token_is_valid_in_all_apis(struct node *n, struct span key, struct bearer_token *out);
@@ -166,7 +166,7 @@ int64_t client_token_expiry_ms(struct node *n, struct span key);
  * milliseconds. */
 int64_t credential_verified_token_expiry_ms(struct call *call, struct span token);
 /* True if expiry_ms has passed, but this member's state is from before that time. */
-bool credential_expiry_is_unconfirmed(struct node *n, int64_t expiry_ms);
+bool credential_expired_after_member_last_synced(struct node *n, int64_t expiry_ms);
 /* True if a Vault token or OIDC session has expired in this member's state, but that state is older
  * than the expiry. The member may then have missed a renewal. */
 bool credential_may_have_been_renewed(struct node *n, struct span token);

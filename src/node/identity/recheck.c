@@ -98,16 +98,16 @@ bool login_credential_is_revoked(struct call *call, struct span user)
     return c->lost;
 }
 
-enum err login_error_for_lost_credential(const struct call *call)
+enum err login_get_error_for_invalid_credential(const struct call *call)
 {
     return call->caller.maybe_renewed ? ERR_UNHEALTHY : ERR_AUTH_TOKEN;
 }
 
-void login_recheck_before_first_message(struct call *call)
+void login_recheck_credential_on_first_message(struct call *call)
 {
     struct caller *c = &call->caller;
     if (c->who && login_credential_is_revoked(call, principal_name(c->who)))
-        c->err = login_error_for_lost_credential(call);
+        c->err = login_get_error_for_invalid_credential(call);
 }
 
 /* True if this change makes a Vault token expire sooner, as a renewal with a short TTL can. Tokens
@@ -143,7 +143,7 @@ static bool may_revoke(const struct node *n, const struct kv_change *change)
 /* Rechecks the credentials of all streams, or postpones that to a later tick if the time budget is
  * used up. There is a budget because the cost grows with the number of streams, and any logged-in
  * user can trigger a recheck. While a recheck is postponed, streams with invalid credentials get no
- * data (login_stream_must_pause). */
+ * data (login_stream_credential_is_no_longer_valid). */
 static void recheck_streams(struct node *n)
 {
     struct logins *l = &n->state.identity->logins;
@@ -163,7 +163,7 @@ static bool may_have_expired(const struct call *call)
     return (c->said.len || c->ticket) && c->recheck_at_ms <= loop_wall_ms(call->node->loop);
 }
 
-inline bool login_stream_must_pause(struct call *call, struct span user)
+inline bool login_stream_credential_is_no_longer_valid(struct call *call, struct span user)
 {
     const struct node *n = call->node;
     return (n->state.identity->logins.look || login_mesh_cert_is_expired_or_revoked(call) ||

@@ -309,8 +309,7 @@ static bool may_forget_signout(struct node *n, struct span key)
     if (!group)
         return true;
     struct region_key_metadata e = region_get_key_replication_metadata(m->region, key);
-    if (version_vector_get(region_get_fully_replicated_positions(m->region, group), e.origin) <
-        e.number)
+    if (version_vector_get(region_get_stable_version_vector(m->region, group), e.origin) < e.number)
         n->state.identity->keep_signouts_ms = loop_now_ms(n->loop) + SCAN_MS;
     return loop_now_ms(n->loop) >= n->state.identity->keep_signouts_ms;
 }

@@ -30,7 +30,7 @@ static bool sign(struct node *n, struct span environment, struct span text, uint
 
 static void append_origin(struct call *call, struct buf *ticket)
 {
-    struct bearer_origin o = credential_get_caller_login_origin(call, call->caller.said);
+    struct bearer_origin o = credential_describe_for_caller(call, call->caller.said);
     struct buf bytes;
     /* Leave a login session's expiry out of the ticket; the session is looked up when the ticket is
      * used. The expiry keeps advancing, so it would keep changing the ticket and the ETag of the
@@ -174,7 +174,7 @@ bool url_ticket_authenticate_flag_stream_request(struct call *call, const struct
     call->caller.ticket = !bearer_has_ended(expiry_ms, loop_wall_ms(call->node->loop));
     if (call->caller.ticket)
         call->caller.who = principal_new(&call->node->alloc, user);
-    else if (credential_expiry_is_unconfirmed(call->node, expiry_ms))
+    else if (credential_expired_after_member_last_synced(call->node, expiry_ms))
         call->caller.err = ERR_UNHEALTHY;
     else
         call->caller.err = ERR_AUTH_TOKEN;

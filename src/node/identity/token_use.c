@@ -7,7 +7,7 @@
  * traffic. They may therefore expire the token up to a tenth of its TTL early. */
 enum { REPORTS_PER_TTL = 10 };
 
-void login_record_when_replica_was_caught_up(struct node *n)
+void login_update_last_caught_up_time(struct node *n)
 {
     if (replica_has_caught_up_once(n))
         n->state.identity->logins.caught_up_ms = loop_lasting_ms() - replica_staleness_ms(n);
@@ -55,7 +55,7 @@ void token_record_use(struct node *n, struct proof *p)
 
 /* Restarts a token's idle timeout when another member reports that the token was used. Unknown
  * tokens are ignored, so a delayed report cannot bring back a revoked token. */
-bool token_extend_ttl_when_used_on_peer(struct node *n, uint64_t from, const struct peer_frame *f)
+bool token_on_peer_usage_report(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     (void)from;
     if (f->type != PEER_TOKEN_USED)

@@ -115,7 +115,7 @@ static void push(void *context)
         struct mesh_stream *s = m->cursor;
         m->cursor = s->next;
         if (!s->call->ended && admit_stream_has_space(s->call) &&
-            !login_stream_must_pause(s->call, s->request.user) &&
+            !login_stream_credential_is_no_longer_valid(s->call, s->request.user) &&
             !xds_session_send_updates(s->session, &view))
             end_with_error(s, GRPC_RESOURCE_EXHAUSTED,
                            "a stream can use at most 8192 services, 8192 clusters and 300000 route "
@@ -270,7 +270,7 @@ void mesh_end_xds_streams(struct node *n)
 
 void mesh_streams_reauthorize(struct node *n)
 {
-    xds_invalidate_permissions(n->state.mesh->xds);
+    xds_make_sessions_recheck_permissions(n->state.mesh->xds);
     mesh_schedule_xds_push(n);
 }
 

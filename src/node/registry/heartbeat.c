@@ -23,7 +23,7 @@ void registry_advance_clock_excluding_stalls(struct node *n)
     catalog_set_monotonic_clock(d->catalog, d->clock_ms);
 }
 
-bool heartbeat_broadcast_pending_to_members(struct node *n)
+bool heartbeat_broadcast_queued_heartbeats(struct node *n)
 {
     struct buf *pending = &n->state.registry->heartbeats;
     if (!pending->len)
@@ -50,5 +50,5 @@ void registry_record_client_heartbeat(struct node *n, const struct catalog_insta
         return;
     catalog_encode_heartbeat(i, check_index, 0, &d->heartbeats);
     if (d->heartbeats.len >= HEARTBEAT_BYTES)
-        heartbeat_broadcast_pending_to_members(n);
+        heartbeat_broadcast_queued_heartbeats(n);
 }

@@ -189,7 +189,7 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
     struct loop_clocks now = loop_read_clocks(n->loop);
     struct provisional *writes = registry_get_provisional_writes_at(n, now);
     buf_open(&ages, &n->alloc);
-    provisional_writes_encode_accept_time_reply(writes, a->versions, &ages);
+    provisional_writes_encode_write_age_reply(writes, a->versions, &ages);
     if (peers_protocol_version(n, to) >= peer_since(f.type)) {
         f.arrivals_dated = (struct peer_arrivals_dated){ .asked_ms = a->asked_ms,
                                                          .wall_ms = now.system_ms,
@@ -233,14 +233,14 @@ static void receive_ages(struct node *n, uint64_t from, const struct peer_arriva
     struct partition_peer *p = registry_find_peer_partition_recovery_state(n, from);
     if (!p || (a->asked_ms && (uint64_t)now.lasting_ms - a->asked_ms > limit_ms))
         return;
-    provisional_writes_on_accept_time_reply(registry_get_provisional_writes_at(n, now), a->ages,
-                                            since_ms);
+    provisional_writes_on_write_age_reply(registry_get_provisional_writes_at(n, now), a->ages,
+                                          since_ms);
     if (a->asked_ms && !a->behind)
         p->answered_ms = (int64_t)a->asked_ms;
 }
 
-bool registry_handle_peer_write_timing_frame(struct node *n, uint64_t from,
-                                             const struct peer_frame *f)
+bool registry_on_write_age_request_or_reply(struct node *n, uint64_t from,
+                                            const struct peer_frame *f)
 {
     if (f->type == PEER_ARRIVALS_ASK) {
         send_ages(n, from, &f->arrivals_ask);

@@ -195,7 +195,7 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     else if (f->type == PEER_JOURNAL)
         receive_entries(n, registry_find_peer_partition_recovery_state(n, from), &f->journal);
     else if (!has_delayed_ages(n, from, f))
-        return registry_handle_peer_write_timing_frame(n, from, f);
+        return registry_on_write_age_request_or_reply(n, from, f);
     return true;
 }
 
@@ -281,8 +281,8 @@ void registry_record_provisional_heartbeat(struct node *n, const struct catalog_
         provisional_writes_record_instance_heartbeat(registry_get_provisional_writes(n), i);
 }
 
-bool registry_try_handle_probe_result_locally(struct node *n, const struct catalog_instance *i,
-                                              const struct catalog_probe_report *report)
+bool registry_try_apply_probe_result_provisionally(struct node *n, const struct catalog_instance *i,
+                                                   const struct catalog_probe_report *report)
 {
     struct partition *p = state(n);
     bool good = report->status != CATALOG_CRITICAL,

@@ -64,8 +64,8 @@ struct merging {
 };
 
 void registry_continue_committing_provisional_writes(struct node *n);
-bool registry_handle_peer_write_timing_frame(struct node *n, uint64_t from,
-                                             const struct peer_frame *f);
+bool registry_on_write_age_request_or_reply(struct node *n, uint64_t from,
+                                            const struct peer_frame *f);
 
 /* ---- partition.c ---- */
 

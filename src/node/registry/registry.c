@@ -193,7 +193,7 @@ static bool turn(struct node *n)
     if (!catalog_is_ready(d->catalog) && rebuild(n))
         return true;
     /* If frames were queued, return true to run another loop iteration, which sends them. */
-    return heartbeat_broadcast_pending_to_members(n);
+    return heartbeat_broadcast_queued_heartbeats(n);
 }
 
 /* ---- lifecycle ---- */

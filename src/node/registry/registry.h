@@ -134,8 +134,8 @@ void registry_record_provisional_heartbeat(struct node *n, const struct catalog_
 /* Handles a probe result locally if this member has no quorum, or instance `i` is only
  * provisionally registered. Returns true if it did. The caller must then neither send the result to
  * the leader nor use the pointer `i` again. */
-bool registry_try_handle_probe_result_locally(struct node *n, const struct catalog_instance *i,
-                                              const struct catalog_probe_report *report);
+bool registry_try_apply_probe_result_provisionally(struct node *n, const struct catalog_instance *i,
+                                                   const struct catalog_probe_report *report);
 /* Provisional writes can raise this member's X-Consul-Index values above those of the other
  * members. This function proposes writes that make them equal again. Call it every second on each
  * member. */

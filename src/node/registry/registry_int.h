@@ -25,7 +25,7 @@ bool registry_is_loopback(const struct catalog_address *a);
 void registry_record_client_heartbeat(struct node *n, const struct catalog_instance *i,
                                       size_t check_index);
 /* Sends the recorded heartbeats to the other members. Returns true if it queued any frames. */
-bool heartbeat_broadcast_pending_to_members(struct node *n);
+bool heartbeat_broadcast_queued_heartbeats(struct node *n);
 
 /* ---- housekeeping.c ---- */
 

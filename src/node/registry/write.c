@@ -640,8 +640,8 @@ static void await_merge_of_instance(struct registry_work *w)
         call_refuse(w->request, e);
         return;
     }
-    provisional_writes_mark_client_awaiting_commit(registry_get_provisional_writes(w->call->node),
-                                                   &w->place);
+    provisional_writes_mark_newer_write_waiting(registry_get_provisional_writes(w->call->node),
+                                                &w->place);
     await_merge(w);
 }
 

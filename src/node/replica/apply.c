@@ -209,7 +209,7 @@ void large_delete_abort(struct node *n, enum err e)
     n->state.replica->long_done = NULL;
 }
 
-void large_delete_time_out_waiting_client(struct node *n, int64_t wait_began_before_ms)
+void large_delete_send_timeout_if_overdue(struct node *n, int64_t wait_began_before_ms)
 {
     if (n->state.replica->long_proposal.since_ms < wait_began_before_ms)
         proposal_time_out(n, &n->state.replica->long_proposal);

@@ -510,7 +510,7 @@ void forward_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     else if (f->type == PEER_CHANGE)
         on_change(n, from, &f->change);
     else if (f->type == PEER_TURN || f->type == PEER_TURN_END)
-        cas_scheduler_receive_retry_window_start_or_end(n, from, f);
+        write_turn_on_start_or_end_frame(n, from, f);
 }
 
 /* ---- lost requests and timeouts ---- */
@@ -564,7 +564,7 @@ void forward_fail_pending_requests(struct node *n)
 void forward_on_peer_lost(struct node *n, uint64_t peer)
 {
     fail_requests(n, peer, INT64_MAX, ERR_LEADER_FAILED);
-    cas_scheduler_drop_writes_of_lost_peer(n, peer);
+    write_turn_drop_writes_of_lost_peer(n, peer);
 }
 
 /* Takes the readers that began to wait before before_ms out of their batches, and queues them

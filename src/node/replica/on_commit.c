@@ -46,7 +46,7 @@ static struct report *report_of_last_proposal(struct node *n)
     return r;
 }
 
-void replica_count_on_commit(struct node *n, uint64_t *counter, uint64_t amount)
+void replica_add_to_metric_on_commit(struct node *n, uint64_t *counter, uint64_t amount)
 {
     struct report *r = report_of_last_proposal(n);
     CHECK(r->n_counts < COUNTS_MAX);

@@ -9,7 +9,7 @@
 struct node;
 
 /* Adds `amount` to `counter`, a field of n->metrics. A proposal can have up to four counters. */
-void replica_count_on_commit(struct node *n, uint64_t *counter, uint64_t amount);
+void replica_add_to_metric_on_commit(struct node *n, uint64_t *counter, uint64_t amount);
 /* Like slog, at most once for each proposal. `message` must be a string constant. */
 __attribute__((format(printf, 4, 5))) void replica_log_on_commit(struct node *n,
                                                                  enum slog_level level,

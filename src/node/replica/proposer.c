@@ -125,7 +125,7 @@ static struct request with_reserve_class(struct node *n, const struct request *r
 {
     struct request copy = *r;
     copy.reserve = n->machine.level >= MACHINE_LEVEL_RESERVE
-                       ? store_space_classify_write_for_full_store(n, r)
+                       ? store_space_get_write_priority_for_reserve(n, r)
                        : (struct request_reserve){ 0 };
     return copy;
 }
@@ -167,7 +167,7 @@ static enum err propose(struct node *n, const struct request *r, struct proposal
         t->waiting++;
         p.note = t->ops->note ? t->ops->note(t, r) : NULL;
     }
-    if (p.planned && cas_scheduler_delay_write_if_contended(
+    if (p.planned && write_turn_delay_write_if_contended(
                          n, span_from(buf_all(&n->state.replica->commands), start), &p)) {
         n->state.replica->commands.len = start;
     } else {
@@ -204,7 +204,7 @@ static bool leader_lacks_space_for(struct node *n, const struct request *r)
     uint64_t leader = replica_leader_id(n);
     return leader && !replica_is_leader(n) && request_cost(r) &&
            (replica_member_has_full_disk(n, leader) || replica_full_disks_prevent_quorum(n)) &&
-           !store_space_classify_write_for_full_store(n, r).class;
+           !store_space_get_write_priority_for_reserve(n, r).class;
 }
 
 enum err replica_dry_run(struct node *n, const struct request *r)
@@ -274,8 +274,8 @@ enum err proposer_add_forwarded(struct node *n, struct span command, struct prop
         return ERR_NO_LEADER;
     if (replica_is_overloaded(n, false))
         return ERR_TOO_MANY_REQUESTS;
-    return cas_scheduler_delay_write_if_contended(n, command, &p) ? ERR_OK
-                                                                  : add_command(n, command, p);
+    return write_turn_delay_write_if_contended(n, command, &p) ? ERR_OK
+                                                               : add_command(n, command, p);
 }
 
 enum err proposer_add_released(struct node *n, struct span command, struct proposal p)
@@ -478,7 +478,7 @@ static void submitted_fail(struct node *n, size_t count, enum err e)
 void proposer_fail_all(struct node *n)
 {
     struct awaited *first;
-    cas_scheduler_fail_all_queued_writes(n);
+    write_turn_fail_all_delayed_writes(n);
     large_delete_abort(n, ERR_TIMEOUT);
     submitted_fail(n, n->state.replica->submitted.n, ERR_STOPPED);
     while ((first = proposal_queue_peek(&n->state.replica->awaited)) != NULL) {
@@ -749,9 +749,9 @@ void proposer_process_pending(struct node *n)
     exclude_startup_from_leaderless_time(n);
     schedule_commit_record(n);
     leasing_retry_renewals(n);
-    cas_scheduler_let_next_member_retry_if_due(n);
+    write_turn_pass_to_next_member_if_due(n);
     submit(n);
-    cas_scheduler_announce_retry_window_start_or_end(n);
+    write_turn_send_start_or_end_frame(n);
     start_disk_write(n);
     request_fences(n);
     n->state.replica->has_new_work = false;
@@ -783,7 +783,7 @@ void proposer_expire_requests(struct node *n)
         if (p->since_ms < before)
             proposal_time_out(n, p);
     }
-    large_delete_time_out_waiting_client(n, before);
+    large_delete_send_timeout_if_overdue(n, before);
     forward_expire_requests(n);
     n->state.replica->renewals_due = true; /* the retry fails those that are overdue */
 }

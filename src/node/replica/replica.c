@@ -223,7 +223,7 @@ static bool open_subsystem(struct node *n)
     r->disk_job.node = n;
     buf_open(&r->disk_job.records, &n->alloc);
     forward_open(n);
-    cas_scheduler_open(n);
+    write_turns_open(n);
     transfer_open(n);
     machine_open(&n->machine, n->mem.store);
     n->machine.long_keys = LONG_KEYS;
@@ -250,7 +250,7 @@ static void close_subsystem(struct node *n)
     buf_close(&r->disk_job.records);
     proposal_queue_close(&r->awaited, &n->alloc);
     forward_close(n);
-    cas_scheduler_close(n);
+    write_turns_close(n);
     VEC_CLOSE(&r->command_ends, &n->alloc);
     VEC_CLOSE(&r->submitted, &n->alloc);
     VEC_CLOSE(&r->renewals, &n->alloc);

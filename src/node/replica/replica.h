@@ -51,10 +51,10 @@ enum err replica_propose_planned(struct node *n, const struct request *r, struct
                                  uint8_t conflicts) MUST_CHECK;
 /* Called when a write from another region has failed its compares here. If this member has a write
  * turn (write_turn.h), the turn is extended, so that the other region has time to retry. The
- * extension ends when the retry arrives (cas_scheduler_on_retried_write_received), or on a timeout.
+ * extension ends when the retry arrives (write_turn_on_retried_write_received), or on a timeout.
  * A turn is extended for one write only. `write_id` identifies that write and must not be 0. */
 void replica_extend_write_turn(struct node *n, uint64_t write_id, uint8_t conflicts);
-void cas_scheduler_on_retried_write_received(struct node *n, uint64_t write_id);
+void write_turn_on_retried_write_received(struct node *n, uint64_t write_id);
 /* True if a retry that takes attempt_ms fits into one write turn, the period in which the leader
  * holds back competing writes (write_turn.h). */
 bool replica_retry_fits_in_write_turn(int64_t attempt_ms);
@@ -180,13 +180,13 @@ void replica_set_segment_size_and_removal_hook(struct node *n, uint32_t log_segm
 
 enum replica_start_result {
     REPLICA_STARTED, /* the state is loaded */
-    /* The node is asking the cluster for its id; see replica_poll_whether_join_is_done. */
+    /* The node is asking the cluster for its id; see replica_poll_join_completion. */
     REPLICA_JOINING,
     REPLICA_REFUSED, /* the reason has been logged */
 };
 enum replica_start_result replica_load_or_join(struct node *n) MUST_CHECK;
 /* True once this joining node knows its member id; then call replica_load_or_join again. */
-bool replica_poll_whether_join_is_done(struct node *n);
+bool replica_poll_join_completion(struct node *n);
 bool replica_connect_peers(struct node *n); /* logs the reason and returns false on failure */
 
 bool replica_store_is_nearly_full(const struct node *n); /* true above 3/4 of the store's limit */

@@ -347,8 +347,8 @@ bool store_space_is_exhausted(const struct node *n);
 bool store_is_full_of_tombstones(const struct node *n);
 /* Returns the write's priority for the space reserve, which decides whether a full store accepts
  * the write. A priority that is already set in `r` is kept. */
-struct request_reserve store_space_classify_write_for_full_store(struct node *n,
-                                                                 const struct request *r);
+struct request_reserve store_space_get_write_priority_for_reserve(struct node *n,
+                                                                  const struct request *r);
 /* Returns ERR_NOSPACE if this member has too little space for the write. */
 enum err store_space_admit_write(struct node *n, const struct request *r) MUST_CHECK;
 /* Returns how many more bytes of commands fit in the log without allocating disk space. */
@@ -390,7 +390,7 @@ void apply_committed_entries(struct node *n);
 void large_delete_abort(struct node *n, enum err e);
 /* Sends ERR_TIMEOUT to the client of the running large delete, if its wait began earlier than
  * `wait_began_before_ms`. */
-void large_delete_time_out_waiting_client(struct node *n, int64_t wait_began_before_ms);
+void large_delete_send_timeout_if_overdue(struct node *n, int64_t wait_began_before_ms);
 void replica_record_txn_metrics(struct metrics *m, const struct kv_txn_result *t);
 
 /* ---- leasing.c ---- */

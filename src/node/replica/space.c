@@ -84,8 +84,8 @@ static int64_t cost_in_reserve(const struct node *n, const struct request *r)
     return exhausted || exceeds_backend_quota(n, cost) ? cost : 0;
 }
 
-struct request_reserve store_space_classify_write_for_full_store(struct node *n,
-                                                                 const struct request *r)
+struct request_reserve store_space_get_write_priority_for_reserve(struct node *n,
+                                                                  const struct request *r)
 {
     return r->reserve.class ? r->reserve
                             : space_reserve_compute_write_priority(&n->machine, r, &n->turn);
@@ -95,7 +95,7 @@ static bool fits_reserve(struct node *n, const struct request *r, int64_t cost)
 {
     return space_of(n)->reserve_used_bytes + cost <=
            space_reserve_limit_for_write_priority(
-               store_space_classify_write_for_full_store(n, r).class);
+               store_space_get_write_priority_for_reserve(n, r).class);
 }
 
 bool replica_is_over_quota(struct node *n, const struct request *r)
@@ -109,7 +109,7 @@ enum err store_space_admit_write(struct node *n, const struct request *r)
     int64_t cost = cost_in_reserve(n, r);
     if (!cost)
         return ERR_OK;
-    if (store_space_classify_write_for_full_store(n, r).class)
+    if (store_space_get_write_priority_for_reserve(n, r).class)
         return fits_reserve(n, r, cost) ? ERR_OK : ERR_NOSPACE;
     /* The NOSPACE alarm is not checked here. The state machine enforces it, after it has checked
      * permissions. */
@@ -131,7 +131,7 @@ static void refill_reserve(struct node *n)
 void store_space_charge_write_to_reserve(struct node *n, const struct request *r)
 {
     int64_t cost = cost_in_reserve(n, r);
-    if (!cost || !store_space_classify_write_for_full_store(n, r).class)
+    if (!cost || !store_space_get_write_priority_for_reserve(n, r).class)
         return;
     /* Use of the space reserve is measured as the store's growth from a starting size. Record that
      * size before the first write that uses the reserve, or the write would not be counted. */
@@ -190,7 +190,7 @@ enum err store_space_require_log_space_for_request(struct node *n, const struct 
      * might become the leader. */
     if ((replica_leader_id(n) && !replica_is_leader(n)) || transfer_is_loading_snapshot(n))
         return ERR_OK;
-    enum reserve_class class = store_space_classify_write_for_full_store(n, r).class;
+    enum reserve_class class = store_space_get_write_priority_for_reserve(n, r).class;
     enum log_priority priority =
         request_priority_for_log_space_on_full_disk(&n->machine, r, class, &n->turn);
     return log_has_space_for(n, priority) ? ERR_OK : ERR_NOSPACE;

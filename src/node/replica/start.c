@@ -233,7 +233,7 @@ enum replica_start_result replica_load_or_join(struct node *n)
     return REPLICA_STARTED;
 }
 
-bool replica_poll_whether_join_is_done(struct node *n)
+bool replica_poll_join_completion(struct node *n)
 {
     peers_flush(n);
     n->state.replica->all_are_new = auto_join_all_peers_report_no_cluster(n);

@@ -10,12 +10,12 @@ static void on_timer(void *context)
     node_request_loop_iteration(context);
 }
 
-void cas_scheduler_open(struct node *n)
+void write_turns_open(struct node *n)
 {
     n->state.replica->turns.timer = (struct loop_timer){ .callback = on_timer, .context = n };
 }
 
-void cas_scheduler_close(struct node *n)
+void write_turns_close(struct node *n)
 {
     struct write_turns *t = &n->state.replica->turns;
     for (size_t i = 0; i < t->held.n; i++)
@@ -43,8 +43,8 @@ static bool must_wait(const struct node *n, const struct proposal *p)
            replica_is_leader(n);
 }
 
-bool cas_scheduler_delay_write_if_contended(struct node *n, struct span command,
-                                            const struct proposal *p)
+bool write_turn_delay_write_if_contended(struct node *n, struct span command,
+                                         const struct proposal *p)
 {
     struct write_turns *t = &n->state.replica->turns;
     if (!must_wait(n, p) || (p->peer && !peers_connected(n, p->peer)))
@@ -192,14 +192,14 @@ void replica_extend_write_turn(struct node *n, uint64_t write_id, uint8_t confli
     t->awaits_retry = true;
 }
 
-void cas_scheduler_on_retried_write_received(struct node *n, uint64_t write_id)
+void write_turn_on_retried_write_received(struct node *n, uint64_t write_id)
 {
     struct write_turns *t = &n->state.replica->turns;
     if (t->extended_for == write_id)
         t->awaits_retry = false;
 }
 
-void cas_scheduler_let_next_member_retry_if_due(struct node *n)
+void write_turn_pass_to_next_member_if_due(struct node *n)
 {
     const struct write_turns *t = &n->state.replica->turns;
     if (t->member && is_turn_over(n))
@@ -222,7 +222,7 @@ static bool has_pending_contended_write(const struct replica *r)
     return false;
 }
 
-void cas_scheduler_announce_retry_window_start_or_end(struct node *n)
+void write_turn_send_start_or_end_frame(struct node *n)
 {
     struct replica *r = n->state.replica;
     struct write_turns *t = &r->turns;
@@ -245,8 +245,7 @@ void cas_scheduler_announce_retry_window_start_or_end(struct node *n)
     }
 }
 
-void cas_scheduler_receive_retry_window_start_or_end(struct node *n, uint64_t from,
-                                                     const struct peer_frame *f)
+void write_turn_on_start_or_end_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     struct write_turns *t = &n->state.replica->turns;
     if (f->type == PEER_TURN) {
@@ -259,7 +258,7 @@ void cas_scheduler_receive_retry_window_start_or_end(struct node *n, uint64_t fr
     }
 }
 
-void cas_scheduler_drop_writes_of_lost_peer(struct node *n, uint64_t peer)
+void write_turn_drop_writes_of_lost_peer(struct node *n, uint64_t peer)
 {
     struct write_turns *t = &n->state.replica->turns;
     for (size_t i = 0; i < t->held.n; i++)
@@ -272,7 +271,7 @@ void cas_scheduler_drop_writes_of_lost_peer(struct node *n, uint64_t peer)
     node_request_loop_iteration(n);
 }
 
-void cas_scheduler_fail_all_queued_writes(struct node *n)
+void write_turn_fail_all_delayed_writes(struct node *n)
 {
     struct write_turns *t = &n->state.replica->turns;
     t->member = t->index = 0;

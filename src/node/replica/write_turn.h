@@ -69,23 +69,22 @@ struct write_turns {
     bool awaits_retry;
 };
 
-void cas_scheduler_open(struct node *n);
-void cas_scheduler_close(struct node *n);
+void write_turns_open(struct node *n);
+void write_turns_close(struct node *n);
 /* On the leader, delays a write from replica_propose_planned if a write turn is in progress, or if
  * the write has conflicted so often that it needs its own turn. Returns true if it has queued the
  * proposal, with a copy of `command`. */
-bool cas_scheduler_delay_write_if_contended(struct node *n, struct span command,
-                                            const struct proposal *p);
+bool write_turn_delay_write_if_contended(struct node *n, struct span command,
+                                         const struct proposal *p);
 /* Ends the current write turn if it is over, and starts the next member's turn. Proposes the
  * delayed writes that need not wait any longer. */
-void cas_scheduler_let_next_member_retry_if_due(struct node *n);
+void write_turn_pass_to_next_member_if_due(struct node *n);
 /* On the leader, sends the frame TURN to tell a follower that it may retry its conflicting writes.
  * On that follower, sends TURN_END once it has retried them. Call this after the pending proposals
  * were submitted. */
-void cas_scheduler_announce_retry_window_start_or_end(struct node *n);
-void cas_scheduler_receive_retry_window_start_or_end(struct node *n, uint64_t from,
-                                                     const struct peer_frame *f);
+void write_turn_send_start_or_end_frame(struct node *n);
+void write_turn_on_start_or_end_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 /* Drops the delayed writes of a disconnected peer, and ends its write turn if it has one. Answering
  * these writes later would be unsafe, because a restarted peer reuses its request ids. */
-void cas_scheduler_drop_writes_of_lost_peer(struct node *n, uint64_t peer);
-void cas_scheduler_fail_all_queued_writes(struct node *n); /* at shutdown */
+void write_turn_drop_writes_of_lost_peer(struct node *n, uint64_t peer);
+void write_turn_fail_all_delayed_writes(struct node *n); /* at shutdown */

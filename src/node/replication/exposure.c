@@ -25,7 +25,7 @@ static uint64_t highest_elsewhere(const struct replication *r, struct span lost,
 {
     const struct region_table *t = region_active_table(r);
     uint64_t stable = version_vector_get(
-                 region_get_fully_replicated_positions(r->n->machine.region, group), origin),
+                 region_get_stable_version_vector(r->n->machine.region, group), origin),
              most = 0;
     for (size_t i = 0; i < t->n_regions; i++) {
         struct span name = t->regions[i].name;

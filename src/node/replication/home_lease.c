@@ -202,7 +202,7 @@ bool home_lease_lacks_majority_of_regions(const struct replication *r)
     return in_contact <= t->n_regions / 2 && home_region_needs_lease_to_accept_writes(r);
 }
 
-void home_lease_check_if_held_and_wake_writes(struct replication *r)
+void home_lease_update_state_and_wake_writes(struct replication *r)
 {
     if (!r->first_tick_ms && region_active_table(r))
         r->first_tick_ms = region_now_ms(r);

@@ -94,7 +94,7 @@ void data_loss_detect_and_queue_alarms(struct replication *r)
     }
 }
 
-bool region_alarm_if_gossip_would_undelete_data(struct replication *r, struct span gossip)
+bool region_raise_alarm_if_gossip_resurrects_data(struct replication *r, struct span gossip)
 {
     const struct region_table *own = region_active_table(r);
     uint64_t origin = regions_local_writer_id(r->n->machine.regions);

@@ -178,9 +178,7 @@ void replication_outbox_trim(struct outbox *o, const struct region_state *state,
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
         trim_stream(
-            s,
-            version_vector_get(region_get_fully_replicated_positions(state, s->group), s->origin),
-            b);
+            s, version_vector_get(region_get_stable_version_vector(state, s->group), s->origin), b);
     }
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];

@@ -44,7 +44,7 @@ struct replication_receiver {
      * - `access_edit`: the last record with a Vault edit that might revoke access, but that a
      *   client can repeat indefinitely (RESERVE_LOGIN). */
     uint64_t examined, emergency, access_edit;
-    struct region_relay relay;
+    struct replication_source relay;
     enum alarm_kind trouble;
     /* A detail for the message of the alarm `trouble`, taken from the record that blocks the
      * stream. Depending on the alarm, it is the record's unknown operation kind, its epoch or its
@@ -96,7 +96,7 @@ static void choose_source(struct replication *r, struct replication_receiver *in
     struct region_offer offers[REGIONS_MAX];
     struct remote_region *remotes[REGIONS_MAX];
     int writer = region_find_index_by_writer_id(t, in->origin);
-    struct region_relay_candidates c = {
+    struct replication_source_candidates c = {
         .hubs = r->n->params.region_hubs,
         .self = region_own_name(r),
         .writer = writer < 0 ? SPAN_NONE : t->regions[writer].name,
@@ -120,7 +120,7 @@ static void choose_source(struct replication *r, struct replication_receiver *in
                                    remote_region_last_applied_record(x, in->group, in->origin),
                                    usable, remote_region_is_alive(r, x) };
     }
-    int chosen = region_relay_choose_region_to_pull_from(&in->relay, &c, region_now_ms(r));
+    int chosen = replication_source_choose_region(&in->relay, &c, region_now_ms(r));
     switch_source(r, in, chosen < 0 ? NULL : remotes[chosen]);
 }
 
@@ -208,7 +208,7 @@ void replication_receiver_on_records_missing(struct replication *r, struct remot
     if (!in)
         return;
     switch_source(r, in, NULL);
-    region_relay_reset_and_back_off(&in->relay, region_now_ms(r));
+    replication_source_on_records_missing(&in->relay, region_now_ms(r));
     region_sync_mark_peer_log_unavailable(r->sync, remote->name, in->group);
     r->sync_due = true;
 }
@@ -236,7 +236,7 @@ void replication_receiver_on_batch(struct replication *r, struct remote_region *
         return;
     }
     in->granted -= (int64_t)records.len;
-    region_relay_reset_stall_timer(&in->relay);
+    replication_source_on_records_received(&in->relay);
     for (; region_batch_next_record(&records, &record); in->received++) {
         buf_u64(&in->queue, in->chain);
         region_batch_append_record(record, &in->queue);
@@ -318,7 +318,7 @@ static bool may_propose(struct replication *r, struct replication_receiver *in, 
         .proposed = r->intakes.proposer.waiter.waiting ? last_logged : NULL,
         .context = r,
     };
-    switch (region_decide_admission_of_remote_record(r->n->machine.region, &a)) {
+    switch (region_decide_if_received_record_must_wait(r->n->machine.region, &a)) {
     case REGION_PROPOSE:
         return has_space(r) || pause_for(in, TROUBLE_NO_SPACE, 0);
     case REGION_WAIT_RELEASE:
@@ -348,8 +348,8 @@ static enum reserve_class class_of_op(struct replication *r, const struct region
 {
     switch (op->kind) {
     case REGION_OP_PUT:
-        return space_reserve_class_of_replicated_put(r->n->machine.kv, op->put.key, op->put.value,
-                                                     &r->arena);
+        return space_reserve_get_priority_of_replicated_put(r->n->machine.kv, op->put.key,
+                                                            op->put.value, &r->arena);
     case REGION_OP_DELETE:
         return deleting_key_might_revoke_access(op->put.key) ? RESERVE_EMERGENCY : RESERVE_NONE;
     case REGION_OP_USER:
@@ -502,7 +502,7 @@ size_t replication_receivers_queued_bytes(const struct replication *r)
     return bytes;
 }
 
-int64_t replication_newest_future_dated_record_ms(struct replication *r)
+int64_t replication_newest_held_back_record_time_ms(struct replication *r)
 {
     uint64_t newest = 0;
     for (size_t i = 0; i < r->intakes.all.n; i++) {

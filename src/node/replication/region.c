@@ -26,7 +26,7 @@ uint64_t region_federation_id(const struct replication *r)
 enum err region_propose_command(struct replication *r, const struct region_command *c,
                                 struct waiter *waiter)
 {
-    if (c->kind == REGION_DO_GOSSIP && region_alarm_if_gossip_would_undelete_data(r, c->bytes))
+    if (c->kind == REGION_DO_GOSSIP && region_raise_alarm_if_gossip_resurrects_data(r, c->bytes))
         return ERR_REGION_PENDING;
     return replica_propose(r->n, &(struct request){ .type = REQUEST_REGION, .region = *c }, waiter,
                            0);
@@ -186,7 +186,7 @@ static void tick(struct replication *r)
     standby_persist_state_and_try_takeover(r);
     forwarded_requests_send_and_expire(r);
     clock_skew_check_against_peer_majority(r);
-    home_lease_check_if_held_and_wake_writes(r);
+    home_lease_update_state_and_wake_writes(r);
     replicated_auth_recheck_permissions_if_stale(r);
     region_update_health_of_all_regions(r);
     replication_receivers_tick(r);
@@ -313,11 +313,11 @@ static void follow_users(struct replication *r)
 static void follow_state(struct replication *r)
 {
     const struct machine *m = &r->n->machine;
-    if (r->jumps == region_get_version_vector_reset_count(m->region) &&
+    if (r->jumps == region_count_replication_position_jumps(m->region) &&
         r->version == regions_get_gossip_sequence_number(m->regions))
         return;
     replication_outbox_drop_unapplied_records(&r->outbox, m->region);
-    r->jumps = region_get_version_vector_reset_count(m->region);
+    r->jumps = region_count_replication_position_jumps(m->region);
     r->version = regions_get_gossip_sequence_number(m->regions);
     r->intakes.stale = true;
     r->tick_ms = r->heartbeat_ms = 0;

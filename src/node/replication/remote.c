@@ -55,7 +55,7 @@ static uint64_t count_unacked(const struct replication *r, struct span name, boo
     for (size_t i = 0; t && i < t->n_groups; i++) {
         uint32_t group = t->groups[i].id;
         uint64_t stable = version_vector_get(
-            region_get_fully_replicated_positions(r->n->machine.region, group), origin);
+            region_get_stable_version_vector(r->n->machine.region, group), origin);
         uint64_t has =
             remote_region_last_applied_record(remote_region_find(r, name), group, origin);
         uint64_t written = region_last_applied(r, group, origin),

@@ -462,7 +462,7 @@ bool region_is_reachable_for_table_change(const struct replication *r,
 
 /* ---- home_lease.c: stopping writes in a home region that is cut off from the majority ---- */
 
-void home_lease_check_if_held_and_wake_writes(struct replication *r);
+void home_lease_update_state_and_wake_writes(struct replication *r);
 /* Stores in the replicated state whether any region uses automatic failover. The leader calls this
  * every second. */
 void home_lease_persist_auto_failover_setting(struct replication *r);
@@ -508,7 +508,7 @@ void replication_receivers_raise_alarms(struct replication *r);
 size_t replication_receivers_queued_bytes(const struct replication *r);
 /* Received records are held back if their timestamp is too far ahead of our clock. Returns the
  * newest such timestamp, or 0 if no record is held back. */
-int64_t replication_newest_future_dated_record_ms(struct replication *r);
+int64_t replication_newest_held_back_record_time_ms(struct replication *r);
 
 /* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
 
@@ -663,7 +663,7 @@ void data_loss_detect_and_queue_alarms(struct replication *r);
 /* Queues a data loss alarm if adopting the newer region table in `gossip` would bring back data
  * that this region has deleted. Returns true if the table must not be adopted yet, because the
  * alarm has to be stored first. */
-bool region_alarm_if_gossip_would_undelete_data(struct replication *r, struct span gossip);
+bool region_raise_alarm_if_gossip_resurrects_data(struct replication *r, struct span gossip);
 /* Proposes to store the data loss alarms that data_loss_enqueue_alarm has queued. Returns false
  * while an alarm about this region is not stored yet. Recovery must then wait, because it would
  * erase the evidence of the loss. */

@@ -304,7 +304,7 @@ static void begin_on_standby(struct replication *r, struct region_admin_task_run
 
 static void accept_begin(struct replication *r, struct region_admin_task_run *t)
 {
-    int64_t held_ms = replication_newest_future_dated_record_ms(r);
+    int64_t held_ms = replication_newest_held_back_record_time_ms(r);
     int64_t own_ms = region_hlc_ms(region_last_hlc(r->n->machine.region));
     int64_t ms = held_ms > own_ms ? held_ms : own_ms;
     if (!region_clock_skew_wait_ms(r->n->machine.region, region_hlc(ms),

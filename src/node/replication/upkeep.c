@@ -273,7 +273,7 @@ static bool resolve_denylist_conflict(struct node *n, const struct kv_version *v
     txn_require_unchanged(&t, n->machine.kv, c.key);
     /* Restore the revocation even if it seems to have expired, because our clock may be ahead.
      * Passing 0 as the current time disables the expiry check. */
-    if (denylist_value_revokes_more_than_current(c.value, now ? kv_value(now) : SPAN_NONE, 0))
+    if (denylist_losing_revocation_is_stricter(c.value, now ? kv_value(now) : SPAN_NONE, 0))
         t.ops[t.n_ops++] =
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = c.key, .value = c.value } };
     txn_delete(&t, kv_key(v), SPAN_NONE);

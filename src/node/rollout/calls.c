@@ -311,7 +311,8 @@ static void fix_waves(void *context)
         return;
     }
     if (a->req->start.needs_small_first_wave &&
-        rollout_first_wave_count_exceeds_half(&a->settled, client_census_get_clients(a->census))) {
+        rollout_first_wave_exceeds_half_of_clients(&a->settled,
+                                                   client_census_get_clients(a->census))) {
         reject(a, ERR_GUARD_ROLLOUT,
                "a guard requires a rollout in stages, but the first wave's count is over 50% of "
                "the guarded environment's clients in this region: use a smaller count or a "

@@ -17,7 +17,7 @@ struct lost_end {
     struct rollout_state next; /* the state that the rollout should have */
 };
 
-bool rollout_kv_is_replication_conflict_record(const struct kv_version *v)
+bool rollout_is_state_conflict_record(const struct kv_version *v)
 {
     struct span start = SPAN("{\"key\":\"");
     return span_starts(kv_key(v), keys_prefix(KEYS_CONFLICT)) && span_starts(kv_value(v), start) &&
@@ -54,7 +54,7 @@ static bool read_lost_end(struct node *n, const struct kv_version *v, struct los
     const struct kv *kv = n->machine.kv;
     struct region_conflict c;
     struct rollout_state lost;
-    if (!rollout_kv_is_replication_conflict_record(v) ||
+    if (!rollout_is_state_conflict_record(v) ||
         region_conflict_decode(kv_value(v), &n->turn, &c) != ERR_OK ||
         !rollout_encoded_state_is_finished(c.value) ||
         !rollout_state_decode(c.value, &n->turn, &lost) || !lost.n_log)

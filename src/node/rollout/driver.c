@@ -79,18 +79,18 @@ static void log_step(struct node *n, const struct rollout *r, const struct rollo
     bool bad = next->phase == ROLLOUT_UNDONE || next->phase == ROLLOUT_HELD;
     const struct rollout_state *s = &r->state;
     if (next->roster.grown_ms) {
-        replica_count_on_commit(n, &n->metrics.rollout_restarts,
-                                next->roster.restarts - s->roster.restarts);
-        replica_count_on_commit(n, &n->metrics.rollout_disconnects,
-                                next->roster.disconnects - s->roster.disconnects);
+        replica_add_to_metric_on_commit(n, &n->metrics.rollout_restarts,
+                                        next->roster.restarts - s->roster.restarts);
+        replica_add_to_metric_on_commit(n, &n->metrics.rollout_disconnects,
+                                        next->roster.disconnects - s->roster.disconnects);
     }
     if (next->phase == s->phase && span_equal(next->gate, s->gate) &&
         !memcmp(next->bounds, s->bounds, sizeof(s->bounds)) && next->n_waves == s->n_waves)
         /* Log nothing if the phase, gate and waves are unchanged. The step then only updates the
          * list of processes that have the new values. */
         return;
-    replica_count_on_commit(n, &n->metrics.rollouts_done, next->phase == ROLLOUT_DONE);
-    replica_count_on_commit(n, &n->metrics.rollouts_undone, next->phase == ROLLOUT_UNDONE);
+    replica_add_to_metric_on_commit(n, &n->metrics.rollouts_done, next->phase == ROLLOUT_DONE);
+    replica_add_to_metric_on_commit(n, &n->metrics.rollouts_undone, next->phase == ROLLOUT_UNDONE);
     replica_log_on_commit(n, bad ? SLOG_WARN : SLOG_INFO, "a rollout changed state",
                           "id=%lld state=%s wave=%zu why=%s", (long long)r->id,
                           rollout_phase_name(next->phase), next->n_waves,
@@ -211,7 +211,7 @@ static void on_census_done(void *context)
             &n->turn);
         f.n_regions = rollout_load_region_reports(n, r->id, &n->turn, &f.regions);
         f.ahead = rollout_find_blocking_rollout_id(
-            rollout_active_set_excluding_ended(config_get_rollout_index(n)), r);
+            rollout_get_active_not_ended_by_direct_write(config_get_rollout_index(n)), r);
         if (rollout_compute_next_state(r, &d->memory, &f, &n->turn, &next) &&
             clock_allows(n, r, &next))
             propose(d, r, &next);

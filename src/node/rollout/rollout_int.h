@@ -96,7 +96,7 @@ void rollout_audit_state_transition(struct node *n, const struct request *reques
 /* ---- conflicts.c ---- */
 
 /* True if `v` is a stored conflict about a rollout's state. */
-bool rollout_kv_is_replication_conflict_record(const struct kv_version *v);
+bool rollout_is_state_conflict_record(const struct kv_version *v);
 /* True if the rollout `r` is still running here, but a former or concurrent home region has ended
  * it. Sets *next to its final state. *draft_checked_revision lets this function skip a draft that
  * has not changed since the last call. Start it at 0, and keep it between calls. */

@@ -29,9 +29,9 @@ static void close(struct node *n)
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     for (size_t i = 0; i < d->n_changes && n->machine.regions; i++)
-        if (rollout_kv_is_replication_conflict_record(d->changes[i].now))
+        if (rollout_is_state_conflict_record(d->changes[i].now))
             n->state.rollouts->conflicts_checked = false;
-    if (rollouts_active_before_last_index_update(config_get_rollout_index(n)) !=
+    if (rollout_index_get_previous_active_rollouts(config_get_rollout_index(n)) !=
         rollout_get_active_rollouts(config_get_rollout_index(n)))
         rollout_start_or_stop_control_loops(n);
 }
@@ -73,7 +73,8 @@ static void on_tick(struct node *n)
 
 static void measure(struct node *n, struct gauges *g)
 {
-    const struct rollout_set *set = rollout_active_set_excluding_ended(config_get_rollout_index(n));
+    const struct rollout_set *set =
+        rollout_get_active_not_ended_by_direct_write(config_get_rollout_index(n));
     g->rollouts = (double)set->n;
     for (size_t i = 0; i < set->n; i++) {
         int64_t ms = rollout_stalled_ms(&set->items[i]->state, loop_wall_ms(n->loop));

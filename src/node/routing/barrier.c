@@ -11,7 +11,7 @@ struct barrier {
     void (*resume)(struct call *call);
 };
 
-void routing_update_caught_up_with_leader(struct node *n)
+void routing_set_caught_up_flag_if_ready(struct node *n)
 {
     struct federation *f = n->state.federation;
     f->caught_up = f->caught_up || (!transfer_is_loading_snapshot(n) && replica_is_caught_up(n));
@@ -67,7 +67,7 @@ static bool barrier_needed(const struct routing_call_state *probe)
      * or if this member is staler than the read allows. */
     if (probe->reads && (level == CONSISTENCY_HOME || bounded_needs_leader(call)))
         return true;
-    routing_update_caught_up_with_leader(n);
+    routing_set_caught_up_flag_if_ready(n);
     bool starting = !n->state.federation->caught_up;
     /* An outdated region table rarely matters for a key that is already shared between regions.
      * Wait for a read index in only two cases:

@@ -106,7 +106,8 @@ static void on_home_response_for_login(struct routing_call_state *x)
                        resume_login);
 }
 
-bool routing_try_catch_up_with_home_for_login(struct call *call, void (*resume)(struct call *call))
+bool routing_defer_login_until_caught_up_with_home(struct call *call,
+                                                   void (*resume)(struct call *call))
 {
     const struct federation *f = call->node->state.federation;
     if (home_placement(call->node).may != REGION_ELSEWHERE || call->waiter.dry_run ||

@@ -655,7 +655,7 @@ static void restore(struct call *call, const struct region_conflict *c)
         forward_call_to_region(routing_get_call_state(call), writer, FORWARD_MS,
                                on_restored_at_home);
     } else if (conflict_restore_would_overwrite_keyring(call, c)) {
-        if (conflict_refuse_unless_only_crypto_keys_differ(call, c))
+        if (conflict_require_only_encryption_keys_lost(call, c))
             discard(call, (struct conflict *)call->work);
     } else if (refusal) {
         call_refuse_http(call, ERR_PRECONDITION, refusal);

@@ -56,7 +56,7 @@ static json_t *parse(struct span body)
 {
     char why[JSONR_WHY_MAX];
     json_t *out;
-    return body.len && jsonr_read_file(body, true, &out, why) == ERR_OK ? out : NULL;
+    return body.len && jsonr_parse_file_contents(body, true, &out, why) == ERR_OK ? out : NULL;
 }
 
 /* ---- merging the regions' pages ---- */

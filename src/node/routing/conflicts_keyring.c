@@ -92,8 +92,7 @@ void conflict_back_up_keyring_before_restore(struct call *call, const struct reg
         key_archive_remove_deletion_markers(call->node, t, ring_key, c->value);
 }
 
-bool conflict_refuse_unless_only_crypto_keys_differ(struct call *call,
-                                                    const struct region_conflict *c)
+bool conflict_require_only_encryption_keys_lost(struct call *call, const struct region_conflict *c)
 {
     if (loss_of(call, c).only_keys)
         return true;

@@ -347,7 +347,7 @@ void routing_run_write_delegated_by_other_region(struct call *call, enum err ref
     struct span *owner = ARENA_NEW(&call->arena, struct span);
     if (http_header_find(&call->http, RATE_OWNER_HEADER, owner))
         call->token_owner = owner;
-    cas_scheduler_on_retried_write_received(call->node, write_id_of(call));
+    write_turn_on_retried_write_received(call->node, write_id_of(call));
     if (e == ERR_OK)
         e = federation_hooks.head(call, &call->http);
     if (e == ERR_OK && r.type != REQUEST_TXN && !request_changes_users_or_roles(r.type))

@@ -126,7 +126,7 @@ static bool open(struct node *n)
 
 static void tick(struct node *n)
 {
-    routing_update_caught_up_with_leader(n);
+    routing_set_caught_up_flag_if_ready(n);
     forward_reject_incoming_requests_if_partitioned(n);
     flag_overrides_reconcile_with_home_region(n);
 }

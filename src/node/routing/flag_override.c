@@ -233,7 +233,7 @@ static bool is_obsolete(struct node *n, struct kill_switch_check *check,
 {
     const struct kv_version *now = stored_flag(n, key), *history[HISTORY_MAX];
     if (!now || (span_equal(kv_key(now), key) && is_off_for_everybody(n, now, override) &&
-                 !kill_switch_needs_new_version(check, now)))
+                 !kill_switch_must_rewrite_already_off_flag(check, now)))
         return true;
     size_t count = kv_versions(n->machine.kv, key, 0, history, HISTORY_MAX);
     for (size_t i = 0; i < count && history[i]->mod_revision > override->mod_revision; i++) {

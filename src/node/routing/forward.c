@@ -292,7 +292,7 @@ static enum err recheck_caller(struct call *call)
     struct request who = { .type = REQUEST_TXN };
     enum err e = login_set_request_author(call, &who);
     return e == ERR_OK && login_credential_is_revoked(call, who.author)
-               ? login_error_for_lost_credential(call)
+               ? login_get_error_for_invalid_credential(call)
                : e;
 }
 

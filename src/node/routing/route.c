@@ -62,7 +62,7 @@ static void reject_with_verdict(struct call *call, const struct region_verdict *
     else if (v->err == ERR_REGION_DRAINED)
         routing_reject_for_drained_region(call, v->key);
     else if (v->err == ERR_REGION_MIXED)
-        routing_reject_key_placement_mismatch(call, v->key, v->other_key);
+        routing_reject_keys_with_different_homes(call, v->key, v->other_key);
     else if (v->err == ERR_REGION_ELSEWHERE || v->err == ERR_REGION_MOVING)
         routing_reject_call(call, v->err, "the home is %.*s", TEXT(v->home));
     else
@@ -718,14 +718,14 @@ const struct regional_hooks federation_hooks = {
     .local_read = routing_defer_read_if_stale,
     .may_subscribe = routing_admit_subscription_unless_stale,
     .may_stream = routing_admit_xds_stream_if_region_is_fresh,
-    .push_token = session_token_at_latest_config_and_flag_state,
+    .push_token = session_get_token_covering_configs_and_flags,
     .propose = on_propose,
     .moved = on_home_moved,
     .deletes = reject_mass_deletion,
     .confirmed_deletions = mass_delete_key_count_confirmed_by_caller,
     .delegate = routing_try_delegate_write_to_home_region,
     .catch_up = routing_defer_until_caught_up_with_home,
-    .catch_up_for_login = routing_try_catch_up_with_home_for_login,
+    .catch_up_for_login = routing_defer_login_until_caught_up_with_home,
     .overrides = flag_override_validate_write,
     .consul = forward_consul_call,
     .distrusts = region_auth_data_is_too_stale_to_trust,

@@ -47,7 +47,7 @@ struct federation {
     VEC(struct routing_call_state *) blocking; /* Consul queries that wait in another region */
     struct incoming *incoming;
     size_t n_incoming, n_forwarded, n_at_barrier;
-    struct buf push_token; /* the cached result of session_token_at_latest_config_and_flag_state */
+    struct buf push_token; /* the cached result of session_get_token_covering_configs_and_flags */
     int64_t push_token_revision;
     bool caught_up; /* this member has caught up with the leader since it loaded its state */
     /* State for merging conflicts through webhooks; NULL until a prefix has a webhook. */
@@ -190,8 +190,8 @@ bool routing_reject_call_if_on_standby(struct call *call, enum err e);
 
 /* ---- placement.c: the functions that may reject a call return true if they did ---- */
 
-void routing_reject_key_placement_mismatch(struct call *call, struct span key,
-                                           struct span other_key);
+void routing_reject_keys_with_different_homes(struct call *call, struct span key,
+                                              struct span other_key);
 /* Rejects a request on raw keys if some of its keys require forwarding it to another region, while
  * its other keys cannot be served there. */
 bool routing_reject_if_keys_span_regions(const struct routing_call_state *routing,
@@ -219,7 +219,7 @@ bool routing_may_need_read_index(const struct call *call);
 bool routing_await_read_index_if_needed(const struct routing_call_state *routing,
                                         void (*resume)(struct call *call));
 /* Sets federation.caught_up once this member has caught up with its leader after loading state. */
-void routing_update_caught_up_with_leader(struct node *n);
+void routing_set_caught_up_flag_if_ready(struct node *n);
 void routing_reset_caught_up_flag_and_session_token(struct node *n);
 
 /* ---- session.c ---- */
@@ -240,7 +240,7 @@ bool session_token_has_newer_region_table(const struct call *call);
 bool session_reject_token_unless_multi_region(struct call *call);
 /* Returns a session token that covers this member's current configs and flags. The span is valid
  * until the state changes. */
-struct span session_token_at_latest_config_and_flag_state(struct node *n);
+struct span session_get_token_covering_configs_and_flags(struct node *n);
 /* Records that the call accesses the replication groups of this key or range. */
 void session_track_replication_groups_of_key_range(struct routing_call_state *routing,
                                                    struct span key, struct span range_end);
@@ -299,7 +299,8 @@ void routing_begin_global_quorum_request(struct routing_call_state *routing);
 /* Returns how long a call waits for the home region's writes to be replicated to this region. */
 int64_t routing_catch_up_timeout_ms(struct node *n);
 bool routing_defer_until_caught_up_with_home(struct call *call, void (*resume)(struct call *call));
-bool routing_try_catch_up_with_home_for_login(struct call *call, void (*resume)(struct call *call));
+bool routing_defer_login_until_caught_up_with_home(struct call *call,
+                                                   void (*resume)(struct call *call));
 /* Handles a Vault write that was refused because the home is moving or has moved. Catches up with
  * the new home region, and plans the write again. Returns false if the write cannot be retried. */
 bool routing_retry_write_after_home_move(struct call *call);
@@ -369,8 +370,7 @@ void conflict_back_up_keyring_before_restore(struct call *call, const struct reg
                                              struct txn *t);
 /* True if the conflict's losing write can be fully restored by adding its encryption keys to the
  * key archive, because nothing else was lost. Otherwise refuses the call and returns false. */
-bool conflict_refuse_unless_only_crypto_keys_differ(struct call *call,
-                                                    const struct region_conflict *c);
+bool conflict_require_only_encryption_keys_lost(struct call *call, const struct region_conflict *c);
 /* Adds to `t` a write that saves the conflict's encryption keys, if any, in the key archive. On
  * failure, refuses the call and returns false. */
 bool conflict_add_encryption_key_backup_to_txn(struct call *call, const struct region_conflict *c,

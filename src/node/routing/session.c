@@ -102,7 +102,7 @@ static bool track_one_key(struct routing_call_state *x, struct span key)
     const struct machine *m = &x->call->node->machine;
     struct region_key_placement place = region_get_key_placement(m->regions, key);
     if (place.kind == REGION_LOCAL) {
-        x->arriving |= region_key_will_be_replicated(m->region, key);
+        x->arriving |= region_peer_has_proposed_sharing_key(m->region, key);
         return false;
     }
     *(place.may == REGION_ABSENT ? &x->absent : &x->groups) |= bit_of(x, place.group);
@@ -378,7 +378,7 @@ static struct span token_of(struct routing_call_state *x)
     return session_encode_consistency_tokens(&x->session, arena);
 }
 
-struct span session_token_at_latest_config_and_flag_state(struct node *n)
+struct span session_get_token_covering_configs_and_flags(struct node *n)
 {
     struct federation *f = n->state.federation;
     struct region_key_placement place = region_get_key_placement(n->machine.regions, HOME_KEY);

@@ -132,7 +132,7 @@ static void rewrap_ring(struct rewrap_pass *p, const struct key_ring *r,
     txn_require_unchanged(&t, n->machine.kv, r->at);
     txn_put(&t, r->at, &b);
     if (replica_propose_txn(n, &t) == ERR_OK)
-        replica_count_on_commit(n, &n->metrics.secrets_rewrapped, 1);
+        replica_add_to_metric_on_commit(n, &n->metrics.secrets_rewrapped, 1);
 }
 
 /* ---- rewrapping secrets with the newest key of their namespace ---- */
@@ -173,7 +173,7 @@ static struct span rewrap_author(struct node *n, const struct kv_version *v, str
         return server;
     uint32_t group = region_get_key_placement(m->regions, kv_key(v)).group;
     if (e.number <=
-        version_vector_get(region_get_fully_replicated_positions(m->region, group), e.origin))
+        version_vector_get(region_get_stable_version_vector(m->region, group), e.origin))
         return server;
     return ARENA_JOIN(&n->turn, span_starts(user, prefix) ? SPAN_NONE : prefix,
                       user.len ? user : SPAN("anonymous"));
@@ -208,7 +208,7 @@ static bool rewrap_secret(struct rewrap_pass *p, const struct key_ring *ring,
     struct request r = txn_to_request(&t, true);
     r.author = rewrap_author(n, v, r.author);
     if (request_check(&r, &n->turn) == ERR_OK && replica_propose(n, &r, NULL, 0) == ERR_OK)
-        replica_count_on_commit(n, &n->metrics.secrets_rewrapped, 1);
+        replica_add_to_metric_on_commit(n, &n->metrics.secrets_rewrapped, 1);
     return true;
 }
 

@@ -127,15 +127,14 @@ static bool all_regions_have(const struct node *n, struct span key)
     struct region_key_metadata e = region_get_key_replication_metadata(n->machine.region, key);
     uint32_t group = region_get_key_placement(n->machine.regions, key).group;
     return regions_current_table(n->machine.regions)->n_regions == 1 ||
-           e.number <=
-               version_vector_get(region_get_fully_replicated_positions(n->machine.region, group),
-                                  e.origin);
+           e.number <= version_vector_get(
+                           region_get_stable_version_vector(n->machine.region, group), e.origin);
 }
 
 /* True if the seal operation `verb` may run now. The seal may change only when all regions have the
  * root keys, and a root key may be added only when all regions have the last seal change. Otherwise
  * a region that takes over as the home might be unable to decrypt a root key. */
-bool seal_is_replicated_to_all_regions(struct node *n, enum secret_verb verb)
+bool seal_earlier_changes_reached_all_regions(struct node *n, enum secret_verb verb)
 {
     struct span prefix =
         keyring_archive_key_prefix(KEYRING_KEPT, SPAN(SECRET_SEAL_CONFIG), &n->turn);
@@ -172,7 +171,7 @@ bool seal_check_regions_allow_change(struct call *call, unsigned *polls)
         secrets_refuse(call, ERR_LEVEL,
                        "a region below cluster version 12 would be locked out by a new seal: "
                        "upgrade all regions first");
-    else if (seal_is_replicated_to_all_regions(n, a->verb))
+    else if (seal_earlier_changes_reached_all_regions(n, a->verb))
         return true;
     else if ((*polls)++ < SPREAD_POLLS_MAX)
         call_suspend((struct call_request *)call->work, SPREAD_POLL_MS);

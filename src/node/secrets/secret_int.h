@@ -131,7 +131,7 @@ void seal_refresh_local_copy_of_config(struct node *n);
 /* True if the seal is a key file, and the root keys are still encrypted with the previous one. */
 bool seal_has_new_key_file(struct node *n);
 /* True if all regions have the earlier changes that this change of the seal relies on. */
-bool seal_is_replicated_to_all_regions(struct node *n, enum secret_verb verb);
+bool seal_earlier_changes_reached_all_regions(struct node *n, enum secret_verb verb);
 /* Returns true if the regions allow the call's change of the seal now. Otherwise the call has been
  * refused, or waits and runs again. *polls counts those waits, and starts at 0. */
 bool seal_check_regions_allow_change(struct call *call, unsigned *polls);

@@ -131,7 +131,7 @@ static bool on_iteration(void *context)
 {
     struct node *n = context;
     if (n->state.server->joining) {
-        if (replica_poll_whether_join_is_done(n))
+        if (replica_poll_join_completion(n))
             on_joined(n);
         return !n->state.server->joining;
     }

@@ -410,8 +410,8 @@ static void on_acquired(struct contender *l)
 /* Returns why the caller may no longer get the lock or observe the leader, or ERR_OK. */
 static enum err denial_of(const struct contender *l)
 {
-    return l->denied == ERR_OK && login_stream_must_pause(l->call, l->user)
-               ? login_error_for_lost_credential(l->call)
+    return l->denied == ERR_OK && login_stream_credential_is_no_longer_valid(l->call, l->user)
+               ? login_get_error_for_invalid_credential(l->call)
                : l->denied;
 }
 
@@ -668,7 +668,7 @@ void locks_reauthorize(struct node *n)
         prefix_range(buf_all(&l->name), &n->apply, &all.range);
         struct span user = stream_get_user(l->call, &l->user);
         bool revoked = l->user.len && !user.len;
-        l->denied = revoked ? login_error_for_lost_credential(l->call)
+        l->denied = revoked ? login_get_error_for_invalid_credential(l->call)
                             : authorize_user_kv_request(n, user, &all);
         if (l->denied == ERR_OK && l->step == STEP_WAIT)
             l->denied = authorize_user_for_resource(

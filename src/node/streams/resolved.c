@@ -605,7 +605,7 @@ void resolved_views_invalidate_on_kv_changes(struct node *n, const struct kv_cha
     for (size_t i = 0; i < total; i++)
         snapshot_outdate(x, changed[i]);
     const struct rollout_set *before =
-        rollouts_active_before_last_index_update(config_get_rollout_index(n));
+        rollout_index_get_previous_active_rollouts(config_get_rollout_index(n));
     const struct rollout_set *after = rollout_get_active_rollouts(config_get_rollout_index(n));
     if (before == after)
         return;

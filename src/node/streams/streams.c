@@ -221,5 +221,5 @@ bool streams_have_lagging_watchers(const struct node *n)
     struct watch_stats stats;
     watch_stats(n->state.streams->hub, &stats);
     return stats.waiting || n->state.streams->delayed.n ||
-           subscription_any_blocked_on_send_queue(n);
+           subscriptions_any_waiting_for_queue_space(n);
 }

@@ -124,7 +124,7 @@ void subscription_deliver_changes(struct node *n, const struct kv_change *change
 /* Sends history to lagging subscriptions. Returns true if more work is ready. */
 bool subscriptions_catch_up_step(struct node *n);
 /* True if any lagging subscription waits for space in its send queue. */
-bool subscription_any_blocked_on_send_queue(const struct node *n);
+bool subscriptions_any_waiting_for_queue_space(const struct node *n);
 /* Called after a checkpoint has replaced the state. */
 void subscription_on_state_replaced(struct node *n);
 /* Ends the subscriptions that are no longer permitted after an auth change. */

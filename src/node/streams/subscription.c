@@ -78,7 +78,7 @@ void subscription_collect_gauges(const struct node *n, struct gauges *g)
 
 void subscription_tick(struct node *n)
 {
-    subscriptions_resync_clients_on_future_revision(n);
+    subscriptions_resync_clients_ahead_of_store(n);
     delivery_sweep(n->state.streams->subscriptions->table, loop_wall_ms(n->loop));
     delivery_sweep(n->state.streams->subscriptions->pollers, loop_wall_ms(n->loop));
     push_refresh_delivery_stats(n);
@@ -142,7 +142,8 @@ static struct push_reconnect reconnect_hint(struct node *n, struct arena *arena)
 /* A stream that has lost its credential has no space, so it gets no updates before it is ended. */
 bool push_has_queue_space(const struct push_stream *s)
 {
-    return admit_stream_has_space(s->call) && !login_stream_must_pause(s->call, s->user);
+    return admit_stream_has_space(s->call) &&
+           !login_stream_credential_is_no_longer_valid(s->call, s->user);
 }
 
 void push_send_message(struct push_stream *s, enum push_server_type what, int64_t moves_on,
@@ -193,7 +194,7 @@ void push_send_error(struct push_stream *s, enum push_server_type what, const in
     struct buf *b = push_get_message_buffer(s);
     s->call->node->metrics.push_errors++;
     if (e == ERR_USER_EMPTY && s->user.len) /* The stream's credential is no longer valid. */
-        e = login_error_for_lost_credential(s->call);
+        e = login_get_error_for_invalid_credential(s->call);
     if (e == ERR_UNHEALTHY && what == PUSH_DENIED) /* Clients treat a denial as final. */
         what = PUSH_ERROR;
     if (said && said->stream == s) {

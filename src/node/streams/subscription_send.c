@@ -22,7 +22,7 @@ static void send_changes(struct subscription *u, int64_t revision, struct span t
 {
     struct buf *b = subscription_begin_message(u, PUSH_CHANGES);
     push_send_message(u->stream, PUSH_CHANGES, u->id ? 0 : revision, buf_all(b), tail);
-    admit_count_queued_changes(u->stream->call, tail.len);
+    admit_charge_stream_iteration_budget(u->stream->call, tail.len);
     u->seen = revision;
     u->stream->call->node->metrics.push_changes++;
     if (u->view->scope->kind == DELIVERY_FLAGS)
@@ -221,7 +221,7 @@ void subscription_resume_from_client_revision(struct subscription *subscription,
 
 /* If this member is up to date but lacks a revision that a client has seen, the cluster was
  * restored from a backup. This function tells such clients to read everything again. */
-void subscriptions_resync_clients_on_future_revision(struct node *n)
+void subscriptions_resync_clients_ahead_of_store(struct node *n)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
     int64_t revision = kv_revision(n->machine.kv);
@@ -318,7 +318,7 @@ static struct rollout_delta newest_step(const struct node *n)
 {
     int64_t revision = kv_revision(n->machine.kv);
     return (struct rollout_delta){
-        .before = rollouts_active_before_last_index_update(config_get_rollout_index(n)),
+        .before = rollout_index_get_previous_active_rollouts(config_get_rollout_index(n)),
         .after = rollout_get_active_rollouts(config_get_rollout_index(n)),
         .from = revision - 1,
         .revision = revision
@@ -487,7 +487,7 @@ static void send_rollout_history(struct node *n, struct subscription *u,
         }
         if (text.len)
             send_own_changes(u, w.revision, text);
-        admit_count_queued_changes(u->stream->call, ENCODING_COST * text.len);
+        admit_charge_stream_iteration_budget(u->stream->call, ENCODING_COST * text.len);
     }
     arena_close(&scratch);
 }
@@ -548,10 +548,11 @@ static bool has_drained(const struct watcher *w)
 {
     const struct subscription *u = w->owner;
     struct call *call = u->stream->call;
-    return admit_stream_has_drained(call) && !login_stream_must_pause(call, u->stream->user);
+    return admit_stream_has_drained(call) &&
+           !login_stream_credential_is_no_longer_valid(call, u->stream->user);
 }
 
-bool subscription_any_blocked_on_send_queue(const struct node *n)
+bool subscriptions_any_waiting_for_queue_space(const struct node *n)
 {
     struct watch_stats stats;
     watch_stats(n->state.streams->subscriptions->hub, &stats);

@@ -68,7 +68,7 @@ static enum err find_stream(struct node *n, uint64_t number, struct span user,
     struct span owner = stream_get_user((*out)->call, &(*out)->user);
     /* The stream's token has expired and its user has logged in again, so it must reconnect. */
     if (!owner.len && user.len && span_equal((*out)->user, user)) {
-        call_end((*out)->call, login_error_for_lost_credential((*out)->call));
+        call_end((*out)->call, login_get_error_for_invalid_credential((*out)->call));
         *out = NULL;
         return ERR_STREAM_NOT_FOUND;
     }

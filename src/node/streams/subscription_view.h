@@ -81,4 +81,4 @@ void subscription_resume_from_client_revision(struct subscription *subscription,
                                               const struct push_message *m);
 /* Called every second. If a client's revision is newer than the store's, as after a restore, tells
  * the client to read everything again. */
-void subscriptions_resync_clients_on_future_revision(struct node *n);
+void subscriptions_resync_clients_ahead_of_store(struct node *n);

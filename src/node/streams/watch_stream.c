@@ -106,7 +106,8 @@ static void on_call_ended(struct call *call)
 /* A stream that has lost its credential has no space, so it gets no events before it is ended. */
 static bool has_queue_space(const struct watch_stream *s)
 {
-    return admit_stream_has_space(s->call) && !login_stream_must_pause(s->call, s->user);
+    return admit_stream_has_space(s->call) &&
+           !login_stream_credential_is_no_longer_valid(s->call, s->user);
 }
 
 /* ---- sending ---- */
@@ -223,7 +224,7 @@ static void send_events(struct watch_stream *s, const struct watch_batch *batch,
         size_t before = call_queued_bytes(s->call);
         send_message(s, &(struct watch_batch){ batch->watcher, batch->changes + at, count }, alike);
         size_t after = call_queued_bytes(s->call);
-        admit_count_queued_changes(s->call, after > before ? after - before : 0);
+        admit_charge_stream_iteration_budget(s->call, after > before ? after - before : 0);
     }
 }
 
@@ -332,7 +333,7 @@ static void send_to_flag_streams(struct node *n, const struct kv_change *changes
                 if (affects_flags_below(&changes[i], prefix))
                     b.changes[b.n++] = &changes[i];
             /* A stream that misses these changes must end, even if its account is enabled again. */
-            if (b.n && login_stream_must_pause(s->call, s->user))
+            if (b.n && login_stream_credential_is_no_longer_valid(s->call, s->user))
                 s->call->caller.lost = true;
             else if (b.n && f && (f->ask == FLAGD_SYNC || !f->ready))
                 stream_send_or_queue_progress_notification(&s->progress);
@@ -376,7 +377,7 @@ static void send_schedule_changes(struct watch_stream *s, int64_t now_ms)
         return;
     struct flagset *set = flagsets_get(config_get_flag_cache(n), n->machine.kv,
                                        f ? f->environment : s->call->rest->chain[0]);
-    struct flagset_period stable = flagset_period_of_constant_results(set, now_ms);
+    struct flagset_period stable = flagset_get_cacheable_period_of_all_flags(set, now_ms);
     s->schedules = (struct flagset_period){ now_ms, stable.until_ms };
     if (stable.from_ms <= elapsed.from_ms)
         return;
@@ -441,7 +442,7 @@ static void end_compacted(struct node *n, struct watcher *w)
 {
     struct watch_stream *s = w->owner;
     int64_t compacted = kv_compact_revision(n->machine.kv), id = w->id;
-    int64_t rejoined = watcher_compacted_revision_after_region_rejoin(n, w);
+    int64_t rejoined = watcher_get_region_rejoin_revision_if_behind(n, w);
     compacted = rejoined > compacted ? rejoined : compacted;
     n->metrics.watch_compacted++;
     if (s->etcd) {
@@ -465,7 +466,8 @@ static void end_compacted(struct node *n, struct watcher *w)
 static bool has_drained(const struct watcher *w)
 {
     const struct watch_stream *s = w->owner;
-    return admit_stream_has_drained(s->call) && !login_stream_must_pause(s->call, s->user);
+    return admit_stream_has_drained(s->call) &&
+           !login_stream_credential_is_no_longer_valid(s->call, s->user);
 }
 
 /* Once the stream's queue is full, pauses all its watchers so that none reads history in vain. */
@@ -539,7 +541,7 @@ static void send_refusal(struct watch_stream *s, const char *why)
     /* Other APIs authorize a stream before it starts, but its token can have expired or been
      * revoked while it waited for its region. The client gets the error when it reconnects. */
     if (!s->etcd) {
-        call_end(s->call, login_error_for_lost_credential(s->call));
+        call_end(s->call, login_get_error_for_invalid_credential(s->call));
         return;
     }
     etcd_watch_canceled(&n->header, kv_revision(n->machine.kv), -1, 0, true, why,
@@ -758,7 +760,7 @@ void watch_stream_reauthorize(struct node *n)
  * document that is waiting for queue space. */
 static void send_flagd_state(struct watch_stream *s)
 {
-    if (login_stream_must_pause(s->call, s->user))
+    if (login_stream_credential_is_no_longer_valid(s->call, s->user))
         s->call->caller.lost = true; /* as in send_to_flag_streams */
     else
         call_flagd_send_ready(s->call, s->user);

@@ -429,7 +429,7 @@ static bool some_role_covers(struct vault_work *w, const struct bearer_token *t,
         struct auth_permissions held;
         const char *name = vault_get_string_from_array(names, i);
         if (auth_role_permissions(auth_of(w), span_text(name), w->arena, &held) != ERR_OK ||
-            (t->chosen && !vault_policy_name_is_role(w, t, name)))
+            (t->chosen && !vault_policy_name_refers_to_confman_role(w, t, name)))
             continue;
         for (const struct auth_permission *p = held.items; held.n--; p++)
             if ((partly || p->right == AUTH_READ_WRITE || p->right == (int32_t)right) &&
@@ -488,8 +488,8 @@ static const unsigned capability_of[VAULT_OTHER] = {
 
 static bool parameters_fit(struct vault_work *w, const struct policy_match *rule, json_t *given)
 {
-    return (policy_parameters_fit_budget(rule, given) &&
-            policy_parameters_fit_budget(rule, w->in)) ||
+    return (policy_parameters_are_within_comparison_limit(rule, given) &&
+            policy_parameters_are_within_comparison_limit(rule, w->in)) ||
            VAULT_BAD(
                w, "the parameters are too many or too long to check against this token's policies");
 }
@@ -510,13 +510,13 @@ bool vault_rule_allows(struct vault_work *w, const struct policy_match *rule, js
              !policy_explicitly_denies_parameter_value(rule, w->in)));
 }
 
-bool vault_is_allowed(struct vault_work *w, json_t *given)
+bool vault_caller_is_allowed_to_make_request(struct vault_work *w, json_t *given)
 {
     const struct bearer_token *t = &w->caller.token;
     enum vault_method method = w->request.method;
     const struct vault_match *m = vault_match_request_to_policies(w);
     unsigned granted = common_capabilities(m);
-    if (creator_is_denied(w, vault_list_token_creators_for_deny_rules(w, t), w->request.path,
+    if (creator_is_denied(w, vault_list_ancestors_whose_deny_rules_apply(w, t), w->request.path,
                           method == VAULT_LIST))
         granted = POLICY_DENY;
     w->by_policy = granted != POLICY_DENY;
@@ -542,7 +542,7 @@ bool vault_authorize(struct vault_work *w, json_t *given)
     if (!(w->route->access & (VAULT_OPEN | VAULT_TOKEN))) {
         if (vault_is_root(w, &w->caller.token))
             w->by_policy = w->sudo = true;
-        else if (!vault_is_allowed(w, given))
+        else if (!vault_caller_is_allowed_to_make_request(w, given))
             return vault_count_token_use(w) && deny(w, ERR_PERMISSION_DENIED);
         /* A Vault policy can allow more than the user's roles do. Authenticate the pipeline's
          * request again, so that it picks up any access that the policy check has just granted. */
@@ -644,7 +644,7 @@ bool vault_handle_capabilities_request(struct vault_work *w)
         return VAULT_BAD(w, VAULT_ONE_ERROR("invalid token"));
     if (!json_array_size(paths))
         return VAULT_BAD(w, "paths must be supplied");
-    const struct vault_creator *creators = vault_list_token_creators_for_deny_rules(w, &h.token);
+    const struct vault_creator *creators = vault_list_ancestors_whose_deny_rules_apply(w, &h.token);
     if (!capabilities_fit(w, &h.token, creators, json_array_size(paths)))
         return false;
     w->out.repeated = vault_respond_data(w, json_object());
@@ -659,7 +659,7 @@ bool vault_handle_capabilities_request(struct vault_work *w)
     return true;
 }
 
-bool vault_check_mount_listing_budget(struct vault_work *w, size_t mounts)
+bool vault_check_mount_listing_cpu_budget(struct vault_work *w, size_t mounts)
 {
     enum { LISTING_BYTES_MAX = 256 << 20 };
     return w->unproven != ERR_OK || vault_is_root(w, &w->caller.token) ||

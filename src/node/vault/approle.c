@@ -39,7 +39,8 @@ static bool id_names_role(const char *id, const char *name)
 static bool has_only(struct vault_work *w, json_t *record, const char *fields)
 {
     const char *why;
-    return vault_autorelease(w, vault_normalize_params(fields, record, w->arena, &why)) != NULL;
+    return vault_autorelease(
+               w, vault_validate_and_convert_param_types(fields, record, w->arena, &why)) != NULL;
 }
 
 static bool save_binary(struct vault_work *w, const struct role *role)
@@ -74,7 +75,7 @@ static bool save_binary(struct vault_work *w, const struct role *role)
     }
     buf_open(&b, w->arena->alloc);
     bearer_role_write(&r, &b);
-    vault_put(w, role->key, vault_move_buf_to_arena(w->arena, &b));
+    vault_txn_put(w, role->key, vault_move_buf_to_arena(w->arena, &b));
     return true;
 }
 
@@ -224,7 +225,7 @@ static bool id_put(struct vault_work *w, const struct role *r, const char *hash,
         !vault_has_field(json_object_get(r->record, "secret_ids"), hash)) {
         vault_txn_require_unchanged(w, r->key);
         if (!id)
-            vault_remove(w, id_key(w, r, hash));
+            vault_txn_delete(w, id_key(w, r, hash));
         return !id || vault_save_record(w, id_key(w, r, hash), id);
     }
     struct role changed = { r->name, r->key, vault_copy_json(w, r->record) };
@@ -354,7 +355,7 @@ bool vault_delete_secret_ids_in_batches_if_too_many(struct vault_work *w, const 
      *   secret IDs must stay intact.
      * - The main transaction can include the deletions and still fit in one replication record. */
     if (others.ops >= REGION_OPS_MAX ||
-        others.ops + (size_t)vault_count_keys(w, prefix) <= REGION_OPS_MAX)
+        others.ops + (size_t)vault_count_store_keys_with_prefix(w, prefix) <= REGION_OPS_MAX)
         return true;
     struct arena *turn = &w->node->turn;
     struct kv_range range = { .key = span_text(prefix),
@@ -419,9 +420,9 @@ static bool update_role_id(struct vault_work *w, const struct role *r, const cha
     if (!same && find_by_id(w, id).record)
         return VAULT_BAD(w, "role_id already in use");
     if (!same && before[0])
-        vault_remove(w, vault_build_record_key(w, "role-id", before));
+        vault_txn_delete(w, vault_build_record_key(w, "role-id", before));
     if (!id_names_role(id, r->name))
-        vault_put(w, index_key, span_text(r->name));
+        vault_txn_put(w, index_key, span_text(r->name));
     return true;
 }
 
@@ -438,8 +439,8 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
         /* Delete any secret IDs left from an earlier role of this name, so that they cannot log in
          * to the new role. Such IDs can remain if one region issued them while another region
          * deleted the role, because older releases do not clean them up. */
-        if (vault_count_keys(w, id_key(w, &r, "")))
-            vault_remove_prefix(w, id_key(w, &r, ""));
+        if (vault_count_store_keys_with_prefix(w, id_key(w, &r, "")))
+            vault_txn_delete_prefix(w, id_key(w, &r, ""));
         vault_set_string(
             r.record, "role_id",
             w->mount.record
@@ -477,10 +478,10 @@ bool vault_handle_approle_request(struct vault_work *w)
     if (!vault_validate_name_syntax(w, r.name))
         return false;
     if (w->request.method == VAULT_DEL) {
-        vault_remove(w, r.key);
-        vault_remove(w,
-                     vault_build_record_key(w, "role-id", jsonr_get_string(r.record, "role_id")));
-        vault_remove_prefix(w, id_key(w, &r, ""));
+        vault_txn_delete(w, r.key);
+        vault_txn_delete(
+            w, vault_build_record_key(w, "role-id", jsonr_get_string(r.record, "role_id")));
+        vault_txn_delete_prefix(w, id_key(w, &r, ""));
         return vault_delete_secret_ids_in_batches_if_too_many(w, id_key(w, &r, ""));
     }
     if (w->request.method == VAULT_POST)
@@ -569,7 +570,7 @@ bool vault_handle_secret_id_create_request(struct vault_work *w)
     if (!secret[0] || id_get(w, &r, hash))
         return VAULT_BAD(w, "%s",
                          secret[0] ? "SecretID is already registered" : "missing secret_id");
-    if (vault_count_keys(w, id_key(w, &r, "")) >= VAULT_SECRET_IDS_MAX)
+    if (vault_count_store_keys_with_prefix(w, id_key(w, &r, "")) >= VAULT_SECRET_IDS_MAX)
         return VAULT_BAD(w, "an AppRole has at most %d secret IDs", VAULT_SECRET_IDS_MAX);
     if (!narrow_number(w, r.record, "ttl", "secret_id_ttl", &ttl_s) ||
         !narrow_number(w, r.record, "num_uses", "secret_id_num_uses", &uses) ||

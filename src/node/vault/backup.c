@@ -57,7 +57,7 @@ bool vault_handle_key_export_request(struct vault_work *w)
     if (!check_exportable(w, &k))
         return false;
     bool is_public = !strcmp(w->names.word, "public-key");
-    vault_key_include_archived_versions_in_memory(
+    vault_key_add_archived_versions_for_reading(
         w, &k, is_public ? VAULT_DISCLOSE_PUBLIC : VAULT_DISCLOSE_EXPORT);
     json_t *keys = vault_copy_json(w, NULL);
     for (const struct secret_key *v = k.versions.items; v < k.versions.items + k.versions.n; v++) {
@@ -214,7 +214,7 @@ bool vault_handle_key_backup_request(struct vault_work *w)
                         json_pack("{sssI}", "time", vault_format_time(w, vault_now_ms(w)),
                                   "version", (json_int_t)k.latest));
     struct vault_key all = k;
-    vault_key_include_archived_versions_in_memory(w, &all, VAULT_DISCLOSE_BACKUP);
+    vault_key_add_archived_versions_for_reading(w, &all, VAULT_DISCLOSE_BACKUP);
     all.latest = all.versions.items[all.versions.n - 1].number;
     if (has_gaps(&all))
         vault_warn(
@@ -317,8 +317,8 @@ static bool restore_settings(struct vault_work *w, struct vault_key *k, json_t *
         crypto_find_key_type(NULL, jsonr_get_integer(policy, "type"));
     const char *why = "its key type is not supported";
     json_t *shared = vault_autorelease(w, vault_fields_with_defaults(SHARED_SETTINGS, policy));
-    json_t *settings =
-        vault_autorelease(w, vault_normalize_params(SHARED_SETTINGS, shared, w->arena, &why));
+    json_t *settings = vault_autorelease(
+        w, vault_validate_and_convert_param_types(SHARED_SETTINGS, shared, w->arena, &why));
     if (!type || !settings)
         return VAULT_BAD(w, "cannot restore the backup: %s", why);
     if (jsonr_get_bool(settings, "derived") && jsonr_get_integer(policy, "kdf") != KDF_HKDF)

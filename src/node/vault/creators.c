@@ -84,8 +84,7 @@ struct bearer_token vault_find_login_token(struct vault_work *w, const struct be
     return has_login ? stored : oldest;
 }
 
-struct span vault_encode_originating_login_of_token(struct vault_work *w,
-                                                    const struct bearer_token *t)
+struct span vault_encode_login_token_as_creator(struct vault_work *w, const struct bearer_token *t)
 {
     if (t->user.len || !t->chosen || w->node->machine.level < MACHINE_LEVEL_TOKEN_BOUNDS)
         return SPAN_NONE;
@@ -103,8 +102,8 @@ struct span vault_encode_originating_login_of_token(struct vault_work *w,
     return arena_take(w->arena, &all);
 }
 
-const struct vault_creator *vault_list_token_creators_for_deny_rules(struct vault_work *w,
-                                                                     const struct bearer_token *t)
+const struct vault_creator *
+vault_list_ancestors_whose_deny_rules_apply(struct vault_work *w, const struct bearer_token *t)
 {
     struct vault_creator *list = NULL;
     struct bearer_token above = *t;
@@ -141,7 +140,7 @@ bool vault_token_has_deny_rule(struct node *n, const struct bearer_token *t)
     arena_open(&scratch, &n->alloc);
     struct vault_work w = { .node = n, .arena = &scratch, .pool = json_array() };
     bool found = !vault_is_root(&w, t) && (has_deny_rule(&w, t) || w.err != ERR_OK);
-    vault_release_json(&w);
+    vault_free_autoreleased_json(&w);
     arena_close(&scratch);
     return found;
 }
@@ -166,7 +165,7 @@ bool vault_token_add_current_user_roles(struct node *n, struct bearer_token *t, 
     bool changed = json_array_size(recorded) > before;
     if (changed)
         t->user_roles = arena_copy(arena, vault_join_commas(&w, recorded));
-    vault_release_json(&w);
+    vault_free_autoreleased_json(&w);
     arena_close(&scratch);
     return changed;
 }
@@ -176,7 +175,7 @@ bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t)
     bool can_store = w->node->machine.level >= MACHINE_LEVEL_TOKEN_BOUNDS;
     size_t count = 0;
     struct buf all, one;
-    const struct vault_creator *creators = vault_list_token_creators_for_deny_rules(w, t);
+    const struct vault_creator *creators = vault_list_ancestors_whose_deny_rules_apply(w, t);
     for (const struct vault_creator *c = creators; c; c = c->next) {
         if (c->token.chosen && !can_store && has_deny_rule(w, &c->token))
             return VAULT_FAIL(w, 503,
@@ -190,7 +189,7 @@ bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t)
     }
     buf_open(&all, w->arena->alloc);
     buf_open(&one, w->arena->alloc);
-    buf_span(&all, vault_encode_originating_login_of_token(w, t));
+    buf_span(&all, vault_encode_login_token_as_creator(w, t));
     for (const struct vault_creator *c = creators; c && can_store; c = c->next) {
         /* Store the orphan token's former ancestors, so that their "deny" rules still apply to the
          * orphan. An ancestor without its own policy list need not be stored: its rules come from

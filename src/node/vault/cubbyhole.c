@@ -53,14 +53,14 @@ static bool write_entry(struct vault_work *w, const struct vault_token_ref *h, c
     if (!json_object_size(w->in) || !secret_path_good(span_text(w->names.name)))
         return VAULT_BAD(w, "missing path or data fields");
     if (!vault_store_get(w, place) &&
-        vault_count_keys(w, entry_key(w, h, "")) >= CUBBYHOLE_ENTRIES_MAX)
+        vault_count_store_keys_with_prefix(w, entry_key(w, h, "")) >= CUBBYHOLE_ENTRIES_MAX)
         return VAULT_BAD(w, "a cubbyhole has at most %d entries", CUBBYHOLE_ENTRIES_MAX);
     /* Fail if the token has been deleted meanwhile. An entry is removed together with its token, so
      * an entry written afterwards would never be removed. */
     if (!secrets_store_get(w->node, h->key))
         return vault_check_err(w, ERR_AUTH_TOKEN);
     txn_require_unchanged(w->txn, w->node->machine.kv, h->key);
-    vault_put(w, place, crypt_entry(w, h, place, body_of(w), true));
+    vault_txn_put(w, place, crypt_entry(w, h, place, body_of(w), true));
     return vault_require_cluster_version(w);
 }
 
@@ -77,7 +77,7 @@ bool vault_handle_cubbyhole_request(struct vault_work *w)
     if (w->request.method == VAULT_POST)
         return write_entry(w, h, place);
     if (w->request.method == VAULT_DEL) {
-        vault_remove(w, place);
+        vault_txn_delete(w, place);
         return true;
     }
     static const char *const names[] = { "path" };
@@ -120,7 +120,7 @@ static bool wrap(struct vault_work *w, const struct bearer_token *creator, struc
     if (response.len > SECRET_RECORD_MAX)
         return VAULT_FAIL(w, 413, "a response of more than 1 MiB cannot be wrapped");
     bind_to_creator(w, creator, &h.token);
-    h.token.creators = vault_encode_originating_login_of_token(w, creator);
+    h.token.creators = vault_encode_login_token_as_creator(w, creator);
     vault_token_extend(w, &h.token, 0);
     if (h.token.expires_ms <= now_ms)
         return vault_check_err(w, ERR_AUTH_TOKEN);
@@ -128,7 +128,7 @@ static bool wrap(struct vault_work *w, const struct bearer_token *creator, struc
     if (!vault_token_store(w, &h))
         return false;
     const char *place = entry_key(w, &h, "response");
-    vault_put(w, place, crypt_entry(w, &h, place, response, true));
+    vault_txn_put(w, place, crypt_entry(w, &h, place, response, true));
     w->out.wrap_info = vault_autorelease(
         w,
         json_pack("{sososIsssoss*}", "token", vault_json_string_from_span(h.text), "accessor",

@@ -15,7 +15,7 @@ static bool take_prefix(struct span *text, const char *prefix)
 static bool token_of_policies(struct vault_work *w, struct span list)
 {
     json_t *names = vault_autorelease(w, json_array());
-    json_t *spellings = vault_find_role_spellings(
+    json_t *spellings = vault_find_role_names_ignoring_case(
         w, vault_split_commas(w, span_text(vault_lowercase(arena_text(w->arena, list)))));
     do {
         const char *name = vault_restore_role_name_case(
@@ -108,7 +108,7 @@ static const char *find_names(struct vault_work *w, const struct policy_match *r
         bool denies = m.capabilities == POLICY_DENY;
         if (rule ? m.rules && span_equal(m.pattern, rule->pattern) &&
                        denies == (rule->capabilities == POLICY_DENY)
-                 : vault_is_allowed(w, w->in) && !w->by_policy)
+                 : vault_caller_is_allowed_to_make_request(w, w->in) && !w->by_policy)
             names[out->n_names++] = name;
     }
     w->caller.token = token;
@@ -136,7 +136,7 @@ static const struct vault_match *find_refusal(struct vault_work *w)
 static bool find_denied_creator(struct vault_work *w, const struct vault_match **match)
 {
     struct bearer_token token = w->caller.token;
-    for (const struct vault_creator *c = vault_list_token_creators_for_deny_rules(w, &token); c;
+    for (const struct vault_creator *c = vault_list_ancestors_whose_deny_rules_apply(w, &token); c;
          c = c->next) {
         w->caller.token = c->token;
         const struct vault_match *m = find_refusal(w);
@@ -167,7 +167,7 @@ static void explain_lost_policy(struct vault_work *w, const struct vault_match *
 
 static void explain_rules(struct vault_work *w, struct can_i_result *out)
 {
-    out->allowed = vault_is_allowed(w, w->in);
+    out->allowed = vault_caller_is_allowed_to_make_request(w, w->in);
     const struct vault_match *match =
         out->allowed ? vault_match_request_to_policies(w) : find_refusal(w);
     bool inherited =
@@ -228,7 +228,7 @@ enum err vault_explain_access(struct node *n, const struct can_i_query *q, bool 
     w->in = vault_autorelease(w, json_object());
     if (find_subject(w, q->user, is_user) && find_route(w, q))
         decide(w, out);
-    vault_release_json(w);
+    vault_free_autoreleased_json(w);
     if (w->err != ERR_USER_NOT_FOUND)
         *detail = w->detail;
     return w->err_status == 404 ? ERR_NOT_FOUND : w->err;

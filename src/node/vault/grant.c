@@ -127,7 +127,7 @@ static void assign_policies(struct vault_work *w, const struct vault_login *l,
            *more = json_object_get(l->role, "alias_metadata");
     const char *mount = w->mount.path + strlen("auth/");
     json_t *named = json_object_get(l->role, "token_policies");
-    json_t *spellings = vault_find_role_spellings(w, named);
+    json_t *spellings = vault_find_role_names_ignoring_case(w, named);
     for (size_t i = 0; i < json_array_size(named); i++)
         vault_list_insert_sorted(policies, span_text(vault_restore_role_name_case(
                                                spellings, vault_get_string_from_array(named, i))));
@@ -195,7 +195,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
         t->user = span_text(l->user);
         t->role = l->role ? span_text(l->role_key) : SPAN_NONE;
         t->origin = l->by_password
-                        ? credential_build_password_login_origin(w->node, t->user, w->arena)
+                        ? credential_describe_for_password_login(w->node, t->user, w->arena)
                         : (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
         t->display = span_text(l->display ? l->display : w->mount.type);
         t->path = span_text(VAULT_TEXT(w, "%s/login", w->mount.path));
@@ -217,7 +217,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
 
 /* ---- auth/token/create ---- */
 
-bool vault_count_match_steps(struct vault_work *w, size_t steps)
+bool vault_charge_role_matching_cpu_budget(struct vault_work *w, size_t steps)
 {
     enum { MATCH_STEPS_MAX = 10000000 };
     w->match_steps += steps;
@@ -231,7 +231,7 @@ bool vault_any_glob_matches(struct vault_work *w, json_t *patterns, const char *
 {
     for (size_t i = 0; i < json_array_size(patterns); i++) {
         const char *pattern = vault_get_string_from_array(patterns, i);
-        if (!vault_count_match_steps(w, 1 + strlen(pattern) / 4 + strlen(text) / 16))
+        if (!vault_charge_role_matching_cpu_budget(w, 1 + strlen(pattern) / 4 + strlen(text) / 16))
             return false;
         if (policy_glob_matches(pattern, text))
             return true;
@@ -279,7 +279,8 @@ static const char *check_grantable(struct vault_work *w, json_t *role, json_t *h
 static void warn_if_unknown(struct vault_work *w, const char *name)
 {
     if (!vault_get_policy(w, name) &&
-        (!vault_policy_name_is_role(w, &w->caller.token, name) || !vault_role_exists(w, name)))
+        (!vault_policy_name_refers_to_confman_role(w, &w->caller.token, name) ||
+         !vault_role_exists(w, name)))
         vault_warn(w, VAULT_TEXT(w, "Policy \"%s\" does not exist", name));
 }
 
@@ -315,7 +316,7 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
     if (!json_array_size(wanted) && !json_array_size(given) && !json_string_length(given))
         wanted = role_has_allowlist(role) ? json_object_get(role, "allowed_policies") : held;
     json_t *spellings =
-        w->sudo || role_has_allowlist(role) ? vault_find_role_spellings(w, wanted) : NULL;
+        w->sudo || role_has_allowlist(role) ? vault_find_role_names_ignoring_case(w, wanted) : NULL;
     for (size_t i = 0; i < json_array_size(wanted); i++) {
         const char *name =
             spell_name(w, role, held, spellings, vault_get_string_from_array(wanted, i));

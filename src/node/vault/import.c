@@ -49,9 +49,9 @@ static const char *read_secret(struct vault_work *w, json_t *given, struct impor
         "max_versions:i cas_required:b delete_version_after:d custom_metadata:o current_version:i";
     const char *why = NULL;
     json_t *in = vault_autorelease(
-        w, vault_normalize_params(fields,
-                                  vault_autorelease(w, vault_fields_with_defaults(fields, given)),
-                                  w->arena, &why));
+        w, vault_validate_and_convert_param_types(
+               fields, vault_autorelease(w, vault_fields_with_defaults(fields, given)), w->arena,
+               &why));
     json_t *versions = json_object_get(given, "versions");
     struct secret *s = &im->secret;
     if (!in ||
@@ -117,8 +117,8 @@ static void write_secret(struct vault_work *w, struct imported_secret *im, const
                                                        &im->secret.versions[i]));
     buf_open(&b, w->arena->alloc);
     secret_write(&im->secret, &b);
-    vault_put(w, key, vault_move_buf_to_arena(w->arena, &b));
-    vault_put(w, mark, span_text(fingerprint(w, &im->secret, true)));
+    vault_txn_put(w, key, vault_move_buf_to_arena(w->arena, &b));
+    vault_txn_put(w, mark, span_text(fingerprint(w, &im->secret, true)));
 }
 
 /* Returns "created", "updated", "unchanged", or the reason why the secret cannot be imported. */
@@ -170,8 +170,8 @@ bool vault_handle_secrets_import_request(struct vault_work *w)
     bool dry = jsonr_get_bool(w->in, "dry_run");
     struct vault_mount m;
     const char *path, *why;
-    if (!vault_autorelease(
-            w, vault_normalize_params("secrets:o dry_run:a overwrite:a", w->in, w->arena, &why)))
+    if (!vault_autorelease(w, vault_validate_and_convert_param_types(
+                                  "secrets:o dry_run:a overwrite:a", w->in, w->arena, &why)))
         return VAULT_BAD(w, "%s", why);
     if (!dry && !vault_is_empty_value(json_object_get(w->in, "dry_run")))
         return VAULT_BAD(w, "dry_run must be true or false");

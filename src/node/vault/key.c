@@ -109,8 +109,8 @@ static const char *missing_setting(struct vault_work *w, const struct vault_key 
     return NULL;
 }
 
-void vault_key_include_archived_versions_in_memory(struct vault_work *w, struct vault_key *k,
-                                                   enum vault_disclosure disclosure)
+void vault_key_add_archived_versions_for_reading(struct vault_work *w, struct vault_key *k,
+                                                 enum vault_disclosure disclosure)
 {
     const char *withheld = NULL;
     struct vault_archived_versions kept = vault_key_load_archived_versions(w, k);
@@ -230,11 +230,11 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
     struct buf b;
     if (vault_cluster_version_supports_api(w))
         k->versions.settings = vault_encode_json(w, k->settings);
-    else if (!vault_autorelease(
-                 w, vault_normalize_params(w->node->machine.level < MACHINE_LEVEL_KEYS
-                                               ? "type:s=aes256-gcm96"
-                                               : "type:s=aes256-gcm96 deletion_allowed:b",
-                                           k->settings, w->arena, &why)))
+    else if (!vault_autorelease(w, vault_validate_and_convert_param_types(
+                                       w->node->machine.level < MACHINE_LEVEL_KEYS
+                                           ? "type:s=aes256-gcm96"
+                                           : "type:s=aes256-gcm96 deletion_allowed:b",
+                                       k->settings, w->arena, &why)))
         return vault_require_cluster_version(w);
     k->versions.deletable = jsonr_get_bool(k->settings, "deletion_allowed");
     update_version_range(k);
@@ -244,7 +244,7 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
     /* Make the write fail if the root keys change before it is applied. */
     vault_txn_require_unchanged(w, SECRET_SEAL);
     vault_txn_require_mount_enabled(w, &w->mount);
-    vault_put(w, k->at, bytes);
+    vault_txn_put(w, k->at, bytes);
     return bytes.len <= SECRET_RECORD_MAX ||
            VAULT_BAD(w, "the versions of a key take at most 1 MiB: trim the oldest");
 }
@@ -401,7 +401,7 @@ bool vault_key_reserve_encryption_quota(struct vault_work *w, const struct vault
     if (before + r->count > ENCRYPTIONS_MAX)
         return VAULT_BAD(w, "version %lld of this key has made 2^32 encryptions: use a newer one",
                          (long long)version);
-    vault_put(w, r->key, span_text(VAULT_TEXT(w, "%lld", (long long)(before + r->count))));
+    vault_txn_put(w, r->key, span_text(VAULT_TEXT(w, "%lld", (long long)(before + r->count))));
     return vault_write_and_rerun(w, &r->written);
 }
 
@@ -428,7 +428,7 @@ bool vault_handle_key_usage_request(struct vault_work *w)
     struct vault_key k;
     if (!load_existing(w, &k))
         return false;
-    vault_key_include_archived_versions_in_memory(w, &k, VAULT_DISCLOSE_PUBLIC);
+    vault_key_add_archived_versions_for_reading(w, &k, VAULT_DISCLOSE_PUBLIC);
     json_t *counts = json_object();
     for (size_t i = 0; i < k.versions.n; i++) {
         const char *key = count_key(w, &k, k.versions.items[i].number);
@@ -467,7 +467,7 @@ static json_t *describe_versions(struct vault_work *w, const struct vault_key *k
 {
     json_t *out = json_object();
     struct vault_key all = *k;
-    vault_key_include_archived_versions_in_memory(w, &all, VAULT_DISCLOSE_PUBLIC);
+    vault_key_add_archived_versions_for_reading(w, &all, VAULT_DISCLOSE_PUBLIC);
     const struct secret_key *end = all.versions.items + all.versions.n;
     for (const struct secret_key *v = all.versions.items; v < end; v++)
         if (v->number >= k->oldest)
@@ -518,7 +518,7 @@ static bool delete_key(struct vault_work *w, const struct vault_key *k)
 {
     bool allowed = jsonr_get_bool(k->settings, "deletion_allowed") ||
                    w->node->machine.level < MACHINE_LEVEL_KEYS;
-    vault_remove(w, k->at);
+    vault_txn_delete(w, k->at);
     key_archive_add_deletion_marker(w->node, w->txn, k->ring.at);
     vault_destroy_archived_keys(w, VAULT_TEXT(w, "%s//", k->at));
     return (k->latest && allowed) || VAULT_BAD(w, "error deleting policy %s: %s", k->name,
@@ -594,7 +594,7 @@ bool vault_handle_key_trim_request(struct vault_work *w)
     if (!load_existing(w, &k))
         return false;
     struct vault_key all = k;
-    vault_key_include_archived_versions_in_memory(w, &all, VAULT_DISCLOSE_PUBLIC);
+    vault_key_add_archived_versions_for_reading(w, &all, VAULT_DISCLOSE_PUBLIC);
     if (!version_of(&all, from) || from > k.oldest ||
         from > jsonr_get_integer(k.settings, "min_encryption_version"))
         return VAULT_BAD(w, "min_available_version must be a version that exists, and at most "

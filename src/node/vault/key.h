@@ -53,8 +53,8 @@ struct vault_archived_versions vault_key_load_archived_versions(struct vault_wor
 /* Adds versions from the key archive to `k` in memory; `k` must not be saved afterwards. Skips
  * versions of another key type, and version numbers that `k` already has. If `disclosure` is an
  * export or backup, also skips versions whose settings forbid it, and adds a warning. */
-void vault_key_include_archived_versions_in_memory(struct vault_work *w, struct vault_key *k,
-                                                   enum vault_disclosure disclosure);
+void vault_key_add_archived_versions_for_reading(struct vault_work *w, struct vault_key *k,
+                                                 enum vault_disclosure disclosure);
 /* Returns the lowest key version that is allowed to encrypt and sign. It can be higher than
  * k->latest, if a second home region rotated the key and then retired the older versions. */
 int64_t vault_key_min_encryption_version(const struct vault_key *k);

@@ -30,7 +30,7 @@ static bool save_reviewer(struct vault_work *w, struct vault_key *k)
     struct vault_key_material m = { .key = span_of(token, strcspn(token, " \r\n")) };
     if (!m.key.len) {
         json_object_set_new(w->in, "no_reviewer", json_true());
-        vault_remove(w, k->at);
+        vault_txn_delete(w, k->at);
         return true;
     }
     k->versions = (struct secret_keys){ 0 };

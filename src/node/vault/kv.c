@@ -31,8 +31,9 @@ static int64_t refresh_after_s(struct vault_work *w, struct span data)
     const char *why;
     json_t *all = memmem(data.data, data.len, "\"ttl\"", 5) ? vault_parse_json(w, data) : NULL;
     json_t *given = vault_autorelease(w, vault_fields_with_defaults("ttl:d", all));
-    int64_t own = jsonr_get_integer(
-        vault_autorelease(w, vault_normalize_params("ttl:d", given, w->arena, &why)), "ttl");
+    int64_t own = jsonr_get_integer(vault_autorelease(w, vault_validate_and_convert_param_types(
+                                                             "ttl:d", given, w->arena, &why)),
+                                    "ttl");
     vault_mount_find(w, w->request.path, &w->mount);
     return own ? own : vault_mount_ttl_s(&w->mount, false);
 }

@@ -175,8 +175,9 @@ static bool namespace_exists(struct vault_work *w, const char *name)
 
 static bool has_data(struct vault_work *w, const struct vault_mount *m)
 {
-    return m->engine && ((is_kv(m) && namespace_exists(w, m->store)) ||
-                         vault_count_keys(w, vault_mount_store_key_prefix(w, m)) > 0);
+    return m->engine &&
+           ((is_kv(m) && namespace_exists(w, m->store)) ||
+            vault_count_store_keys_with_prefix(w, vault_mount_store_key_prefix(w, m)) > 0);
 }
 
 static const char *description_of(const struct vault_mount *m)
@@ -332,7 +333,7 @@ static json_t *describe_all(struct vault_work *w, bool auth, bool visible)
             json_array_append_new(paths, vault_json_string_from_span(span_text(m->path)));
     for (const struct kind *k = kinds; k->path[0]; k++)
         json_array_append_new(paths, json_string(k->path));
-    if (visible && !vault_check_mount_listing_budget(w, json_array_size(paths)))
+    if (visible && !vault_check_mount_listing_cpu_budget(w, json_array_size(paths)))
         return out;
     for (size_t i = 0; i < json_array_size(paths); i++) {
         struct vault_mount m;
@@ -408,7 +409,7 @@ static void ensure_namespace(struct vault_work *w, const char *name)
         return;
     buf_open(&b, w->arena->alloc);
     secret_settings_write(&(struct secret_settings){ 0 }, &b);
-    vault_put(w, key, vault_move_buf_to_arena(w->arena, &b));
+    vault_txn_put(w, key, vault_move_buf_to_arena(w->arena, &b));
 }
 
 /* Removes all records of a mount, except the record at the path `kept`. */
@@ -419,7 +420,7 @@ static void remove_records(struct vault_work *w, const struct vault_mount *m, co
          (x = mount_next_by_storage_name(recorded_mounts(w), m->store, x));)
         if (strcmp(x->type, m->type) == 0 && strcmp(x->path, kept) != 0 &&
             (x->state != MOUNT_DUPLICATE || duplicates++ < DUPLICATES_MAX))
-            vault_remove(w, record_key(w, x->path));
+            vault_txn_delete(w, record_key(w, x->path));
 }
 
 static bool save_mount(struct vault_work *w, const char *path, json_t *record)
@@ -436,11 +437,11 @@ static bool save_mount(struct vault_work *w, const char *path, json_t *record)
         vault_is_empty_value(json_object_get(w->in, "config")))
         return true;
     if (mount_is_auth_path(path))
-        vault_put(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_mount_accessor(w, &m)),
-                  span_text(m.store));
+        vault_txn_put(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_mount_accessor(w, &m)),
+                      span_text(m.store));
     remove_records(w, &m, path);
-    vault_put(w, VAULT_TEXT(w, MOUNT_STORES "%s", m.store), span_text(path));
-    vault_put(w, MOUNT_TABLE_VERSION, span_text(vault_make_uuid(w, NULL)));
+    vault_txn_put(w, VAULT_TEXT(w, MOUNT_STORES "%s", m.store), span_text(path));
+    vault_txn_put(w, MOUNT_TABLE_VERSION, span_text(vault_make_uuid(w, NULL)));
     return vault_save_record(w, record_key(w, path), record);
 }
 
@@ -449,9 +450,9 @@ static bool apply_tuning(struct vault_work *w, json_t *record, json_t *tuning)
     const char *why;
     json_t *before = json_object_get(record, "options");
     json_t *options = vault_autorelease(
-        w, vault_normalize_params(vault_field_equals(record, "type", "kv") ? "version:s=1|2 type:s"
-                                                                           : "",
-                                  json_object_get(tuning, "options"), w->arena, &why));
+        w, vault_validate_and_convert_param_types(
+               vault_field_equals(record, "type", "kv") ? "version:s=1|2 type:s" : "",
+               json_object_get(tuning, "options"), w->arena, &why));
     if (!options)
         return VAULT_BAD(w, "options: %s", why);
     if (vault_field_equals(before, "version", "2") && vault_field_equals(options, "version", "1"))
@@ -492,7 +493,7 @@ static bool path_is_free(struct vault_work *w, const char *path, enum vault_engi
     if (other || (!same && has_data(w, &m)))
         return VAULT_BAD(w, "path is already in use at %s/",
                          m.path + (mount_is_auth_path(path) ? 5 : 0));
-    return vault_count_keys(w, MOUNT_RECORDS) < SECRET_NAMESPACES_MAX ||
+    return vault_count_store_keys_with_prefix(w, MOUNT_RECORDS) < SECRET_NAMESPACES_MAX ||
            VAULT_BAD(w, "there are at most %d mounts", SECRET_NAMESPACES_MAX);
 }
 
@@ -522,9 +523,9 @@ static const char *new_store(struct vault_work *w, const char *path, const char 
 
 static void remove_credentials(struct vault_work *w, const char *store)
 {
-    vault_remove_prefix(w, VAULT_TEXT(w, VAULT_RECORDS "data/%s/", store));
-    vault_remove_prefix(w, VAULT_TEXT(w, KEYS_SECRET_IDS "%s/", store));
-    vault_remove_prefix(w, VAULT_TEXT(w, SECRET_TRANSIT "~%s/", store));
+    vault_txn_delete_prefix(w, VAULT_TEXT(w, VAULT_RECORDS "data/%s/", store));
+    vault_txn_delete_prefix(w, VAULT_TEXT(w, KEYS_SECRET_IDS "%s/", store));
+    vault_txn_delete_prefix(w, VAULT_TEXT(w, SECRET_TRANSIT "~%s/", store));
 }
 
 static bool is_built_in_auth(const char *store)
@@ -538,9 +539,9 @@ static bool enable(struct vault_work *w, const char *path)
     bool names_version = !strcmp(type, "kv-v1") || !strcmp(type, "kv-v2");
     const struct kind *k = kind_of(names_version || !strcmp(type, "generic") ? "kv" : type);
     json_t *record = vault_copy_json(w, NULL);
-    json_t *tuning = vault_autorelease(w, vault_normalize_params(VAULT_TUNE_FIELDS,
-                                                                 json_object_get(w->in, "config"),
-                                                                 w->arena, &why));
+    json_t *tuning = vault_autorelease(
+        w, vault_validate_and_convert_param_types(
+               VAULT_TUNE_FIELDS, json_object_get(w->in, "config"), w->arena, &why));
     struct vault_mount m;
     if (!type[0])
         return VAULT_BAD(w, "backend type must be specified as a string");
@@ -579,7 +580,7 @@ static void remove_accessors(struct vault_work *w, const struct vault_mount *m)
     const char *own = vault_mount_accessor(w, m);
     struct span of_type = span_text(VAULT_TEXT(w, "auth_%s_", m->type));
     json_t *all = vault_list_key_names(w, BEARER_MOUNTS, true);
-    vault_remove(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", own));
+    vault_txn_delete(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", own));
     for (size_t i = 0, n = 0; i < json_array_size(all) && n < OTHER_ACCESSORS_MAX; i++) {
         const char *key = VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_get_string_from_array(all, i));
         const struct kv_version *v = vault_store_get(w, key);
@@ -587,7 +588,7 @@ static void remove_accessors(struct vault_work *w, const struct vault_mount *m)
             !strcmp(vault_get_string_from_array(all, i), own) ||
             !span_starts(span_text(vault_get_string_from_array(all, i)), of_type))
             continue;
-        vault_remove(w, key);
+        vault_txn_delete(w, key);
         n++;
     }
 }
@@ -613,10 +614,10 @@ static void remove_store(struct vault_work *w, const struct vault_mount *m)
     if (mount_is_auth_path(m->path))
         remove_credentials(w, m->store);
     else
-        vault_remove_prefix(w, VAULT_TEXT(w, VAULT_RECORDS "data/%s/", m->store));
+        vault_txn_delete_prefix(w, VAULT_TEXT(w, VAULT_RECORDS "data/%s/", m->store));
     if (w->node->machine.regions)
-        vault_put(w, KEYS_DISABLED_STORE, span_text(m->store));
-    vault_remove(w, VAULT_TEXT(w, MOUNT_STORES "%s", m->store));
+        vault_txn_put(w, KEYS_DISABLED_STORE, span_text(m->store));
+    vault_txn_delete(w, VAULT_TEXT(w, MOUNT_STORES "%s", m->store));
 }
 
 /* Disables a Vault mount and deletes its data. The mount's store keys are derived from its storage
@@ -642,7 +643,7 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     bool removed_with_store =
         !shared && span_starts(span_text(prefix), SPAN(VAULT_RECORDS "data/"));
     if (!removed_with_store && !sharing_roles(w, m, false))
-        vault_remove_prefix(w, prefix);
+        vault_txn_delete_prefix(w, prefix);
     if (m->engine == VAULT_ENGINE_TRANSIT)
         vault_destroy_archived_keys(w, prefix);
     if (is_kv(m)) {
@@ -652,8 +653,8 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
         struct secret_keys keys;
         if (seal_read_ring(w->node, span_text(ring), &keys) == ERR_OK)
             key_archive_add_encryption_keys_to_txn(w->node, w->txn, span_text(ring), &keys);
-        vault_remove(w, ring);
-        vault_remove(w, VAULT_TEXT(w, SECRET_SETTINGS "%s", m->store));
+        vault_txn_delete(w, ring);
+        vault_txn_delete(w, VAULT_TEXT(w, SECRET_SETTINGS "%s", m->store));
     }
     if (mount_is_auth_path(m->path))
         remove_accessors(w, m);
@@ -661,8 +662,8 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
      * of a built-in auth method does not always refer to an accessor, so write a marker key that
      * revokes those tokens too. */
     if (is_built_in_auth(m->store))
-        vault_put(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", m->store),
-                  span_text(vault_make_uuid(w, NULL)));
+        vault_txn_put(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", m->store),
+                      span_text(vault_make_uuid(w, NULL)));
     if (!shared)
         remove_store(w, m);
     remove_records(w, m, "");

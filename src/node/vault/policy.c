@@ -80,7 +80,8 @@ size_t vault_policy_size(struct vault_work *w, const char *name)
  * - a Vault policy has that name;
  * - a deleted policy had that name, because deleting a policy must never add permissions;
  * - the role was created after the token. */
-bool vault_policy_name_is_role(struct vault_work *w, const struct bearer_token *t, const char *name)
+bool vault_policy_name_refers_to_confman_role(struct vault_work *w, const struct bearer_token *t,
+                                              const char *name)
 {
     for (struct span rest = t->unknown_names; rest.len;)
         if (span_is(span_cut(&rest, ','), name))
@@ -122,12 +123,12 @@ static void find_roles(struct vault_work *w, json_t *found)
     arena_close(&scratch);
 }
 
-json_t *vault_find_role_spellings(struct vault_work *w, json_t *names)
+json_t *vault_find_role_names_ignoring_case(struct vault_work *w, json_t *names)
 {
     json_t *found = NULL;
     for (size_t i = 0; i < json_array_size(names); i++) {
         const char *name = vault_get_string_from_array(names, i);
-        if (!vault_policy_name_is_role(w, &(struct bearer_token){ 0 }, name) ||
+        if (!vault_policy_name_refers_to_confman_role(w, &(struct bearer_token){ 0 }, name) ||
             vault_role_exists(w, name))
             continue;
         found = found ? found : vault_copy_json(w, NULL);
@@ -193,13 +194,14 @@ static bool write_policy(struct vault_work *w, const char *key, const char *prob
         text = span_text(given);
     if (!text.len)
         return VAULT_BAD(w, "'policy' parameter not supplied or empty");
-    json_t *parsed =
-        policy_labels_fit_budget(text, why) ? vault_autorelease(w, read(text, why)) : NULL;
+    json_t *parsed = policy_check_size_after_label_expansion(text, why)
+                         ? vault_autorelease(w, read(text, why))
+                         : NULL;
     if (!parsed)
         return VAULT_BAD(w, "%s: %s", problem, why);
     if (read == policy_parse_acl)
         warn_if_deny_cannot_bind(w, name, parsed);
-    vault_put(w, key, text);
+    vault_txn_put(w, key, text);
     return vault_require_cluster_version(w);
 }
 
@@ -213,7 +215,7 @@ static void keep_deleted_policy(struct vault_work *w, const char *name, struct s
                               "The \"deny\" rules of \"%s\" still apply to every token with that "
                               "policy or role. To lift them, write the policy again without them.",
                               name));
-    vault_put(w, VAULT_TEXT(w, KEYS_DELETED_POLICIES "%s", name), arena_copy(w->arena, text));
+    vault_txn_put(w, VAULT_TEXT(w, KEYS_DELETED_POLICIES "%s", name), arena_copy(w->arena, text));
 }
 
 bool vault_handle_policy_request(struct vault_work *w)
@@ -234,7 +236,7 @@ bool vault_handle_policy_request(struct vault_work *w)
         return write_policy(w, key, "failed to parse policy", policy_parse_acl);
     if (text.data)
         keep_deleted_policy(w, name, text);
-    vault_remove(w, key);
+    vault_txn_delete(w, key);
     return true;
 }
 
@@ -264,7 +266,7 @@ bool vault_handle_password_policy_request(struct vault_work *w)
     if (w->request.method == VAULT_POST)
         return write_policy(w, w->key, "invalid password policy", policy_parse_password_policy);
     if (w->request.method == VAULT_DEL) {
-        vault_remove(w, w->key);
+        vault_txn_delete(w, w->key);
         return true;
     }
     if (!v)

@@ -29,7 +29,7 @@ static struct span end_of(struct vault_work *w, const char *prefix)
                                                : kv_prefix_end(span_text(prefix), w->arena);
 }
 
-int64_t vault_count_keys(struct vault_work *w, const char *prefix)
+int64_t vault_count_store_keys_with_prefix(struct vault_work *w, const char *prefix)
 {
     return kv_count(w->node->machine.kv, span_text(prefix), end_of(w, prefix));
 }
@@ -81,7 +81,7 @@ static void trim_caches(struct vault_state *s)
     }
 }
 
-void vault_release_json(struct vault_work *w)
+void vault_free_autoreleased_json(struct vault_work *w)
 {
     struct vault_state *s = w->node->state.vault;
     if (s->cached_bytes > VAULT_CACHE_BYTES_MAX)
@@ -156,7 +156,7 @@ void vault_txn_require_unchanged(struct vault_work *w, const char *key)
     txn_require_unchanged(w->txn, w->node->machine.kv, span_text(key));
 }
 
-void vault_put(struct vault_work *w, const char *key, struct span value)
+void vault_txn_put(struct vault_work *w, const char *key, struct span value)
 {
     struct buf b;
     buf_open(&b, w->arena->alloc);
@@ -171,17 +171,17 @@ bool vault_save_record(struct vault_work *w, const char *key, json_t *record)
     if (text.len > VAULT_RECORD_MAX)
         return VAULT_BAD(w, "these settings take more than %d bytes", VAULT_RECORD_MAX);
     vault_txn_require_mount_enabled(w, &w->mount);
-    vault_put(w, key, text);
+    vault_txn_put(w, key, text);
     return vault_require_cluster_version(w);
 }
 
-void vault_remove(struct vault_work *w, const char *key)
+void vault_txn_delete(struct vault_work *w, const char *key)
 {
     vault_txn_require_unchanged(w, key);
     txn_delete(w->txn, span_text(key), SPAN_NONE);
 }
 
-void vault_remove_prefix(struct vault_work *w, const char *prefix)
+void vault_txn_delete_prefix(struct vault_work *w, const char *prefix)
 {
     txn_delete(w->txn, span_text(prefix), end_of(w, prefix));
 }
@@ -214,7 +214,7 @@ json_t *vault_handle_record_crud(struct vault_work *w, const char *shown_fields)
     else if (!vault_validate_name_syntax(w, w->names.name))
         return NULL;
     else if (w->request.method == VAULT_DEL)
-        vault_remove(w, w->key);
+        vault_txn_delete(w, w->key);
     else if (w->request.method == VAULT_GET && record)
         vault_respond_data(w, vault_fields_with_defaults(shown_fields, record));
     else if (w->request.method == VAULT_GET)

@@ -24,7 +24,7 @@ static int run_pass(struct node *n, const char *letters)
         vault_parse_to_json_with_cache(&w, n->state.vault->policies, span_of(text, sizeof(text)),
                                        count_parse);
     }
-    vault_release_json(&w);
+    vault_free_autoreleased_json(&w);
     return parses;
 }
 

@@ -96,7 +96,7 @@ bool vault_handle_accessors_request(struct vault_work *w)
         struct found *next;
         struct span accessor;
     };
-    if (vault_count_keys(w, BEARER_TOKENS) > VAULT_LIST_MAX)
+    if (vault_count_store_keys_with_prefix(w, BEARER_TOKENS) > VAULT_LIST_MAX)
         return VAULT_BAD(w, "there are more than %d tokens to list", VAULT_LIST_MAX);
     struct scan s = scan_of(w, "");
     while (scan_next(&s)) {
@@ -130,15 +130,15 @@ void vault_token_put(struct vault_work *w, struct span key, const struct bearer_
 
 void vault_token_remove(struct vault_work *w, struct span key)
 {
-    vault_remove(w, arena_text(w->arena, key));
-    vault_remove_prefix(w, arena_text(w->arena, bearer_cubbyhole(key, w->arena)));
+    vault_txn_delete(w, arena_text(w->arena, key));
+    vault_txn_delete_prefix(w, arena_text(w->arena, bearer_cubbyhole(key, w->arena)));
 }
 
 /* True if there is space for another token. Root is exempt from the per-owner limit, so that it can
  * still work when other owners have reached theirs. */
 static bool has_room_for(struct vault_work *w, const struct bearer_token *t)
 {
-    int64_t places = BEARER_TOKENS_MAX - vault_count_keys(w, BEARER_TOKENS);
+    int64_t places = BEARER_TOKENS_MAX - vault_count_store_keys_with_prefix(w, BEARER_TOKENS);
     if (places > 0 && (vault_is_root(w, &w->caller.token) ||
                        token_owner_is_under_quota(&w->node->state.vault->tokens, t, places)))
         return true;

@@ -383,7 +383,8 @@ static json_t *read_items(struct vault_work *w)
     else if (jsonr_get_string(w->in, "associated_data")[0])
         vault_fail(w, 400, "with batch_input, associated_data belongs into each item");
     for (size_t i = 0; w->err == ERR_OK && i < json_array_size(given); i++) {
-        json_t *item = vault_normalize_params(fields, json_array_get(given, i), w->arena, &why);
+        json_t *item = vault_validate_and_convert_param_types(fields, json_array_get(given, i),
+                                                              w->arena, &why);
         if (!vault_has_field(item, "key_version"))
             json_object_set(item, "key_version", json_object_get(w->in, "key_version"));
         if (json_array_append_new(items, item) != 0)
@@ -561,7 +562,7 @@ bool vault_handle_transit_request(struct vault_work *w)
     b->kept = vault_key_load_archived_versions(w, &k);
     b->n = json_array_size(items);
     if (b->kept.n && names_a_version(items))
-        vault_key_include_archived_versions_in_memory(w, &k, VAULT_DISCLOSE_PUBLIC);
+        vault_key_add_archived_versions_for_reading(w, &k, VAULT_DISCLOSE_PUBLIC);
     b->items = ARENA_ARRAY(w->arena, struct item, b->n);
     for (size_t i = 0; i < b->n; i++)
         b->items[i].error = prepare(w, &k, b, json_array_get(items, i), &b->items[i]);

@@ -239,10 +239,9 @@ static bool dispatch_request(struct vault_work *w)
     json_t *given = w->given = vault_autorelease(
         w, vault_parse_params(&w->call->http, w->request.method, w->route, w->arena, &why));
     vault_drop_params_duplicated_in_url(given, w->route, w->mount.path, w->names.name);
-    w->in =
-        given
-            ? vault_autorelease(w, vault_normalize_params(w->route->fields, given, w->arena, &why))
-            : NULL;
+    w->in = given ? vault_autorelease(w, vault_validate_and_convert_param_types(
+                                             w->route->fields, given, w->arena, &why))
+                  : NULL;
     if (authorizes && !vault_authorize(w, given))
         return false;
     /* Catch up before refusing the fields, because a new mount can change the route. */
@@ -368,7 +367,7 @@ void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *
     handler(w);
     if (w->err == ERR_OK && !w->waits && !w->stepped && !w->delegated)
         write_answer(w);
-    vault_release_json(w);
+    vault_free_autoreleased_json(w);
     w->pool = w->given = w->in = w->alias_meta = w->mount.record = NULL;
     w->txn = NULL;
     if (w->waits)
@@ -490,7 +489,7 @@ static void on_authenticated(struct call *call)
     /* The caller's credential is recorded now, because the password may change while the request
      * waits for its read index. */
     if (w->request.wrap_ttl_s || span_starts(span_text(w->request.path), SPAN(BEARER_MADE)))
-        w->origin = credential_get_caller_login_origin(call, w->caller.text);
+        w->origin = credential_describe_for_caller(call, w->caller.text);
     c->err = ERR_OK; /* unauthenticated routes ignore a bad token */
     if (!c->who)
         c->said = SPAN_NONE;

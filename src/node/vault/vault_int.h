@@ -210,7 +210,7 @@ int64_t vault_now_ms(const struct vault_work *w);
 /* True if the cluster version is at least VAULT_LEVEL. */
 bool vault_cluster_version_supports_api(const struct vault_work *w);
 const struct kv_version *vault_store_get(struct vault_work *w, const char *key);
-int64_t vault_count_keys(struct vault_work *w, const char *prefix);
+int64_t vault_count_store_keys_with_prefix(struct vault_work *w, const char *prefix);
 /* Returns the JSON record at `key`, or NULL if it is absent or unreadable (which fails the
  * request). The record is shared, so modify only a copy made with vault_copy_json. */
 json_t *vault_read_record(struct vault_work *w, const char *key);
@@ -221,15 +221,15 @@ json_t *vault_parse_to_json_with_cache(struct vault_work *w, json_t *cache, stru
                                        json_t *(*read)(struct span text, char *why));
 /* Releases the JSON values of a pass, and trims the parse caches if they are full. Trimming them
  * during the pass would make it parse and hold the same policies many times. */
-void vault_release_json(struct vault_work *w);
+void vault_free_autoreleased_json(struct vault_work *w);
 struct span vault_encode_json(struct vault_work *w, json_t *value);
 /* vault_txn_require_unchanged makes the transaction conditional on the key being unchanged.
- * vault_put, vault_save_record and vault_remove add that condition too. */
+ * vault_txn_put, vault_save_record and vault_txn_delete add that condition too. */
 void vault_txn_require_unchanged(struct vault_work *w, const char *key);
-void vault_put(struct vault_work *w, const char *key, struct span value);
+void vault_txn_put(struct vault_work *w, const char *key, struct span value);
 bool vault_save_record(struct vault_work *w, const char *key, json_t *record);
-void vault_remove(struct vault_work *w, const char *key);
-void vault_remove_prefix(struct vault_work *w, const char *prefix);
+void vault_txn_delete(struct vault_work *w, const char *key);
+void vault_txn_delete_prefix(struct vault_work *w, const char *prefix);
 /* Deletes the versions that regions have kept of the transit keys below the prefix. */
 void vault_destroy_archived_keys(struct vault_work *w, const char *prefix);
 /* Lists the direct children of a prefix, with a trailing slash on those that have descendants. If
@@ -276,7 +276,7 @@ bool vault_count_token_use(struct vault_work *w);
 /* Checks permissions and rate limits, and counts the use of the token. */
 bool vault_authorize(struct vault_work *w, json_t *given);
 /* True if the policies or roles of the caller's token allow the request. Does not fail it. */
-bool vault_is_allowed(struct vault_work *w, json_t *given);
+bool vault_caller_is_allowed_to_make_request(struct vault_work *w, json_t *given);
 /* The rule that decides about a path. The first match of a list is that of the token's policies.
  * Each further one is the match that they would give together with one of its deleted policies, or
  * with the policy of one of its former roles. Policies allow a request only if every match allows
@@ -309,7 +309,7 @@ bool vault_roles_allow(struct vault_work *w, const struct bearer_token *t, const
                        bool writes);
 bool vault_mount_is_visible(struct vault_work *w, const struct vault_mount *m);
 /* Fails the request if calling vault_mount_is_visible for this many mounts would take too long. */
-bool vault_check_mount_listing_budget(struct vault_work *w, size_t mounts);
+bool vault_check_mount_listing_cpu_budget(struct vault_work *w, size_t mounts);
 const char *vault_client_address(struct vault_work *w); /* the caller's IP address */
 const char *vault_entity_id(struct vault_work *w, const struct bearer_token *t);
 
@@ -322,16 +322,15 @@ struct vault_creator {
 /* Replaces *t by the token that created it. Returns false if t has no parent token. */
 bool vault_load_parent_token(struct vault_work *w, struct bearer_token *t);
 /* Returns the token of the login that t descends from. If t or one of its ancestors is an orphan,
- * the result has only the fields that vault_encode_originating_login_of_token stores. */
+ * the result has only the fields that vault_encode_login_token_as_creator stores. */
 struct bearer_token vault_find_login_token(struct vault_work *w, const struct bearer_token *t);
 /* Encodes the login that t descends from as the first entry of a token's `creators`. It is the only
  * entry with a display name and a role, which name the owner in rate limits and the audit log.
  * Returns an empty span if t has a user, because that user is the owner. */
-struct span vault_encode_originating_login_of_token(struct vault_work *w,
-                                                    const struct bearer_token *t);
+struct span vault_encode_login_token_as_creator(struct vault_work *w, const struct bearer_token *t);
 /* Lists the creators whose "deny" rules also bind t. The list is valid during this pass. */
-const struct vault_creator *vault_list_token_creators_for_deny_rules(struct vault_work *w,
-                                                                     const struct bearer_token *t);
+const struct vault_creator *
+vault_list_ancestors_whose_deny_rules_apply(struct vault_work *w, const struct bearer_token *t);
 /* Detaches t from its parent. The "deny" rules of its creators keep binding it. */
 bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t);
 
@@ -343,14 +342,14 @@ size_t vault_policy_size(struct vault_work *w, const char *name); /* bytes of po
 struct span vault_deleted_policy_text(struct vault_work *w, const char *name);
 json_t *vault_get_deleted_policy(struct vault_work *w, const char *name);
 /* True if this name, among the token's policies, refers to the role of the same name. */
-bool vault_policy_name_is_role(struct vault_work *w, const struct bearer_token *t,
-                               const char *name);
+bool vault_policy_name_refers_to_confman_role(struct vault_work *w, const struct bearer_token *t,
+                                              const char *name);
 bool vault_role_exists(struct vault_work *w, const char *name);
 /* Requests give policy names in lower case, but a token stores a role's name exactly. If no policy
  * or role has this name, and just one role has it in another case, returns that role's name. */
 const char *vault_restore_role_name_case(json_t *spellings, const char *name);
 /* Returns the `spellings` for a list of policy names, with at most one scan of all roles. */
-json_t *vault_find_role_spellings(struct vault_work *w, json_t *names);
+json_t *vault_find_role_names_ignoring_case(struct vault_work *w, json_t *names);
 
 /* ---- token.c, grant.c ---- */
 
@@ -385,7 +384,7 @@ void vault_preview_login_token(struct vault_work *w, const struct vault_login *l
                                struct bearer_token *t);
 bool vault_preview_approle_token(struct vault_work *w, const char *name, struct bearer_token *t);
 /* Counts comparisons with a role's lists, and fails the request if there are too many. */
-bool vault_count_match_steps(struct vault_work *w, size_t steps);
+bool vault_charge_role_matching_cpu_budget(struct vault_work *w, size_t steps);
 /* True if any pattern matches. Fails the request if it runs out of match steps. */
 bool vault_any_glob_matches(struct vault_work *w, json_t *patterns, const char *text);
 bool vault_validate_role_token_settings(struct vault_work *w,

@@ -125,7 +125,7 @@ enum err jsonr_read_response(struct span text, json_t **out, char *why)
     return read_marked(text, &limits, out, why);
 }
 
-enum err jsonr_read_file(struct span text, bool exact, json_t **out, char *why)
+enum err jsonr_parse_file_contents(struct span text, bool exact, json_t **out, char *why)
 {
     const struct json_read_limits limits = { JSONR_FILE_BYTES_MAX, JSONR_FILE_VALUES_MAX, false };
     return exact ? read_marked(text, &limits, out, why)

@@ -49,7 +49,8 @@ json_t *jsonr_new_string(struct span s);
 /* Appends a string as it is, everything else as JSON. */
 void jsonr_append_unquoted(const json_t *value, struct buf *out);
 /* For the command line: larger texts; exact: as jsonr_read_lossless. */
-enum err jsonr_read_file(struct span text, bool exact, json_t **out, char *why) MUST_CHECK;
+enum err jsonr_parse_file_contents(struct span text, bool exact, json_t **out,
+                                   char *why) MUST_CHECK;
 
 /* Appends what a merge patch (RFC 7396) makes of an object. ERR_BODY_NOT_JSON: one of them is no
  * JSON object; ERR_BODY_TOO_LARGE: as jsonr_read. */

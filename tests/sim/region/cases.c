@@ -120,9 +120,9 @@ static void second_source_is_behind(void)
     world.links[A][B].delay_ms = 500;
     UNTIL(region_is_catching_up(site_state(B), 1));
     cut(A, B);
-    uint64_t jumps = region_get_version_vector_reset_count(site_state(B));
+    uint64_t jumps = region_count_replication_position_jumps(site_state(B));
     mend(B, C);
-    UNTIL(region_get_version_vector_reset_count(site_state(B)) != jumps);
+    UNTIL(region_count_replication_position_jumps(site_state(B)) != jumps);
     HOLDS(region_is_catching_up(site_state(B), 1) && shown(B, "r/later") < 0);
     settle();
     HOLDS(shown(B, "r/later") == later);

@@ -23,15 +23,16 @@ static void choose(int i, struct subscription *s, struct region_offer *offers, u
     for (int j = 0; j < SITES; j++)
         offers[j].has =
             version_vector_get(region_applied_version_vector(site_state(j), s->group), s->origin);
-    struct region_relay_candidates c = { .hubs = world.hubs,
-                                         .self = site_name(i),
-                                         .writer = writer < 0 ? SPAN_NONE : t->regions[writer].name,
-                                         .offers = offers,
-                                         .n = SITES,
-                                         .source = s->source,
-                                         .received = offers[i].has,
-                                         .last = last };
-    s->source = region_relay_choose_region_to_pull_from(&s->relay, &c, world.now_ms);
+    struct replication_source_candidates c = { .hubs = world.hubs,
+                                               .self = site_name(i),
+                                               .writer =
+                                                   writer < 0 ? SPAN_NONE : t->regions[writer].name,
+                                               .offers = offers,
+                                               .n = SITES,
+                                               .source = s->source,
+                                               .received = offers[i].has,
+                                               .last = last };
+    s->source = replication_source_choose_region(&s->relay, &c, world.now_ms);
 }
 
 static void choose_in(int i, uint32_t group)

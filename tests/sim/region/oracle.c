@@ -273,7 +273,7 @@ static bool pair_at_rest(int i, int j, uint32_t group)
            regions_current_table(site_table(i))->epoch ==
                regions_current_table(site_table(j))->epoch &&
            !region_sync_get_peer_status(world.sites[i].sync, site_name(j)).forked &&
-           version_vector_dominates(region_get_fully_replicated_positions(site_state(i), group),
+           version_vector_dominates(region_get_stable_version_vector(site_state(i), group),
                                     applied) &&
            version_vector_dominates(applied, region_applied_version_vector(site_state(j), group));
 }

@@ -66,7 +66,7 @@ struct queue {
 struct subscription {
     uint32_t group;
     uint64_t origin;
-    struct region_relay relay;
+    struct replication_source relay;
     int source; /* -1: nowhere */
 };
 

@@ -78,7 +78,7 @@ static void fill_outbox(int i)
     size_t n;
     const struct region_applied_record *w =
         region_get_records_applied_by_last_command(site_state(i), &n);
-    for (size_t j = 0; site->jumps != region_get_version_vector_reset_count(site_state(i)) &&
+    for (size_t j = 0; site->jumps != region_count_replication_position_jumps(site_state(i)) &&
                        j < site->disk.n_streams;
          j++) {
         struct stream *s = &site->disk.streams[j];
@@ -87,7 +87,7 @@ static void fill_outbox(int i)
         while (s->newest && s->newest->record.number > applied)
             s->newest = s->newest->before;
     }
-    site->jumps = region_get_version_vector_reset_count(site_state(i));
+    site->jumps = region_count_replication_position_jumps(site_state(i));
     for (; n > 0; n--, w++) {
         struct stream *s = stream_of(i, w->group, w->origin);
         struct stored *r = ARENA_NEW(&world.arena, struct stored);
@@ -388,7 +388,7 @@ void site_set_back(int i, bool restored)
     step_down(i);
     load(&s->machine, s->backup);
     s->disk = s->backup_disk;
-    s->jumps = region_get_version_vector_reset_count(site_state(i));
+    s->jumps = region_count_replication_position_jumps(site_state(i));
     if (restored) {
         s->disk.n_streams = 0;
         s->cluster = prng_next(&world.random);

@@ -184,7 +184,7 @@ static void deliver(int from, int to, struct message m)
                            .bytes = m.bytes });
     } else if (m.kind == BEAT) {
         CHECK(region_sync_on_heartbeat(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
-        region_sync_set_peer_state_time(s->sync, site_name(from), m.sent_ms);
+        region_sync_set_peer_heartbeat_freshness(s->sync, site_name(from), m.sent_ms);
         world.links[from][to].greeted = true;
         world.links[from][to].heard_ms = world.now_ms;
     } else if (m.kind == POLL) {
@@ -205,7 +205,7 @@ static uint64_t last_applied(const void *state, uint32_t group, uint64_t origin)
     return version_vector_get(region_applied_version_vector(state, group), origin);
 }
 
-/* Asks region_decide_admission_of_remote_record as a leader does, both with and without other
+/* Asks region_decide_if_received_record_must_wait as a leader does, both with and without other
  * records in flight. */
 static enum region_admission admit(int to, const struct region_applied_record *w,
                                    const struct region_record *r)
@@ -214,13 +214,13 @@ static enum region_admission admit(int to, const struct region_applied_record *w
     struct region_received_record a = {
         w->group, w->origin, w->chain, r, site_wall_ms(to), NULL, s
     };
-    enum region_admission idle = region_decide_admission_of_remote_record(s, &a);
+    enum region_admission idle = region_decide_if_received_record_must_wait(s, &a);
     bool due = region_predict_outcome_of_applying_record(s, w->group, w->origin, w->chain, r) ==
                    REGION_APPLIED &&
                !region_clock_skew_wait_ms(s, r->hlc, a.wall_ms);
     a.proposed = last_applied;
     MUST(due == (idle == REGION_PROPOSE) &&
-             (!due || region_decide_admission_of_remote_record(s, &a) == REGION_PROPOSE),
+             (!due || region_decide_if_received_record_must_wait(s, &a) == REGION_PROPOSE),
          "P16");
     return idle;
 }
@@ -241,7 +241,7 @@ static void stream(int from, int to, uint32_t group, struct region_record_id has
                                                             site_state(to), group, has.origin))) {
             region_sync_mark_peer_log_unavailable(world.sites[to].sync, site_name(from), group);
             if (via) {
-                region_relay_reset_and_back_off(&via->relay, world.now_ms);
+                replication_source_on_records_missing(&via->relay, world.now_ms);
                 via->source = -1;
             }
         }
@@ -249,7 +249,7 @@ static void stream(int from, int to, uint32_t group, struct region_record_id has
             return;
         CHECK(region_record_decode(s->record.bytes, &world.scratch, &r) == ERR_OK);
         if (via)
-            region_relay_reset_stall_timer(&via->relay);
+            replication_source_on_records_received(&via->relay);
         if (admit(to, &s->record, &r) != REGION_PROPOSE &&
             region_clock_skew_wait_ms(site_state(to), r.hlc, site_wall_ms(to)))
             return;

@@ -109,8 +109,7 @@ static void answer(const struct rest_call *call, const struct kv *kv, int status
 {
     struct draft d;
     if (!draft_find(kv, call->change->draft->id, arena, &d)) {
-        http_build_error(draft_get_not_found_or_denied_error(call->change, arena), NULL, arena,
-                         out);
+        http_build_error(draft_get_error_for_missing_draft(call->change, arena), NULL, arena, out);
         return;
     }
     enum err e = draft_authorize_view(call->change, &d, arena);

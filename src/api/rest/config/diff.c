@@ -126,7 +126,7 @@ enum err rest_plan_diff(struct rest_call *c, const struct kv *kv, struct arena *
                         ? environment_load_ancestry(kv, s->environment, s->revision, arena, chain)
                         : 1;
         if (d->inherited &&
-            !environment_ancestry_is_readable_at_revision(kv, s->revision, arena, chain, s->walk.n))
+            !environment_ancestry_is_retained_at_revision(kv, s->revision, arena, chain, s->walk.n))
             return ERR_COMPACTED;
         for (size_t i = 0; i < s->walk.n; i++) {
             s->walk.prefixes[i] =
@@ -222,7 +222,8 @@ static enum err items_write(struct writing *g)
     const struct diff_call *d = g->d;
     const struct kv_version *x, *y;
     if (!d->key)
-        return config_merge_join_key_ranges(g->kv, &d->from.walk, &d->to.walk, g->arena, item, g);
+        return config_visit_two_key_ranges_paired_by_name(g->kv, &d->from.walk, &d->to.walk,
+                                                          g->arena, item, g);
     enum err e = nearest(g->kv, &d->from.walk, &x);
     if (e == ERR_OK)
         e = nearest(g->kv, &d->to.walk, &y);

@@ -57,7 +57,7 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
     (void)detail;
     c->levels = rest_load_environment_chain(c, kv, arena);
     if (c->revision && !c->own &&
-        !environment_ancestry_is_readable_at_revision(kv, c->revision, arena, c->chain, c->levels))
+        !environment_ancestry_is_retained_at_revision(kv, c->revision, arena, c->chain, c->levels))
         return ERR_COMPACTED;
     const struct rollout_view *view = rest_get_active_rollouts_for_caller(c, kv, arena);
     bool merges = c->levels > 1 || view;
@@ -149,9 +149,9 @@ struct kv_txn_result configs_apply_rollout_view(const struct rest_call *call,
 }
 
 /* Returns the configs in the reply to a list request, merged across environments. */
-const struct kv_range_result *configs_from_list_reply(const struct rest_call *call,
-                                                      const struct reply *reply,
-                                                      struct arena *arena)
+const struct kv_range_result *config_list_merge_environments_in_reply(const struct rest_call *call,
+                                                                      const struct reply *reply,
+                                                                      struct arena *arena)
 {
     if (reply->type != REQUEST_TXN)
         return &reply->range;
@@ -263,7 +263,7 @@ void rest_build_configs_response(const struct rest_call *call, const struct kv *
     struct reply served = *reply;
     if (reply->type == REQUEST_TXN)
         served.txn = configs_apply_rollout_view(call, view, &reply->txn, arena);
-    const struct kv_range_result *r = configs_from_list_reply(call, &served, arena);
+    const struct kv_range_result *r = config_list_merge_environments_in_reply(call, &served, arena);
     struct config_items *x = config_items_alloc(call, r->n, arena);
     struct list_failure failure = { ERR_OK, NULL };
     bool revealed = items_gather(call, kv, view, r, arena, x, &failure);

@@ -281,7 +281,7 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
         c->environment = a->profiles[p];
         size_t levels = rest_load_environment_chain(c, kv, arena);
         if (c->revision &&
-            !environment_ancestry_is_readable_at_revision(kv, c->revision, arena, c->chain, levels))
+            !environment_ancestry_is_retained_at_revision(kv, c->revision, arena, c->chain, levels))
             return ERR_COMPACTED;
         for (size_t i = 0; i < levels; i++)
             place_last(a, c->chain[i], a->profiles[p]);

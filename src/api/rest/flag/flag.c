@@ -380,7 +380,7 @@ enum err rest_plan_flag(struct rest_call *c, const struct kv *kv, struct arena *
                                        : environment_load_ancestry(kv, f->environment, f->revision,
                                                                    arena, f->levels);
     if (f->ask == FLAG_LIST && !f->own &&
-        !environment_ancestry_is_readable_at_revision(kv, f->revision, arena, f->levels,
+        !environment_ancestry_is_retained_at_revision(kv, f->revision, arena, f->levels,
                                                       f->n_levels))
         return ERR_COMPACTED;
     memcpy(c->chain, f->levels, f->n_levels * sizeof(*c->chain));

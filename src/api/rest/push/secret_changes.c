@@ -107,7 +107,7 @@ static void examine_config(struct search *x, size_t level, const struct kv_versi
     const struct subscriber_secret_usage *u = x->user;
     struct span key = rollout_get_served_version_info(u->view, v).key, environment, name, value;
     struct arena scratch;
-    if (!reference_filter_passes_config(u->filter, key))
+    if (!reference_filter_config_may_be_affected(u->filter, key))
         return;
     arena_open(&scratch, x->arena->alloc);
     struct resolve_context r = { .world = u->callbacks,
@@ -142,8 +142,8 @@ static void examine_environment(struct search *x, size_t level)
      * repeat the check until it has run once with the built filter. */
     bool checked = false;
     for (size_t i = 0; i < found.n && !is_complete(x); i++) {
-        if (!checked &&
-            !reference_filter_passes_environments(u->filter, u->levels, u->n_levels, found.n))
+        if (!checked && !reference_filter_environments_may_be_affected(u->filter, u->levels,
+                                                                       u->n_levels, found.n))
             return;
         checked = u->filter->built;
         if (resolve_has_references(kv_value(found.items[i])))
