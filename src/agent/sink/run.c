@@ -35,7 +35,6 @@
 #include "io/thread/thread.h"
 
 enum {
-    TICK_MS = 250,
     REPORT_MS = 1000,
     /* Interval for checking that the target still stores the expected feed position. */
     CHECK_MS = 1000,
@@ -52,117 +51,7 @@ enum {
     /* After failing for this long, the process releases its lease, so that a standby can take over
      * the sink. */
     YIELD_MS = 60000,
-    STOP_MS = 3000, /* time for requests to finish after a signal */
-    LARGE_BATCH_PAGES = 8,
-    /* A step of the main loop returns an exit status, SESSION_COMPACTED, or one of these values. */
-    TARGET_FAILED = SESSION_COMPACTED + 1,
-    CAUGHT_UP,
 };
-
-static int read_ahead(struct runner *r)
-{
-    struct feed_page *all = &r->ahead, page;
-    struct arena *arena = &r->ahead_arena;
-    arena_reset(arena);
-    int status = sink_session_read_feed_page(&r->session, &r->cursor, NULL, arena, all);
-    r->has_ahead = status == EXIT_DONE;
-    if (!r->has_ahead || !all->more || !r->ops->large_batches)
-        return status;
-    size_t size = sizeof(*all->changes);
-    all->changes = memcpy(arena_alloc(arena, size * LARGE_BATCH_PAGES * FEED_CHANGES_MAX),
-                          all->changes, size * all->n);
-    for (int i = 1; i < LARGE_BATCH_PAGES && all->more; i++) {
-        if (sink_session_read_feed_page(&r->session, &all->cursor, NULL, arena, &page) != EXIT_DONE)
-            break; /* keep the pages read so far; the next read will report the failure */
-        memcpy(all->changes + all->n, page.changes, size * page.n);
-        page.changes = all->changes;
-        page.n += all->n;
-        page.skipped += all->skipped;
-        page.moved = page.moved || all->moved;
-        *all = page;
-    }
-    return EXIT_DONE;
-}
-
-/* ---- waiting ---- */
-
-static bool no_iteration_work(void *context)
-{
-    (void)context;
-    return false;
-}
-
-static void on_signal(void *context, int number)
-{
-    struct runner *r = context;
-    (void)number;
-    if (!r->stop_ms)
-        r->stop_ms = loop_lasting_ms();
-}
-
-static void tick(struct runner *r, int64_t ms)
-{
-    loop_turn(r->loop, no_iteration_work, r, ms < TICK_MS ? ms : TICK_MS);
-    if (sink_session_renew_lease(&r->session) != EXIT_DONE)
-        cli_mute_errors(true);
-}
-
-static void sleep_ms(struct runner *r, int64_t ms)
-{
-    for (int64_t end = loop_lasting_ms() + ms; ms > 0 && !r->stop_ms; ms = end - loop_lasting_ms())
-        tick(r, ms);
-}
-
-static bool wait_for_rate_limit(void *context, int64_t ms)
-{
-    struct runner *r = context;
-    tick(r, ms);
-    return !r->stop_ms || loop_lasting_ms() - r->stop_ms <= STOP_MS;
-}
-
-static void run_job(struct job *job)
-{
-    struct runner *r = (struct runner *)job;
-    r->good = r->op(&r->target);
-    arena_reset(&r->target.scratch);
-}
-
-static void job_done(struct job *job)
-{
-    ((struct runner *)job)->busy = false;
-}
-
-/* Returns the exit status after a signal. */
-static int interrupted_status(const struct runner *r)
-{
-    if (!option_flag(&r->session.options, "until-caught-up"))
-        return EXIT_DONE;
-    cli_mute_errors(false);
-    return cli_error(EXIT_UNREACHABLE, "sink %s: interrupted before it had caught up",
-                     r->target.name);
-}
-
-static int run_target_op(struct runner *r, target_op *op)
-{
-    if (!op)
-        return EXIT_DONE;
-    r->op = op;
-    r->target.retry_after_ms = 0;
-    r->target.shrunk = false;
-    r->busy = true;
-    thread_submit(r->worker, &r->job);
-    if (r->reads_ahead)
-        (void)read_ahead(r);
-    r->reads_ahead = false;
-    while (r->busy) {
-        tick(r, TICK_MS);
-        if (r->busy && r->stop_ms && loop_lasting_ms() - r->stop_ms > STOP_MS) {
-            sink_session_release_lease(&r->session);
-            _exit(interrupted_status(r));
-        }
-    }
-    return r->good ? EXIT_DONE : TARGET_FAILED;
-}
 
 /* ---- positions and reports ---- */
 
@@ -236,13 +125,13 @@ static bool is_interrupted(const struct runner *r)
  * target might never receive the whole snapshot. */
 static int write_with_pauses(struct runner *r)
 {
-    for (int pauses = 0; run_target_op(r, r->ops->write) != EXIT_DONE; pauses++) {
+    for (int pauses = 0; runner_run_target_op(r, r->ops->write) != EXIT_DONE; pauses++) {
         if (!r->target.retry_after_ms || pauses == PAUSED_WRITES_MAX)
             return TARGET_FAILED;
         r->session.report.retries++;
         set_state(r, "failing", r->target.error.why);
         report(r, false);
-        sleep_ms(r, r->target.retry_after_ms);
+        runner_sleep(r, r->target.retry_after_ms);
         if (is_interrupted(r))
             return EXIT_UNREACHABLE;
     }
@@ -343,7 +232,7 @@ static void forget_content(struct runner *r)
 static void close_target(struct runner *r)
 {
     if (r->target.connection)
-        (void)run_target_op(r, r->ops->close);
+        (void)runner_run_target_op(r, r->ops->close);
     r->target.connection = NULL;
     arena_reset(&r->target.arena);
     forget_content(r);
@@ -382,7 +271,7 @@ static int open_target(struct runner *r)
         return TARGET_FAILED;
     t->position[0] = 0;
     snprintf(t->cluster, sizeof(t->cluster), "%016" PRIx64 ":", r->session.cluster);
-    if (run_target_op(r, r->ops->open) != EXIT_DONE)
+    if (runner_run_target_op(r, r->ops->open) != EXIT_DONE)
         return TARGET_FAILED;
     if (t->forgets)
         memcpy(t->position, r->session.report.position, POSITION_MAX);
@@ -449,7 +338,7 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
     *gaps = false;
     buf_reset(&r->from);
     while (page.more && (content->first || !*gaps)) {
-        tick(r, 0);
+        runner_poll_and_renew_lease(r, 0);
         int status = r->stop_ms ? EXIT_UNREACHABLE : snapshot_page(r, &page);
         if (status != EXIT_DONE)
             return status;
@@ -481,7 +370,7 @@ static int mark_deleted(struct runner *r, const struct feed_cursor *position)
     struct span from = SPAN("");
     int status = EXIT_DONE;
     while (status == EXIT_DONE && page.more) {
-        tick(r, 0);
+        runner_poll_and_renew_lease(r, 0);
         arena_reset(&r->arena);
         status = r->stop_ms ? EXIT_UNREACHABLE
                             : sink_read_keys_deleted_since_cursor(&r->session, position, from,
@@ -544,7 +433,7 @@ static int check_ownership(struct runner *r)
 static int list_target(struct runner *r)
 {
     forget_content(r);
-    return run_target_op(r, r->ops->list);
+    return runner_run_target_op(r, r->ops->list);
 }
 
 /* Starts a full copy of the cluster's data to the target, at the revision r->cursor (0 means the
@@ -723,7 +612,7 @@ static int repair(struct runner *r)
     r->unrepaired[0] = 0;
     int status = list_target(r);
     while (status == EXIT_DONE && page.more) {
-        tick(r, 0);
+        runner_poll_and_renew_lease(r, 0);
         status = is_interrupted(r) ? EXIT_UNREACHABLE : snapshot_page(r, &page);
         if (status == EXIT_DONE)
             status = repair_page(r, &page, &repaired);
@@ -749,7 +638,7 @@ static int check_target(struct runner *r)
     int64_t start_ms = loop_lasting_ms();
     if (start_ms < r->checks.due_ms)
         return EXIT_DONE;
-    int status = run_target_op(r, r->ops->check);
+    int status = runner_run_target_op(r, r->ops->check);
     sink_schedule_next_task_run(&r->checks, start_ms, loop_lasting_ms(), CHECK_MS,
                                 status == EXIT_DONE ? CHECK_PAUSE_FACTOR : 0);
     bool unchecked = r->target.incomparable || r->target.forgets || !r->target.settings->check_s;
@@ -778,7 +667,7 @@ static int refresh_page(struct runner *r)
     if (first)
         r->refresh_ms = next_refresh_ms(r);
     r->target.batch = (struct sink_batch){ .changes = page.changes, .n = page.n };
-    return page.n ? run_target_op(r, r->ops->refresh) : EXIT_DONE;
+    return page.n ? runner_run_target_op(r, r->ops->refresh) : EXIT_DONE;
 }
 
 static struct feed_page use_read_ahead(struct runner *r)
@@ -832,7 +721,7 @@ static int follow(struct runner *r)
         r->stage = REPAIRS;
         return EXIT_DONE;
     }
-    int status = r->has_ahead ? EXIT_DONE : read_ahead(r);
+    int status = r->has_ahead ? EXIT_DONE : runner_read_ahead(r);
     if (status != EXIT_DONE)
         return status;
     struct feed_page page = use_read_ahead(r);
@@ -854,7 +743,7 @@ static int follow(struct runner *r)
         return EXIT_DONE;
     if (once)
         return finish(r);
-    sleep_ms(r, now_ms + r->target.settings->interval_ms - loop_lasting_ms());
+    runner_sleep(r, now_ms + r->target.settings->interval_ms - loop_lasting_ms());
     return EXIT_DONE;
 }
 
@@ -879,7 +768,7 @@ static int acquire(struct runner *r)
         puts("standing by: another runner has the lease");
     fflush(stdout);
     r->waiting = !r->session.holds;
-    sleep_ms(r, r->waiting ? TICK_MS : 0);
+    runner_sleep(r, r->waiting ? TICK_MS : 0);
     return EXIT_DONE;
 }
 
@@ -887,7 +776,7 @@ static int step(struct runner *r)
 {
     static int (*const stages[])(struct runner *) = { open_target, repair,         begin_snapshot,
                                                       copy_page,   delete_orphans, follow };
-    loop_turn(r->loop, no_iteration_work, r, 0);
+    runner_poll_events(r, 0);
     int status = sink_session_renew_lease(&r->session);
     if (status == EXIT_DONE)
         status = r->session.holds ? stages[r->stage](r) : acquire(r);
@@ -902,8 +791,8 @@ static int step(struct runner *r)
 static void back_off(struct runner *r)
 {
     r->delay_ms = backoff_next_delay_ms(r->delay_ms, RETRY_MIN_MS, RETRY_MAX_MS);
-    sleep_ms(r, r->target.retry_after_ms + r->delay_ms / 2 +
-                    (int64_t)(loop_random() % (uint64_t)(r->delay_ms / 2)));
+    runner_sleep(r, r->target.retry_after_ms + r->delay_ms / 2 +
+                        (int64_t)(loop_random() % (uint64_t)(r->delay_ms / 2)));
     r->target.retry_after_ms = 0;
 }
 
@@ -963,7 +852,7 @@ static int run(struct runner *r)
         if (status != EXIT_DONE)
             back_off(r);
     }
-    return interrupted_status(r);
+    return runner_exit_status_after_signal(r);
 }
 
 int sink_run(const struct options *o, const struct sink_settings *settings, struct arena *arena)
@@ -971,23 +860,16 @@ int sink_run(const struct options *o, const struct sink_settings *settings, stru
     struct runner *r = ARENA_NEW(arena, struct runner);
     char host[64] = "";
     (void)gethostname(host, sizeof(host) - 1);
-    r->job = (struct job){ .run = run_job, .done = job_done };
     r->ops = sink_target_get_ops(settings);
     r->resync = option_flag(o, "resync");
     sink_session_init(&r->session, o, settings, arena);
     r->session.runner = option_text_or(o, "runner", arena_format(arena, "%s:%d", host, getpid()));
-    r->session.wait = wait_for_rate_limit;
-    r->session.context = r;
     sink_target_init(&r->target, settings, o->args[1]);
     arena_open(&r->arena, &cli_heap);
     arena_open(&r->ahead_arena, &cli_heap);
     buf_open(&r->from, &cli_heap);
     process_keep_memory();
-    r->loop = loop_open(&cli_heap);
-    loop_on_signal(r->loop, on_signal, r);
-    bool beside_server = strcmp(r->session.endpoints, CLIENT_PARENT) == 0;
-    r->worker = thread_open(&cli_heap, r->loop, "confman-sink",
-                            beside_server ? THREAD_BACKGROUND : THREAD_NORMAL);
+    runner_open_loop_and_worker(r);
 
     int status = run(r);
 

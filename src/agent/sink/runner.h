@@ -4,6 +4,13 @@
 #include "base/backoff.h"
 #include "io/thread/thread.h"
 
+enum {
+    TICK_MS = 250,
+    /* A step of the main loop returns an exit status, SESSION_COMPACTED, or one of these values. */
+    TARGET_FAILED = SESSION_COMPACTED + 1,
+    CAUGHT_UP,
+};
+
 enum stage { CLOSED, REPAIRS, SNAPSHOT_BEGINS, SNAPSHOT_COPIES, SNAPSHOT_DELETES, FOLLOWS };
 
 /* Says who wrote the feed position that the target stores. OTHER_SCOPE is a sink of this cluster
@@ -57,3 +64,20 @@ struct runner {
     char unrepaired[SINK_WHY_MAX];
     int64_t refresh_ms; /* when the TTLs must next be renewed */
 };
+
+/* ---- wait.c ---- */
+
+/* Requires an initialized r->session. The caller closes r->worker and r->loop. */
+void runner_open_loop_and_worker(struct runner *r);
+/* The next two functions handle signals and finished target operations, and wait at most `ms` for
+ * one. */
+void runner_poll_events(struct runner *r, int64_t ms);
+void runner_poll_and_renew_lease(struct runner *r, int64_t ms);
+/* Keeps renewing the lease. Returns early after a stop signal. */
+void runner_sleep(struct runner *r, int64_t ms);
+/* Reads the changes after r->cursor into r->ahead, and returns an exit status. */
+int runner_read_ahead(struct runner *r);
+/* Runs `op`, which may be NULL, on the worker thread. Returns EXIT_DONE or TARGET_FAILED. Exits the
+ * process if the operation keeps blocking after a stop signal. */
+int runner_run_target_op(struct runner *r, target_op *op);
+int runner_exit_status_after_signal(const struct runner *r);
