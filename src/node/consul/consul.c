@@ -62,70 +62,6 @@ enum err consul_reserve_response_memory(void *query, size_t bytes)
     return call_reserve_response_memory(q->owner, q->earlier_bytes + bytes);
 }
 
-/* ---- datacenters: a region's name is its datacenter ---- */
-
-static struct span datacenter_of(const struct consul_query *q)
-{
-    return q->call.datacenter.len ? q->call.datacenter : registry_datacenter(q->owner->node);
-}
-
-static bool is_remote(const struct consul_query *q)
-{
-    return registry_is_name_of_other_region(q->owner->node, q->call.datacenter);
-}
-
-static bool names_service(enum consul_op op)
-{
-    return op == CONSUL_HEALTH_SERVICE || op == CONSUL_HEALTH_CHECKS ||
-           op == CONSUL_CATALOG_SERVICE;
-}
-
-/* True if the local copy of another region's catalog can answer the request. The copy has only
- * instances and the nodes that they run on. It lacks cluster members, nodes without instances, and
- * node checks. */
-static bool copy_can_answer(const struct consul_call *c)
-{
-    return c->op == CONSUL_CATALOG_SERVICES ||
-           (names_service(c->op) && !http_is_word(c->name, CATALOG_MEMBERS));
-}
-
-/* True if this member can answer for the request's datacenter. */
-static bool datacenter_is_reachable(const struct consul_query *q)
-{
-    const struct node *n = q->owner->node;
-    struct span name = datacenter_of(q);
-    if (is_remote(q))
-        return copy_can_answer(&q->call) && !q->call.max_stale_ms && !q->call.leader &&
-               q->call.consistency != CONSUL_CONSISTENT;
-    return span_is(name, n->params.datacenter) || span_equal(name, registry_datacenter(n));
-}
-
-/* True if the datacenter named in ?dc can no longer be queried, which can happen while the request
- * waits. Either that region was removed from the federation, or the local region was removed and so
- * has lost its copies of the other regions' catalogs. */
-static bool datacenter_is_gone(const struct consul_query *q)
-{
-    if (!q->call.datacenter.len)
-        return false;
-    if (is_remote(q))
-        return regions_local_region_removal_reason(q->owner->node->machine.regions);
-    return !datacenter_is_reachable(q);
-}
-
-static const struct catalog_region *region_of(const struct consul_query *q)
-{
-    return catalog_find_region(registry_remote_catalogs(q->owner->node), q->call.datacenter);
-}
-
-const struct catalog *consul_get_catalog_for_query(const struct consul_query *q)
-{
-    if (!is_remote(q))
-        return registry_get_catalog_if_ready(q->owner->node);
-    if (registry_is_loading_remote_catalogs(q->owner->node))
-        return NULL;
-    return region_of(q) ? region_of(q)->catalog : NULL;
-}
-
 /* ---- responses ---- */
 
 static size_t members_of(struct node *n, struct consul_member *out, size_t *self)
@@ -158,7 +94,7 @@ struct consul_view consul_catalog_view_for_caller(struct consul_query *q, const 
 {
     return (struct consul_view){ .catalog = c,
                                  .agent = q->agent,
-                                 .datacenter = datacenter_of(q),
+                                 .datacenter = consul_get_query_datacenter(q),
                                  .regions = registry_remote_catalogs(q->owner->node),
                                  .may_read = !q->request.auth_enabled ? NULL : may_read,
                                  .may_read_record = may_read_record,
@@ -188,9 +124,9 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
 {
     static const char *const words[] = { "leader", "stale", "consistent" };
     struct node *n = q->owner->node;
-    int64_t age_ms = region_of(q)   ? region_of(q)->age_ms
-                     : q->too_stale ? 0
-                                    : replica_staleness_ms(n);
+    int64_t age_ms = consul_find_remote_catalog(q) ? consul_find_remote_catalog(q)->age_ms
+                     : q->too_stale                ? 0
+                                                   : replica_staleness_ms(n);
     enum consul_consistency mode =
         q->call.leader || q->too_stale ? CONSUL_DEFAULT : q->call.consistency;
     http_answer_add_header(a, "x-consul-index", decimal(q->owner, index));
@@ -202,7 +138,7 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
      * the leader. */
     bool lags =
         !replica_leader_id(n) || q->request.barrier_skipped || age_ms >= replica_lag_limit_ms(n);
-    bool is_stale = is_remote(q) || (mode == CONSUL_DEFAULT && lags);
+    bool is_stale = consul_query_is_for_other_region(q) || (mode == CONSUL_DEFAULT && lags);
     if (q->call.kind == CONSUL_STATE)
         http_answer_add_header(a, "x-consul-effective-consistency",
                                span_text(words[is_stale ? CONSUL_STALE : mode]));
@@ -216,7 +152,9 @@ uint64_t consul_clamp_index_for_remote_region_read(const struct consul_query *q,
         return index;
     uint64_t limit =
         catalog_blocking_query_index(c, q->call.name_space, SPAN_NONE, kv_revision(n->machine.kv));
-    int64_t loaded = names_service(q->call.op) ? 0 : registry_remote_catalogs(n)->loaded_revision;
+    int64_t loaded = consul_op_looks_up_one_service(q->call.op)
+                         ? 0
+                         : registry_remote_catalogs(n)->loaded_revision;
     uint64_t least = catalog_blocking_query_index(c, q->call.name_space, SPAN_NONE, loaded);
     index = index > least ? index : least;
     return index < limit ? index : limit;
@@ -235,14 +173,14 @@ bool consul_query_result_has_changed(const struct consul_query *q, const struct 
 {
     if (q->call.kind == CONSUL_KEYS)
         return q->unready_ms || consul_query_keys_may_have_changed(q);
-    if (datacenter_is_gone(q))
+    if (consul_datacenter_is_gone(q))
         return true;
     return c && (q->call.kind != CONSUL_STATE || index_for_client(q, c) != q->call.index);
 }
 
 static void wait_for_change(struct consul_query *q, int64_t wait_ms)
 {
-    bool service = names_service(q->call.op);
+    bool service = consul_op_looks_up_one_service(q->call.op);
     struct arena *turn = &q->owner->node->turn;
     consul_suspend_blocking_query(q,
                                   service                                       ? CONSUL_OF_SERVICE
@@ -406,7 +344,7 @@ static void refuse_datacenter(struct call *call, const char *text)
 
 bool consul_refuse_if_datacenter_was_removed(struct consul_query *q)
 {
-    if (!datacenter_is_gone(q))
+    if (!consul_datacenter_is_gone(q))
         return false;
     refuse_datacenter(q->owner, "No path to datacenter");
     return true;
@@ -598,7 +536,7 @@ static void describe_lookup(struct consul_query *q)
     enum consul_op op = q->call.op;
     bool servers =
         op == CONSUL_AGENT_SELF || op == CONSUL_AGENT_MEMBERS || op == CONSUL_AGENT_VERSION;
-    if (names_service(op) || op == CONSUL_AGENT_HEALTH_NAME)
+    if (consul_op_looks_up_one_service(op) || op == CONSUL_AGENT_HEALTH_NAME)
         q->resource = service_key(q, q->call.name);
     else
         q->resource =
@@ -784,8 +722,8 @@ static void decode(struct call *call)
     }
     if (q->call.op == CONSUL_TXN) /* A transaction uses PUT even if it only reads. */
         call->writes = consul_kv_request_has_write(&q->call);
-    if (!datacenter_is_reachable(q)) {
-        if (is_remote(q))
+    if (!consul_datacenter_is_reachable(q)) {
+        if (consul_query_is_for_other_region(q))
             forward_to_datacenter(q);
         else
             refuse_datacenter(call, "No path to datacenter");

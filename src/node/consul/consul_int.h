@@ -161,8 +161,6 @@ void consul_wake_affected_queries(struct node *n, const struct catalog *c);
  *   service may have been deleted at any time before the load. */
 uint64_t consul_clamp_index_for_remote_region_read(const struct consul_query *q,
                                                    const struct catalog *c, uint64_t index);
-/* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
-const struct catalog *consul_get_catalog_for_query(const struct consul_query *q);
 /* Shortens the wait of a blocking query if this member has recently installed a checkpoint. Returns
  * `wait_ms`, capped at the time since the installation. The cap is at least 1 s. As a result, a
  * client's successive waits roughly double.
@@ -277,6 +275,22 @@ bool consul_query_result_has_changed(const struct consul_query *q, const struct 
 void consul_respond_error(struct call *call, enum err e);
 /* Adds the X-Consul-Index, X-Consul-KnownLeader and related headers. */
 void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http_answer *a);
+
+/* ---- datacenter.c ---- */
+
+struct span consul_get_query_datacenter(const struct consul_query *q);
+bool consul_query_is_for_other_region(const struct consul_query *q);
+bool consul_op_looks_up_one_service(enum consul_op op);
+/* True if this member can answer for the request's datacenter. */
+bool consul_datacenter_is_reachable(const struct consul_query *q);
+/* True if the datacenter named in ?dc can no longer be queried, which can happen while the request
+ * waits. Either that region was removed from the federation, or the local region was removed and so
+ * has lost its copies of the other regions' catalogs. */
+bool consul_datacenter_is_gone(const struct consul_query *q);
+/* Returns the local copy of the catalog of the region that ?dc names, or NULL. */
+const struct catalog_region *consul_find_remote_catalog(const struct consul_query *q);
+/* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
+const struct catalog *consul_get_catalog_for_query(const struct consul_query *q);
 
 /* ---- write.c, entry.c ---- */
 
