@@ -1,5 +1,6 @@
 /* batch_verify: checks that concurrent writes have not made a batch's result invalid. */
 #pragma once
+#include "core/config/batch.h"
 #include "core/config/config.h"
 
 /* The progress of a batch's verification. It is not replicated, so a new leader starts from the

@@ -1,6 +1,7 @@
 /* config_int: declarations shared by the files of core/config. */
 #pragma once
 #include "base/number.h"
+#include "core/config/batch.h"
 #include "core/config/config.h"
 #include "core/flag/flag.h"
 #include "core/secret/secret.h"
