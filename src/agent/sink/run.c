@@ -556,9 +556,10 @@ static int delete_orphans(struct runner *r)
 
 /* ---- comparing the target with the cluster ---- */
 
-/* True if it is time to compare the target with the cluster. A target that is too large or is
- * marked `incomparable` is normally never compared. The exception is an interrupted repair, which
- * must be finished: the target may be too large only because of that repair's own writes. */
+/* True if it is time to compare the target with the cluster. A target that is marked
+ * `incomparable`, for example because it is too large, is normally skipped. The exception is an
+ * interrupted repair, which must be finished: the target may be too large only because of that
+ * repair's own writes. */
 static bool comparison_due(const struct runner *r)
 {
     return r->ops->list && (!r->target.incomparable || r->session.report.repairing) &&

@@ -162,9 +162,9 @@ static void warn_of_misspelled_variables(void)
     }
 }
 
-/* Warns about environment variables that the SDKs read but this command ignores. These variables
- * are often set for an application. A script that inherits them may expect this command to obey
- * them, and so write to the wrong place.
+/* Warns about environment variables that the SDKs read but this command ignores. They are ignored
+ * because they are often set for an application. A script that inherits them must not have its
+ * writes redirected.
  *
  * For `confman agent`, this also warns about the connection variables. The agent ignores them
  * because it uses a different API. */

@@ -113,9 +113,9 @@ void ca_encode_join_token(const struct ca_join_token *j, struct buf *out);
  * region also has a regional issuer under the same root. A regional issuer becomes trusted, and is
  * later removed, together with its shared issuer. One rotation therefore replaces all of them.
  *
- * Envoy rejects a certificate if it lacks the issuer's revocation list. So a new regional issuer
- * does not sign at first, and the shared issuer signs instead. The regional issuer takes over once
- * every region has distributed its revocation list for one certificate lifetime. */
+ * Envoy accepts a certificate only if Envoy has the issuer's revocation list. So a new regional
+ * issuer does not sign at first, and the shared issuer signs instead. The new issuer takes over
+ * once every region has distributed that issuer's revocation list for one certificate lifetime. */
 
 enum {
     /* Maximum number of regional issuers (a region's own intermediate CAs) in one region. There is
