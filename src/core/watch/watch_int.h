@@ -16,7 +16,6 @@ struct run {
     /* Collects the watchers' events while a revision with very many changes is read over several
      * steps; NULL at other times. The fields below are used only for such a read. No watcher joins
      * this run until that revision has been delivered. */
-    /* Collects the watchers' events while a revision is read over several steps; otherwise NULL. */
     struct watch_matcher *match;
     struct kv_cursor cursor; /* where to continue reading */
     /* The store's compaction revision when `cursor` started. It is used to detect a compaction

@@ -21,8 +21,8 @@ struct postponed {
     struct call *call;
     void (*resume)(struct call *call, enum err e);
     enum err e;
-    /* Set only in the first postponed call of a connection: the queue in which that connection
-     * waits for its turn. */
+    /* The queue of this call's caller. The connection waits there for its turn while this is its
+     * first postponed call. */
     struct share_queue *queue;
 };
 

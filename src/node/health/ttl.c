@@ -18,8 +18,8 @@ enum {
      * share one key, so simultaneous writes would conflict. */
     HEARTBEAT_STAGGER_MS = 30,
     HEARTBEAT_PROBE_MS = 2000, /* time allowed for a TCP probe of an instance's port */
-    /* An overdue TTL check does not expire while the instance's port still accepts connections.
-     * This is the longest that its expiry is postponed. */
+    /* If a network problem may explain an overdue TTL check (see may_expire_now), its expiry is
+     * postponed while the instance's port accepts connections, but for at most this long. */
     HEARTBEAT_HELD_MS = 10 * 60 * 1000,
     HEARTBEAT_EXPIRE_US = 2000, /* time budget per loop iteration for expiry */
     HEARTBEAT_PAGE = 2000,      /* instances scanned per message of heartbeat ages */

@@ -154,8 +154,9 @@ int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t)
 {
     const struct bearer_origin *o = &t->origin;
     bool session = o->kind == BEARER_ORIGIN_SESSION || o->kind == BEARER_ORIGIN_JWT;
-    /* Changing the user's password invalidates the Vault token. There is one exception: a token
-     * that was obtained with a client certificate, while the user had no password, stays valid. */
+    /* Changing the user's password invalidates a Vault token that was obtained with a password, a
+     * session or a JWT. A token that was obtained with a certificate is affected only if the user
+     * had a password when the token was issued. */
     if ((session || o->kind == BEARER_ORIGIN_PASSWORD || o->password.len) &&
         !span_equal(o->password, password_fingerprint(n, t->user, &n->turn)))
         return BEARER_ENDED;

@@ -138,8 +138,8 @@ struct net_batches {
     const struct alloc *like;
 };
 
-struct net_batch *
 /* Returns the open batch, creating it if needed. */
+struct net_batch *
 net_batches_get_or_create_current(struct net_batches *b);
 void net_batch_post_to_mailbox(struct net_batches *b, struct mailbox *to);
 void net_batch_recycle(struct net_batches *b, struct net_batch *spent);

@@ -106,7 +106,7 @@ void registry_read_modify_write(struct call *call, const struct catalog_write *w
  * ready. */
 struct span registry_get_caller_host_ip(struct call *call, const struct http_request *r);
 /* Records in each active health check who registered it: either that an administrator did, or the
- * caller's IP address. When the check runs, the registrant determines whether the check's output
+ * caller's IP address. When the check runs, this information decides whether the check's output
  * may quote the probed target's response. The caller must have been authenticated. */
 void registry_record_who_registered_checks(struct call *call, struct catalog_check *checks,
                                            size_t n);
