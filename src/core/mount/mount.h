@@ -18,8 +18,8 @@
 #define MOUNT_RECORDS "confman/mount/"
 /* The key MOUNT_STORES + NAME records that a mount has used NAME as its storage name. */
 #define MOUNT_STORES "confman/vault/store/"
-/* Changes to the mount table compare and rewrite this key, so that two concurrent changes cannot
- * both commit. */
+/* Saving a mount rewrites this key. Saving or removing a mount requires the key to be unchanged, so
+ * neither can commit if another mount was saved in the meantime. */
 #define MOUNT_TABLE_VERSION "confman/vault/mounts"
 /* A mount that loses a conflict with another mount becomes inactive, and is listed with this prefix
  * in its name. */

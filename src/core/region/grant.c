@@ -390,7 +390,8 @@ void grants_for_each_added_or_revoked(const struct region_entry *before,
     index_ids(&kept, is.ids.items, is.ids.n, arena);
     index_ids(&destroyed, is.destroyed.items, is.destroyed.n, arena);
     /* A secret's oldest versions are dropped automatically to make room for new ones. That is not a
-     * revocation, so a secret's version counts as revoked only if it was destroyed. */
+     * revocation, so while the secret exists, a version counts as revoked only if it was destroyed
+     * or deleted. */
     bool trims = exists && row_of(after->space, after->key) == KEYS_SECRET;
     for (size_t i = 0; i < was.ids.n; i++) {
         uint64_t id = was.ids.items[i];

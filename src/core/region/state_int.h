@@ -493,7 +493,8 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
 
 /* Corrects the timestamp of the write `e`, which was made while the clock was wrong, before the
  * write is replicated again. `e` may have won against another region's write only because of the
- * wrong clock. In that case the other write replaces `e`, and this function returns false. */
+ * wrong clock. In that case the other write replaces `e`, and this function returns false. That is
+ * done only for ordinary keys, not for users, roles, CRDT parts or reserved keys. */
 bool clock_correction_retimestamp_write(struct region_state *s, uint32_t group,
                                         struct region_entry *e, uint64_t hlc, int64_t now_ms);
 
@@ -540,8 +541,8 @@ void key_version_range_advance_to_unused(struct region_state *s,
  * prefix's existing keys. */
 void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, int64_t now_ms);
 /* Breaks the tie after this region and another one have both taken over as a prefix's home at the
- * same time. If this region is still the home, it records an extra takeover. That makes its new
- * writes win against the other region's writes. */
+ * same time. If this region is still the home, it records one more move: it takes over again, or
+ * hands the prefix to the other region. New writes of the resulting home then win. */
 void region_resolve_concurrent_home_takeovers(struct region_state *s, int64_t now_ms);
 
 /* ---- revocation.c ---- */

@@ -41,7 +41,7 @@ struct region_settings {
     uint64_t seed; /* a random number */
     /* Once there are this many tombstones, unresponsive regions are expelled; 0 for never. */
     size_t tombstones_max;
-    /* A region can be expelled when tombstones_max is exceeded, but only if it has been
+    /* A region can be expelled when tombstones_max is reached, but only if it has been
      * unresponsive for this long. */
     int64_t expel_after_ms;
     int64_t repair_ms;   /* interval between anti-entropy repairs; 0 for on demand only */

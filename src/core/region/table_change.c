@@ -212,9 +212,8 @@ static uint64_t last_failure(const struct region_table *t, struct span name)
  *
  * The table does not store the version that introduced a rule, but it does store the version at
  * which each region failed. A rule has a region that resends the prefix's keys (`founder`), and a
- * replacement for that region (`heir`). If the two are equal, the original sender has failed and
- * was replaced. That happened after the rule took effect, so the version of that failure is
- * returned. */
+ * replacement for that region (`heir`). If the two are equal, the original sender has failed.
+ * That happened after the rule took effect, so the version of that failure is returned. */
 static uint64_t epoch_after_change(const struct region_table *t,
                                    const struct region_prefix_rule *rule)
 {

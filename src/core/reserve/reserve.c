@@ -56,9 +56,9 @@ static bool deletes_any_key(const struct kv *kv, const struct kv_delete *d, stru
     return kv_range(kv, &range, arena, &found) == ERR_OK && found.count;
 }
 
-/* True if the write disables a built-in Vault auth method, and may therefore use the space reserve.
- * A request to disable the method again qualifies only if it deletes at least one key. Otherwise a
- * client could use up the reserve by repeating the request. */
+/* True if the write disables a built-in Vault auth method, and so gets emergency priority. A
+ * request to disable the method again qualifies only if it deletes at least one key. Otherwise a
+ * client could use up the space reserve by repeating the request. */
 static bool disables_mount(const struct write *w)
 {
     if (!revokes_mount_tokens(w))
@@ -98,7 +98,7 @@ static bool wraps_response(const struct write *w)
  *
  * A secret import writes a marker key (SECRETS_IMPORT_MARK) under the same prefix, so that put
  * matches too. This is harmless. A transaction may use the space reserve only if all its puts
- * qualify, and the import's put of the secret itself does not. */
+ * qualify, so the import's put of the secret itself must still qualify on its own. */
 static bool edits_auth_method(const struct write *w)
 {
     return w->old && span_starts(w->put->key, SPAN("confman/vault/data/"));

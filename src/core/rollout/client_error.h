@@ -16,10 +16,12 @@ struct span client_error_tag_with_required_read_access(struct span error, struct
 
 /* Returns true if the caller may read the range. `end` is empty for a single key. */
 typedef bool client_error_allows(const void *context, struct span key, struct span end);
-/* Returns the message in `tagged_error`, or CLIENT_ERROR_HIDDEN if the caller is not allowed to see
- * it. The error's tag, added by client_error_tag_with_required_read_access, names a key or prefix,
- * and the callback `allows` decides whether the caller may read that. If `allows` is NULL, the
- * message is never hidden. The result does not include the tag. */
+/* Returns `tagged_error` without its tag. The message after the tag is replaced with
+ * CLIENT_ERROR_HIDDEN if the caller is not allowed to see it; any text before the tag is kept.
+ *
+ * The tag, added by client_error_tag_with_required_read_access, names a key or prefix, and the
+ * callback `allows` decides whether the caller may read that. If `allows` is NULL, the message is
+ * never hidden. */
 struct span client_error_redact_unless_authorized(struct span tagged_error,
                                                   client_error_allows *allows, const void *context,
                                                   struct arena *arena);

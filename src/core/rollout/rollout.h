@@ -616,7 +616,7 @@ size_t rollout_count_client_groups_per_zone(const struct rollout_state *s,
                                             struct rollout_client_group_counts *out, size_t max);
 /* True if the first wave is too large for some guarded environment, because it selects more of the
  * client groups there than a 50% wave would. Only a wave whose size is given as a count, and that
- * has no label filter, is checked. */
+ * has neither a label filter nor "each", is checked. */
 bool rollout_first_wave_exceeds_half_of_clients(const struct rollout_plan *p,
                                                 const struct rollout_census *c);
 struct rollout_regions {
