@@ -233,8 +233,8 @@ struct trust {
      * kept to detect changes: `current_ms` is recomputed from that time only when the time
      * changes. */
     int64_t complete_ms;
-    /* A store key records when our users and roles were last up to date. This is the revision at
-     * which we last read that key. `current_ms` is updated from the key only when its revision
+    /* A store key records when our users and roles were last up to date. This is the revision that
+     * the key had when we last read it. `current_ms` is updated from the key only when its revision
      * changes. */
     int64_t revision;
 };

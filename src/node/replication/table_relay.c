@@ -85,9 +85,9 @@ bool region_is_reachable_directly_or_by_relay(const struct replication *r,
 {
     if (!remote || remote_region_is_alive(r, remote))
         return remote != NULL;
-    /* This member is a follower, which gets here only in a dry run. Only the leader receives
-     * relayed frames, so a follower cannot know whether they are arriving. Just check that some
-     * third region could act as a relay. */
+    /* A follower gets here only in a dry run. Only the leader receives relayed frames, so a
+     * follower cannot know whether they are arriving. It just checks that some third region could
+     * act as a relay. */
     if (!r->term)
         return can_relay(region_find_nearest_relay_region(r, remote->name, 0));
     return remote->relayed_ms && region_now_ms(r) - remote->relayed_ms <= REGION_AWAY_MS;

@@ -453,8 +453,8 @@ static const char *mount_restore_refusal(struct call *call, const struct region_
 }
 
 /* Returns the reason why restoring a Vault mount's record needs --force, or NULL if it does not.
- * Force is needed if the restore would change the mount's KV API version or its UUID. A different
- * UUID means a different accessor. */
+ * Force is needed if the restore would change the mount's KV API version or its UUID, from which
+ * its accessor is derived. */
 static const char *mount_restore_objection(struct call *call, const struct region_conflict *c)
 {
     const struct kv_version *v = kv_get(call->node->machine.kv, c->key, 0);

@@ -224,8 +224,8 @@ static bool is_off_for_everybody(struct node *n, const struct kv_version *flag,
 
 /* True if a flag override can be deleted. That is so in three cases:
  * - The replicated flag is deleted.
- * - The replicated flag is already off for everybody, so that a request to switch it off in the
- *   home region would write nothing.
+ * - The replicated flag is already off for everybody, and a request to switch it off in the home
+ *   region would write nothing (core/config/kill_switch.h).
  * - After the override was written, the replicated flag was switched off, and someone then
  *   deliberately switched it on again. */
 static bool is_obsolete(struct node *n, struct kill_switch_check *check,

@@ -341,9 +341,9 @@ static bool shed(struct call *call)
         region_health_status(n, regions_local_name(n->machine.regions)).health !=
             REGION_IS_DEGRADED)
         return false;
-    /* Do not shed load if the NOSPACE alarm is due only to the store's size limit (the backend
-     * quota), and not to a lack of disk or memory. Shedding would not free any space, and operators
-     * need bulk requests to export data before they delete it. */
+    /* Do not shed load if the NOSPACE alarm is due only to --quota-backend-bytes, and not to a lack
+     * of disk or memory. Shedding would not free any space, and operators need bulk requests to
+     * export data before they delete it. */
     if (alarm_any(&n->machine.alarms, ALARM_NOSPACE) && !replica_is_out_of_disk_or_memory(n))
         return false;
     if (!rest_should_shed_request_in_degraded_region(call->rest))

@@ -225,8 +225,8 @@ void routing_reset_caught_up_flag_and_session_token(struct node *n);
 /* ---- session.c ---- */
 
 enum consistency routing_requested_consistency_level(const struct call *call);
-/* True if the request sets a maximum staleness. Use this instead of call->bounded, which is false
- * for every linearizable read. Such a read is current only within its region. It can lag behind
+/* True if the request sets a maximum staleness. Use this instead of call->bounded, which can be
+ * false for a linearizable read. Such a read is current only within its region. It can lag behind
  * other regions, so the maximum still applies to it. */
 bool call_has_max_staleness(const struct call *call);
 /* True if the request carries a session token, which identifies the replicated writes that the

@@ -349,8 +349,7 @@ bool vault_delete_secret_ids_in_batches_if_too_many(struct vault_work *w, const 
     if (!w->node->machine.regions)
         return true;
     struct region_verdict others = count_other_writes(w, span_text(prefix));
-    /* Secret IDs are normally deleted in batches before the main transaction. Skip those batches in
-     * two cases:
+    /* Do not delete secret IDs in batches before the main transaction in two cases:
      * - The main transaction is too large even without the deletions. It will be refused, so the
      *   secret IDs must stay intact.
      * - The main transaction can include the deletions and still fit in one replication record. */
