@@ -218,13 +218,13 @@ static bool may_replace(const struct provisional *p, const struct provisional_en
 }
 
 /* Removes the instance's older provisional writes that the write at index `at` makes unnecessary.
- * Two registrations are exceptions, and are kept:
  *
  * The client's first registration is kept, because its later writes need the instance to exist.
+ * Only a deregistration removes it.
  *
  * If the write at `at` is a deregistration that names a service, the last registration that gave
- * only an instance ID is kept too. Suppose that this registration moved the ID from service A to B,
- * and the client then deregistered from B. Dropping the registration would leave the instance
+ * only an instance ID is kept. Suppose that this registration moved the ID from service A to B, and
+ * the client then deregistered from B. Dropping the registration would leave the instance
  * registered in A. */
 static void supersede(struct provisional *p, struct provisional_instance_writes *g, size_t at)
 {

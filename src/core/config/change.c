@@ -70,9 +70,8 @@ struct kv_op change_log_build_put_op(struct span key, struct span message, struc
     return (struct kv_op){ .type = KV_OP_PUT, .put = log };
 }
 
-/* Returns the change log message of the key version `v`, or an empty span. Only configs and flags
- * have messages, and their keys always fit in `buffer`. A key that does not fit therefore has
- * none. */
+/* Returns the change log message of the key version `v`, or an empty span. A key that is too long
+ * for `buffer` is treated as having no message. The keys of configs and flags always fit. */
 struct span change_log_get_message_for_key_version(const struct kv *kv, const struct kv_version *v)
 {
     uint8_t buffer[KEYS_BUFFER_BYTES];

@@ -216,10 +216,9 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
         return may_override(callbacks, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE))
                    ? GUARD_RAW_OVERRIDDEN
                    : GUARD_RAW_REFUSED;
-    /* The analysis above can miss affected values in two cases. If the write deletes keys, the
-     * analysis does not account for keys that a lease expiry deletes. If the write has several
-     * branches, it sees only one branch's value for each key. To be safe, make both kinds of write
-     * conflict with concurrent writes (fence.c). */
+    /* The analysis above can miss affected values for two reasons. It does not model lease expiry,
+     * and it sees only one branch's value for each key. To be safe, make the write conflict with
+     * concurrent writes (fence.c) if it deletes keys, attaches a lease or has several branches. */
     m.structural |= w.deletes || w.branches;
     if (fence)
         impact_build_preconditions_for_raw_write(&m, w.deleted, w.deleted_end, fence, arena);

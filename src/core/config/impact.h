@@ -362,9 +362,10 @@ bool draft_write_impact_json_for_approval(struct jsonw *w, const struct change_s
 /* True if the stored JSON value is an array that contains the name. `list` may be NULL. */
 bool draft_json_array_contains(const struct jdoc *list, struct span name);
 /* Marks the loaded approvals that are outdated, and returns true if there are any. `c` must hold
- * the draft's changes. An approval is outdated in two cases:
+ * the draft's changes. An approval is outdated in three cases:
  * - The draft's dependencies no longer match the digest that is stored in the approval.
- * - The draft now affects a guarded value that it did not affect when it was approved. */
+ * - The draft now affects a guarded value that it did not affect when it was approved.
+ * - The draft now affects only some of the guarded values that were approved together. */
 bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *kv,
                                    const struct draft *d, struct arena *arena);
 /* Adds store keys to m->seen, the set of keys that validation has read. It visits each affected

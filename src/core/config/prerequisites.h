@@ -7,9 +7,9 @@
 struct prerequisite_checker *
 flag_prerequisite_acl_checker_open(const struct config_callbacks *callbacks, const struct kv *kv,
                                    const struct kv_txn *txn, struct arena *arena);
-/* True if the put must be refused, because it would make a flag depend on a prerequisite that the
- * caller may not read. This applies to puts of flags, shared rules and environment records. The
- * error is allocated in `arena`. */
+/* True if the put must be refused, because it would make a flag depend on a prerequisite or shared
+ * rule that the caller may not read, or because there are too many of them to check. This applies
+ * to puts of flags, shared rules and environment records. The error is allocated in `arena`. */
 bool flag_put_uses_unauthorized_prerequisite(struct prerequisite_checker *c,
                                              const struct kv_put *put, struct arena *arena,
                                              struct config_error *out);

@@ -50,8 +50,8 @@ static struct span default_variant(const struct fval *def)
 }
 
 /* True if switching the flag off could turn the feature on for some users. A flag that is off
- * serves its default variant to everyone. So this happens if the default variant means "on", and
- * the flag's rules may now give some users another variant. */
+ * serves its default variant to everyone, unless its state is "DISABLED". So this happens if the
+ * default variant means "on", and the flag's rules may now give some users another variant. */
 static bool falls_back_to_on(const struct fval *def)
 {
     const struct fval *targeting = fval_find(def, SPAN("targeting"));

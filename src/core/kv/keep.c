@@ -177,7 +177,7 @@ static int64_t newest_day(const struct kv *kv)
  *
  * When a deleted key is created again, its version numbers normally continue from the number in its
  * tombstone. All members must assign the same numbers, but some may already have freed the
- * tombstones up to the compact revision. So this function clears the version number in those
+ * tombstones at the compact revision. So this function clears the version number in those
  * tombstones, on the members that still have them. */
 void kv_enable_history_retention(struct kv *kv)
 {
