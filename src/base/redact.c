@@ -70,8 +70,9 @@ static size_t redact_one(const char *url, size_t len, bool http, char *out)
     size_t authority = find_any(url, len, "/?#"), query = find_any(url, len, "?");
     size_t colon = find_any(url, authority, ":"), from = 0, n = 0;
     bool has_colon = colon < authority && url[0] != '[';
-    /* A colon may start a password, which may contain an unescaped "/", "?" or "#". In that case
-     * search the whole URL for the "@", not only the part before the path. */
+    /* Find the "@" that ends the user name and password. Normally it comes before the path. But if
+     * there is a colon, a password may follow it, and may contain an unescaped "/", "?" or "#". In
+     * that case search the whole URL. */
     const char *at = len ? memrchr(url, '@', has_colon ? len : authority) : NULL;
     bool cut_off = !at && has_colon && find_any(url, authority, ",") - colon > PORT_TEXT_MAX;
     /* If the end of the password cannot be determined, replace the host and path by "*" too. */

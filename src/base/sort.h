@@ -1,5 +1,6 @@
-/* sort: a stable merge sort of pointers. Each pointer has an integer rank that decides most
- * comparisons, so that sorting many items causes few cache misses. */
+/* sort: a stable merge sort of pointers. Each pointer is stored with an integer rank, and the items
+ * themselves are compared only if their ranks are equal. Most comparisons therefore follow no
+ * pointer, which avoids cache misses. */
 #pragma once
 #include "base/span.h"
 

@@ -168,9 +168,9 @@ int credentials_read(const struct options *o, struct span *user, struct span *pa
 /* These functions remember for a while that a member has refused a password, so that it is not sent
  * to that member again. A command that retries could otherwise lock its user out.
  *
- * `user` must be the very pointer from the options or the context, because users are compared by
- * pointer, not by name. A second cluster that the command reads from may have a user with the same
- * name and a different password. */
+ * A command may also read from a second cluster, where a user has the same name but another
+ * password. Users are therefore compared by pointer, not by name. Pass the pointer from the options
+ * or the context, not a copy. */
 void credentials_record_refusal(const char *user, const char *endpoint);
 bool credentials_were_refused(const char *user, const char *endpoint);
 /* Reads a password from the first line of a file ("-" is standard input). If file is NULL, prompts

@@ -39,8 +39,9 @@ struct client {
     const char *untried; /* the endpoints that follow this one */
     bool uses_login;     /* the token is that of a stored login */
     bool uses_password;  /* this client has obtained the token with a password */
-    /* True if the client may log in again: uses_password is set, and the server has accepted the
-     * current token. */
+    /* True if the client may log in again when the server rejects its token. This requires that the
+     * token was obtained with a password (uses_password), and that the server has accepted the
+     * token before. */
     bool may_renew;
     /* A copy of the gRPC call. It is kept until the first response arrives, so that the call can be
      * sent again to another member. */

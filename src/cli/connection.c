@@ -354,8 +354,9 @@ bool connection_forces_tls(const struct options *o)
 /* True if the loopback address `endpoint` is in the cluster's member list. The list is cached,
  * since a command may contact every member.
  *
- * The check is needed even if the user connected through a loopback address. That address may lead
- * to a tunnel or a container's port, so it does not prove that the members run on this machine. */
+ * It is not enough that the user, too, connected through a loopback address. The user's address may
+ * lead to a tunnel or a container's port, so the members may still be running on another
+ * machine. */
 static bool is_local_member(const struct options *o, const char *endpoint)
 {
     static char queried_endpoint[LOCAL_LIST_BYTES], members[LOCAL_LIST_BYTES];

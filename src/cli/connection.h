@@ -33,10 +33,10 @@ bool connection_trusts_endpoint(const struct options *o, const char *endpoint);
 /* After a connection has failed for the reason `error`, suggests the context's other members.
  * Returns false if it has printed nothing. */
 bool connection_print_hint_to_try_other_members(const struct options *o, const char *error);
-/* Call after a connection has failed for the reason `error`. A context is ignored if it does not
- * list the endpoint, and its CA is then not used. If that happened to the current context and
- * `error` is a TLS error, prints a hint on how to use the context's CA. Returns false if it has
- * printed nothing. */
+/* Call after a connection has failed for the reason `error`. Prints a hint on how to use the
+ * current context's CA, and returns true, if both of these hold:
+ * - `error` is a TLS error.
+ * - The context does not list the endpoint, so the connection did not use the context's CA. */
 bool connection_print_hint_to_use_context_ca(const struct options *o, const char *error);
 
 struct member_list {

@@ -50,10 +50,10 @@ int dry_run_print(const char *skipped_checks);
  * error. It then calls cli_prompt_confirmation, which returns EXIT_DONE if the user agrees. */
 bool cli_needs_confirmation(const struct options *o);
 int cli_prompt_confirmation(const struct options *o);
-/* Asks for confirmation on a terminal before an unrelated file at `path` is overwritten.
- * `has_expected_content` checks a file's first bytes for the expected content, and
- * `expected_content` names that content, such as "a backup". Returns EXIT_DONE if the file may be
- * written. The subcommand must set cli_verb.confirms. */
+/* Protects an unrelated file at `path` from being overwritten by mistake. `has_expected_content`
+ * examines the file's first bytes. If it returns false, the user is asked on the terminal to
+ * confirm. `expected_content` describes the right kind of file for that prompt, such as "a backup".
+ * Returns EXIT_DONE if the file may be written. The subcommand must set cli_verb.confirms. */
 int cli_confirm_file_overwrite(const struct options *o, const char *path,
                                const char *expected_content,
                                bool (*has_expected_content)(struct span start));

@@ -35,9 +35,9 @@ static int read_sessions(struct user_file *f, bool to_change, struct arena *aren
     return status;
 }
 
-/* Returns the stored login token for a list of endpoints. If every endpoint has the same newest
- * token, returns that token. Otherwise returns the token that was stored for exactly this list of
- * endpoints, or NULL if there is none. */
+/* Returns the saved login token to use for a list of endpoints. It looks up the newest token of
+ * each endpoint, and returns that token if it is the same for all of them. Otherwise it returns the
+ * token that was saved for exactly this list of endpoints, or NULL if there is none. */
 static const char *find_token(const struct session_line *lines, const char *endpoints, bool tls)
 {
     char one[TCP_ADDRESS_MAX];

@@ -102,8 +102,8 @@ bool option_given(const struct options *o, const char *name);
 /* Like option_text and option_number, but return `otherwise` if the option was not given. */
 const char *option_text_or(const struct options *o, const char *name, const char *otherwise);
 int64_t option_number_or(const struct options *o, const char *name, int64_t otherwise);
-/* Returns `otherwise` if the option is absent or 0. Use it only for options in which earlier
- * releases treated 0 as the default. */
+/* Like option_number_or, but also returns `otherwise` if the option is 0. It exists for
+ * compatibility: use it only for options where 0 meant "use the default" in earlier releases. */
 int64_t option_nonzero_or(const struct options *o, const char *name, int64_t otherwise);
 
 /* These getters treat an option that the verb does not declare as not given, instead of aborting.

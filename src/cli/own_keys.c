@@ -53,8 +53,8 @@ int dry_run_add_key_count_to_report(const struct options *o,
 
 /* Counts the keys under the protected `prefix` that a range deletion would remove.
  *
- * If the range lies entirely within the prefix, the user presumably means to delete those keys.
- * *count is then set to 0, unless `named_too` is set. */
+ * If the whole range lies within the prefix, the user presumably means to delete those keys, so
+ * *count is set to 0. Set `named_too` to count the keys in that case as well. */
 static int count_included(const struct options *o, const struct pb_delete_range_request *m,
                           const char *prefix, bool named_too, struct arena *arena, int64_t *count)
 {

@@ -96,10 +96,10 @@ static int public_length(const struct options *o, const char *argument)
     return n < ARGUMENT_SHOWN_MAX ? (int)n : ARGUMENT_SHOWN_MAX;
 }
 
-/* True if error messages would cut off part of the user name `argument`. Messages hide everything
- * after a colon, because it could be a password. So the name "service:ci" is shown as "service".
- * Returns false if this command accepts NAME:PASSWORD, because the hidden text is then a password
- * and not part of the name. */
+/* True if an error message would show only a part of the user name `argument`. Messages hide
+ * everything after a colon, because it could be a password. For example, the name "service:ci" is
+ * cut to "service". The exception is a command that accepts NAME:PASSWORD: the hidden text is then
+ * really a password, so the name is complete. */
 static bool is_cut_name(const struct options *o, const char *argument)
 {
     return strcmp(o->of->name, "user") == 0 && strchr(argument, ':') &&
@@ -215,8 +215,9 @@ static bool is_denied_flag_switch(const struct options *o, enum err e)
            (strcmp(o->args[0], "disable") == 0 || strcmp(o->args[0], "enable") == 0);
 }
 
-/* True if an automatic re-login with the context's password file has failed. That failure prints no
- * error, so it shows only as the server's rejection of the old token. */
+/* True if the error means that the CLI failed to log in again with the context's password file.
+ * That automatic login prints no error of its own. The only sign of its failure is that the server
+ * rejects the old token. */
 static bool is_failed_renewal(const struct options *o, enum err e)
 {
     return e == ERR_AUTH_TOKEN && !o->token && !o->user && o->context &&

@@ -11,9 +11,9 @@
 
 enum {
     SESSION_BYTES_MAX = 16 << 10,
-    /* The most keys to delete per request. We read this many keys and then delete their range.
-     * Other clients may add keys to the range in between, so the number is only half of what one
-     * transaction may delete. */
+    /* The most keys to delete per request. We read this many keys, and then delete the range that
+     * covers them. Other clients may add keys to that range in between. To leave room for those,
+     * the number is half of what one transaction may delete. */
     DELETE_STEP_KEYS = 5000,
     /* The fewest keys to read per request: one to delete, and one that marks where the next request
      * starts. */

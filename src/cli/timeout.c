@@ -1,6 +1,6 @@
-/* Finds the cause of a timeout by querying /health/ready. A server without a leader answers that
- * endpoint at once. It holds other requests while it waits for an election, so the client times out
- * before it gets an error. */
+/* Finds the cause of a timeout by querying /health/ready. A server without a leader holds ordinary
+ * requests while it waits for an election, so the client times out without learning why. But the
+ * server answers /health/ready at once. */
 #include <string.h>
 #include <strings.h>
 #include "cli/client.h"

@@ -78,9 +78,9 @@ void resolved_view_reload_after_error(struct confman_copy *copy, const struct to
         return;
     error_set(&error, CONFMAN_UNAVAILABLE, "%.*s", SPAN_ARG(utf8_truncate(t->detail, 200)));
     copy_failed(copy, &error);
-    /* A member without a leader would fail the reload, so subscribe again instead of reloading.
-     * Resume from the last revision that the application has seen, at another endpoint if
-     * possible. */
+    /* If the member has no leader, reloading the configs from it would fail too. So subscribe again
+     * instead, at another endpoint if possible, and resume from the last revision that the
+     * application has seen. */
     if (span_is(code, err_code(ERR_NO_LEADER))) {
         copy->phase = COPY_FOLLOW;
         copy->seen[OF_CONFIGS] = copy->shown[OF_CONFIGS];

@@ -1,5 +1,5 @@
-/* service_int: the live copy of one service, from the server's messages to the load-balancing
- * table. */
+/* service_int: the data structures of the client's live copy of one service. Messages from the
+ * server update the copy, and the load-balancing table is built from it. */
 #pragma once
 #include "base/map.h"
 #include "libconfman/confman_int.h"
@@ -7,7 +7,8 @@
 #include "core/mesh/mesh.h"
 
 enum {
-    /* Threads are spread over this many counter sets; at most 64, to fit a bit mask. */
+    /* The number of stripes. A stripe is a set of counters, and threads are spread over the stripes
+     * to reduce contention. At most 64, because a 64-bit mask has one bit for each. */
     STRIPES = 64,
     ADDRESS_BYTES = 60,
     INSTANCES_MAX = 1 << 17, /* maximum instances per service */

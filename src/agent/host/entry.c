@@ -118,10 +118,9 @@ struct agent_registration *agent_registration_put(struct agent *a,
     e->sent_ms = e->critical_ms = loop_now_ms(a->loop);
     inherit_results(e, old);
     e->status_unsent = old && d->kind == CONSUL_IS_CHECK;
-    /* If the service is renamed, queue its checks and maintenance mode to be sent again, because
-     * members of earlier releases drop both on a rename. If the rename comes from a definition
-     * file, queue only the checks. In that case the next sync with the catalog resends the
-     * maintenance mode. */
+    /* When a service is renamed, members of earlier releases drop its checks and its maintenance
+     * mode. So queue both to be sent again. If a definition file caused the rename, the maintenance
+     * mode is not queued here, because the next sync with the catalog resends it. */
     bool renamed = old && !span_equal(old->is.service.name, e->is.service.name);
     for (size_t i = 0; renamed && i < a->entries.n; i++)
         if (agent_registration_belongs_to_service(a->entries.items[i], e->is.id) &&
@@ -255,8 +254,8 @@ static const char *definition_error(const struct loading *l, const struct loaded
 {
     const struct consul_definition *d = one->is;
     const struct loaded *first = find_loaded(l, d->kind, d->id);
-    /* n counts the checks that belong to the same service or node as d. A node starts with one, its
-     * built-in heartbeat check. */
+    /* n counts the checks that belong to the same service or node as d. For a node the count starts
+     * at 1, because every node has a built-in heartbeat check. */
     size_t n = !d->service_id.len;
     if (first != one)
         return arena_format(l->arena, "the ID \"%.*s\" is already used at %s:%zu", SPAN_ARG(d->id),

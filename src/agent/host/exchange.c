@@ -9,8 +9,8 @@ enum {
      * proxies. */
     IDLE_MS = 20000,
     IDLE_MAX = 8,
-    /* Pause before a rate-limited request is retried. The strictest limit allows one request a
-     * second. */
+    /* The pause before a rate-limited request is retried. It is just over a second, because the
+     * strictest rate limit allows one request a second. */
     RATE_PAUSE_MS = 1100,
     UNPACED_MS = 10000,
 };
@@ -75,9 +75,9 @@ static void attempt(struct upstream_request *x);
 static void on_timeout(void *context);
 
 /* Stops using a member that has failed, and closes the idle connections to it. If a heartbeat
- * detected the failure, also moves the member's retryable requests in progress to another member.
- * Otherwise a blocking query would keep waiting at the failed member, because it cannot tell a
- * failure from a normal long wait. */
+ * detected the failure, the retryable requests in progress at that member are also moved to another
+ * member. A blocking query would otherwise keep waiting there, because a failed member looks the
+ * same to it as a normal long wait. */
 static void abandon_server(struct agent *a, size_t server, bool by_heartbeat)
 {
     agent_fail_over_from_server(&a->servers, server);

@@ -40,8 +40,8 @@ struct agent_conn_options {
     struct tls_context *tls; /* NULL for plaintext */
     struct span tls_name;    /* the TLS server name; if empty, the host of the address is used */
     bool datagram;
-    /* True if the connection goes to a cluster member. Resolving a member's host name does not wait
-     * for the DNS lookups that health checks have queued. */
+    /* True if the connection goes to a cluster member. The host name is then resolved by a separate
+     * worker, so that it does not wait behind the DNS lookups of health checks. */
     bool to_member;
 };
 
@@ -190,8 +190,8 @@ void agent_respond_from_local_state(struct agent *a, const struct consul_call *c
                                     struct span server_response, struct span acl_check_header,
                                     bool use_server_maintenance, struct arena *arena,
                                     struct http_answer *out);
-/* Returns an HTTP header line that asks a cluster member which of this agent's services the ACL
- * token may read, and whether it may read the node. */
+/* Returns an HTTP header line for a request to a cluster member. The header asks the member whether
+ * the ACL token may read this agent's node, and which of the agent's services it may read. */
 struct span agent_build_header_asking_what_token_may_read(const struct agent *a,
                                                           const struct consul_call *c,
                                                           struct span token, struct arena *arena);
@@ -226,9 +226,9 @@ struct agent_registration {
     /* The service's tags as overridden in the catalog, in JSON. The agent keeps them when it
      * registers the service again to repair a difference. */
     struct buf kept_tags;
-    /* Says what the agent must still read with this service's own ACL token. A service that is
-     * missing from the catalog's list may only be hidden from the agent's token. To find out, the
-     * agent uses the service's token to read the service, and then its checks. */
+    /* If the catalog's list lacks this service, the service may still exist but be hidden from the
+     * agent's ACL token. To find out, the agent reads the service with the service's own token, and
+     * then reads its checks. This field says which of those reads is due. */
     enum { LIST_NOTHING, LIST_SERVICE, LIST_CHECKS } list_due;
     bool seen;
     /* For a maintenance entry: true if the catalog did not show this maintenance mode when the
@@ -244,8 +244,9 @@ struct agent_registration {
     struct buf output;
     struct buf reporter; /* the ACL token of the last check update that a member accepted */
     bool has_reporter;
-    /* A hash of the entry's ACL token, set when a member refuses the token. It is reset to 0 when a
-     * member accepts a client's write with the token. */
+    /* If a member has refused the entry's ACL token, the hash of that token; otherwise 0. The agent
+     * then no longer accepts writes with that token without asking a member. The field is reset
+     * when a member accepts a client's write with the token. */
     uint64_t refused_token;
     int64_t critical_ms; /* when the check became critical */
     unsigned successes, failures;
@@ -335,9 +336,11 @@ void maintenance_mode_record_provisional_disable(struct agent *a, struct span se
  * freed. */
 bool maintenance_mode_on_response_to_resent_change(struct agent_registration *mark,
                                                    const struct http1_response *r);
-/* Call this if the catalog has a service under the wrong name, before registering the service again
- * to rename it. As a side effect, the rename can turn maintenance mode back on although a client
- * has turned it off. This call lets the agent turn it off again. */
+/* Call this before registering a service again because the catalog has it under the wrong name.
+ *
+ * If a client has turned maintenance mode off without a quorum, and that change is not committed
+ * yet, the rename turns maintenance back on. After this call, the agent turns it off again when
+ * that happens. */
 void maintenance_mode_on_service_reregistration(struct agent *a, struct span service_id);
 
 /* ---- drift.c: comparing with the catalog; `catalog_copy` is NULL if it lacks the entry ---- */
@@ -419,9 +422,10 @@ struct agent_sync {
     /* A hash of this node's address in the catalog, saved whenever the catalog shows the node as
      * dead.
      *
-     * A live node with our name but another address usually means that another host uses the name.
-     * But a registration without a quorum revives our node without updating its address. So if the
-     * address still matches this hash, it is just a leftover, and the agent may overwrite it. */
+     * If the catalog later shows a live node with our name but not our current address, another
+     * host is usually using the name. But it may also be our own node: a registration without a
+     * quorum revives the node without updating its address. In that case the address still matches
+     * this hash, and the agent may overwrite it. */
     uint64_t old_address;
     /* Index of the member that gets the next heartbeat while the agent searches for a member with a
      * quorum. */
@@ -536,8 +540,8 @@ struct agent {
     struct file *folder_lock;
 
     struct agent_servers servers, dns_servers;
-    /* The member whose host DNS queries should go to, as an index in `servers`. It was chosen
-     * because it has a quorum; see agent_dns_prefer_server. */
+    /* The member that we prefer for DNS queries, because it has a quorum (agent_dns_prefer_server).
+     * This is an index in `servers`. Queries go to the DNS server on that member's host. */
     size_t dns_followed;
     /* After a DNS failover, the earliest time at which queries may return to the preferred
      * member. */

@@ -172,7 +172,8 @@ static void remember(struct api_request *q, const struct http1_response *r)
     buf_close(&b);
 }
 
-/* True if "Cache-Control: stale-if-error=SECONDS" excludes an answer of this age (RFC 5861 4). */
+/* True if a cached response of this age is too old for the request's "Cache-Control:
+ * stale-if-error=SECONDS" (RFC 5861 4). */
 static bool is_too_old(const struct api_request *q, int64_t age_ms)
 {
     struct span value;
@@ -356,11 +357,12 @@ static enum err add_unless_local(void *query, struct span name, struct span valu
     return ERR_OK;
 }
 
-/* Returns true if the agent can answer this read from its own registrations. The request is still
- * forwarded to a member, to learn what the caller may read. This function removes the filter and
- * format parameters from the forwarded query.
+/* Prepares a read that the agent answers from its own registrations. Such a read is still forwarded
+ * to a member, to learn what the caller may read. The filter and format parameters are removed from
+ * the forwarded query.
  *
- * Returns false for an invalid request, which is forwarded unchanged for the member to reject. */
+ * Returns false if the request is not such a read, or is invalid. An invalid request is forwarded
+ * unchanged, for the member to reject. */
 static bool make_local(struct api_request *q)
 {
     struct http_answer refusal;

@@ -14,8 +14,8 @@ struct local_read {
     struct arena *arena;
     VEC(struct consul_host_item) items;
     bool node_visible;
-    /* True if the member's response is newer than the agent's copy of the maintenance state, and is
-     * therefore used instead of that copy. */
+    /* True if a cluster member's response has newer information on maintenance mode than the
+     * agent's own copy. The maintenance state is then taken from that response. */
     bool current;
 };
 
@@ -49,10 +49,10 @@ static struct span item_of(const struct agent_registration *service, struct aren
     return arena_take(arena, &b);
 }
 
-/* Returns a service's position in the header CONSUL_READABLE_HEADER, in which the agent asks a
- * member which services the caller may read. Not all services may fit, so lower ranks go first.
- * Rank 0 is the service that the request names. Next come services that may be missing from the
- * catalog. */
+/* The agent asks a member which services the caller may read by listing them in the header
+ * CONSUL_READABLE_HEADER. Not all services may fit. This returns a service's rank, and lower ranks
+ * are listed first. Rank 0 is the service that the request names. Next come services that may be
+ * missing from the catalog. */
 static int rank_of(const struct agent_registration *e, const struct consul_call *c)
 {
     if (span_equal(c->name, e->is.id) || span_equal(c->name, e->is.service.name))
@@ -122,10 +122,10 @@ static struct consul_host_item *find(struct local_read *l, enum consul_definitio
 
 /* ---- merging in the member's response ---- */
 
-/* Handles `listed`, the JSON of one service in a member's response. The member lists only what the
- * caller may read. So the caller may also see the agent's own copy of this service, and the copy is
- * marked as visible. With EnableTagOverride, the copy also gets the tags from `listed`. Returns the
- * copy, or NULL if the agent has no such service. */
+/* Handles `listed`, the JSON of one service in a member's response. Marks the agent's own copy of
+ * that service as visible to the caller. That is safe because the member lists only what the caller
+ * may read. With EnableTagOverride, the copy also gets the tags from `listed`. Returns the copy, or
+ * NULL if the agent has no such service. */
 static struct consul_host_item *take_service(struct local_read *l, const struct jdoc *listed,
                                              const char *id_field, const char *tags_field)
 {

@@ -143,8 +143,9 @@ void maintenance_mode_on_service_reregistration(struct agent *a, struct span ser
  * of a request that timed out. For example: "enable" times out, the client sends "disable", and
  * then the cluster applies "enable".
  *
- * Each timed-out request matches only once. The change may really be an operator's, and if the
- * operator repeats it, the agent must not undo it again. */
+ * This guess can be wrong, because an operator may have made the same change on purpose. So the
+ * timed-out request is forgotten after one match. If the operator repeats the change, it then stays
+ * in effect. */
 static bool take_late_write(struct agent *a, struct span service_id, bool on, struct span reason,
                             bool renamed)
 {
@@ -195,9 +196,9 @@ static bool remember_mark(struct agent_sync *s, uint64_t hash)
     return false;
 }
 
-/* Detects a maintenance that a restore from a backup has brought back. True if `check`, a
- * maintenance check in the catalog, is such an outdated one. The agent then turns the maintenance
- * off again, or resends the newer reason for it.
+/* A restore from a backup can bring back a maintenance mode that has since been ended or changed.
+ * Returns true if `check`, a maintenance check in the catalog, came back that way. The agent then
+ * turns maintenance off again, or resends the newer reason for it.
  *
  * Each call also records a hash of `check`, so that the check can be recognized after a later
  * restore. */
@@ -261,11 +262,12 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
         service && !span_equal(jdoc_get_text(check, "ServiceName"), service->is.service.name);
     if (replace_restored_mark(a, check, token) || end_late_mark(a, check, token, renamed))
         return;
-    /* If the catalog still shows a renamed service under its old name, there are two cases:
-     * - A definition file made the rename, and the agent is about to send it. Resend the
-     *   maintenance mode, because members of earlier releases drop it on a rename.
-     * - An API client made the rename, and the cluster has already accepted it. This response is
-     *   therefore stale. Do not resend, because the maintenance may have ended since. */
+    /* The catalog may still show a renamed service under its old name. Whether to send the
+     * service's maintenance mode again depends on who renamed it:
+     * - If a definition file did, the agent is about to send the rename. Send the maintenance mode
+     *   again, because members of earlier releases drop it on a rename.
+     * - If an API client did, the cluster has already accepted the rename, so the catalog data that
+     *   we received is stale. Do not send the maintenance mode, because it may have ended since. */
     bool resend = renamed && (service->from_file || (mark && mark->unsent));
     bool provisional = mark && mark->is.provisional && a->sync.unconfirmed;
     if (!mark || !span_equal(mark->is.check.notes, reason)) {
@@ -373,9 +375,9 @@ static void save_history(struct agent *a)
         AGENT_LOG("cannot write %s: %s", path, strerror(errno));
 }
 
-/* Frees the agent's entries for maintenance modes that have ended, which shows in the catalog no
- * longer listing them. Only two kinds of entry are considered:
- * - the node's own maintenance, if the agent has already sent it;
+/* If the catalog no longer lists a maintenance mode, that mode has ended. This function frees the
+ * agent's entry for it, if the entry is one of these:
+ * - the node's own maintenance, which the agent has already sent;
  * - any maintenance that the agent was about to turn off.
  *
  * An entry is kept if a provisional or delayed write may explain why the catalog lacks it. */
@@ -383,9 +385,9 @@ static void free_ended_marks(struct agent *a)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];
-        /* If a service's maintenance mode was last changed without a quorum, keep the agent's
-         * record of the change, even if the catalog's response does not list it. The response may
-         * omit it only because the agent's ACL token is not allowed to read the service. */
+        /* Keep the entry if the service's maintenance mode was last changed without a quorum, even
+         * if the catalog's response does not list the entry. Its absence proves nothing: the
+         * agent's ACL token may lack permission to read the service. */
         if (e->is.provisional && agent_registration_get(a, CONSUL_IS_SERVICE, e->is.service_id))
             continue;
         if (e->unlisted && (e->gone || (!e->is.service_id.len && !e->unsent)))

@@ -299,9 +299,9 @@ static const char *read_self(struct agent *a, const struct jdoc *self)
     if (same || !alive)
         return NULL;
     /* The catalog has a live node with our name, but not with our address. Usually that is another
-     * host. But it can also be our own node, because a registration that is accepted without a
-     * quorum cannot store an address. So treat the node as ours if it has no address, or still has
-     * the address that it had before we registered. */
+     * host. It can also be our own node, if our registration was accepted without a quorum: such a
+     * registration cannot store an address. So treat the node as ours if it has no address, or if
+     * its address has not changed since before we registered. */
     if (!address.len || (a->sync.record_unsent && a->sync.old_address == hash_bytes(address, 0))) {
         a->sync.record_unsent = true;
         return NULL;
@@ -323,8 +323,10 @@ static void release_lock(struct agent_sync *s)
 
 /* Takes a host-wide lock, so that two agents on this host cannot use the same node name in the same
  * cluster. The members cannot detect such a clash, because a second agent looks like a restart of
- * the first. The lock's name is a hash of the node name and the members' addresses, and does not
- * depend on their order. Returns an error message, or NULL. */
+ * the first. Returns an error message, or NULL.
+ *
+ * The lock's name is a hash of the node name and the members' addresses. The order of the addresses
+ * does not affect it. */
 static const char *lock_node(struct agent *a, const struct jdoc *members)
 {
     struct agent_sync *s = &a->sync;
@@ -463,10 +465,10 @@ static enum sync_step step_after(struct agent_sync *s)
 }
 
 /* True if the agent may keep sending changes although its comparison with the catalog has failed.
- * That is allowed if a routine comparison was refused by a rate limit.
+ * That is allowed if the comparison was a routine one, and failed because of a rate limit.
  *
- * A comparison needs several requests in a row, so the next one may be refused too. Health check
- * results must not be held back until one succeeds. */
+ * A comparison needs several requests in a row, so the rate limit may stop the next comparison too.
+ * Health check results must not be held back for that long. */
 static bool may_send_without_comparison(const struct agent *a, const struct http1_response *r)
 {
     const struct agent_sync *s = &a->sync;
@@ -653,9 +655,9 @@ static void on_checks_listed(struct upstream_request *x, const struct http1_resp
     struct agent_registration *e = agent_registration_get(a, CONSUL_IS_SERVICE, a->sync.id);
     const struct jdoc *list = read_body(a, r, false);
     if (a->sync.leaving && is_transient_failure(r)) {
-        /* Without the service's checks, the agent cannot tell whether the service is in maintenance
-         * mode. Deregistering the service would end any maintenance, so finish the shutdown without
-         * further deregistrations. */
+        /* The agent is shutting down, and has failed to read the service's checks. So it cannot
+         * tell whether the service is in maintenance mode. Deregistering the service would end any
+         * maintenance, so finish the shutdown without further deregistrations. */
         on_left(x, r);
         a->sync.left = true;
         return;

@@ -116,10 +116,10 @@ static void apply_maintenance(struct client_write *w, bool provisional)
 {
     struct consul_definition d;
     consul_build_maintenance_definition(w->call.name, w->call.reason, w->token, &w->arena, &d);
-    /* Cached responses still show this service's old maintenance mode. Incrementing marks_version
-     * makes reads take the maintenance mode from the agent's own registrations instead. That
-     * affects all services, and the agent's view of the other services may be stale, so sync with
-     * the cluster at once. */
+    /* Cached responses still show this service's old maintenance mode. After marks_version is
+     * incremented, reads ignore the maintenance modes in those responses, and use the agent's own
+     * registrations instead. They do so for all services, not just this one. The agent's data on
+     * the other services may be stale, so sync with the cluster at once. */
     w->agent->sync.marks_version++;
     agent_schedule_anti_entropy(w->agent, 0);
     if (!w->call.enable && !provisional) {
@@ -240,9 +240,10 @@ bool agent_is_not_found_response(const struct http1_response *r)
 /* Stops trusting this write's ACL token. Called when a member has refused a check update with 403
  * or "unknown check", which suggests that the token has lost its permission.
  *
- * The agent accepts check updates from the trusted token (`reporter`) without asking a member. It
- * later sends those updates with the check's own token. So a token that stayed trusted could keep
- * updating the check without permission. */
+ * Each check can have one trusted token (`reporter`). The agent accepts updates with that token
+ * without asking a member, and later sends them to the cluster with the check's own token. The
+ * cluster thus does not see the trusted token, which could keep updating the check without
+ * permission. */
 static void forget_reporter(const struct client_write *w)
 {
     struct agent_registration *e = target_of(w);

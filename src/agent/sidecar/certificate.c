@@ -1,6 +1,8 @@
 /* `confman service certificate`: writes the service's mesh certificate and key to files, for
- * applications without Envoy. It also runs the local xDS relay, because gRPC's xDS client does not
- * fail over from a dead cluster member, and cannot log in under Node.js. */
+ * applications without Envoy.
+ *
+ * It also runs a local xDS relay for gRPC applications. These need the relay because gRPC's own xDS
+ * client does not fail over from a dead cluster member, and under Node.js it cannot log in. */
 #include <poll.h>
 #include <unistd.h>
 #include "agent/sidecar/sidecar.h"

@@ -143,9 +143,9 @@ static void handle_ack(struct link *l, const struct xds_request *q)
         r->sidecar->shared->until_s = r->credentials.until_s;
     } else if (xds_decode_response(buf_all(sent), &r->turn, &response) &&
                span_equal(response.nonce, q->nonce)) {
-        /* The client has acknowledged this response. Cache it only if the client is Envoy (`admin`
-         * is set). The cache can describe only one stream, and a gRPC client opens several with
-         * different resources. */
+        /* The client has acknowledged this response. Cache the response only if the client is
+         * Envoy, in which case `admin` is set. The cache can hold the resources of only one xDS
+         * stream, and a gRPC client opens several streams with different resources. */
         if (r->sidecar->admin)
             xds_relay_merge_into_cache(r, &response, &q->names);
         buf_reset(sent);

@@ -27,7 +27,8 @@ enum {
     PROPAGATE_MS = 1000, /* time for the deregistration to reach callers */
     DRAIN_MS = 2000,     /* time for callers to close their connections */
     /* Extra wait at shutdown if an Envoy hot restart is in progress. The new Envoy imports the old
-     * Envoy's statistics only at this interval, so its count of active requests lags behind. */
+     * Envoy's statistics only once in this many milliseconds, so its count of active requests can
+     * be that much out of date. */
     STATS_MS = 5000,
     /* At shutdown, how long to wait for requests in flight, and then for each process to exit. */
     STOP_MS = 30000,
@@ -296,7 +297,8 @@ static int check_options(const struct options *o)
 }
 
 /* Opens the access log pipe and the sockets in the sidecar's directory. A socket path is limited to
- * 107 bytes, so the directory is addressed through its file descriptor. */
+ * 107 bytes, and the directory's path may be too long for that. So we refer to the directory as
+ * /proc/self/fd/N. */
 static int open_channels(struct sidecar *s)
 {
     int dir = open(s->renewer.dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);

@@ -20,8 +20,10 @@ struct position_search {
 };
 
 /* Handles one record of the Kafka topic that stores the sink's feed position. A record with the key
- * "position:SINK_NAME" holds a position. A barrier record, which the sink wrote just before
- * reading, shows that the read has caught up. */
+ * "position:SINK_NAME" holds a position.
+ *
+ * Just before reading the topic, the sink may write a marker record, the barrier (see
+ * read_position). Seeing that record means that all earlier ones have been read. */
 static void on_position_record(void *context, const struct kafka_record *record)
 {
     const struct span prefix = SPAN("position:"), key = record->key, value = record->value;
@@ -34,9 +36,10 @@ static void on_position_record(void *context, const struct kafka_record *record)
 }
 
 /* Searches the whole position topic, unless the sink's feed position was already found among the
- * topic's last records. The position of an idle sink can lie far back. The sink writes no new
- * position, but it still appends a marker record (a barrier) each time it compares Kafka with the
- * cluster. */
+ * topic's last records.
+ *
+ * An idle sink writes no new position. But it still appends a marker record (a barrier) each time
+ * it compares Kafka with the cluster. So its last position can lie many records back. */
 static bool search_whole_topic(struct sink_target *t, struct position_search *s)
 {
     return t->position[0] ||
@@ -51,8 +54,9 @@ static bool may_use_topic(struct sink_target *t, const struct position_search *s
 }
 
 /* Checks that the topic does not belong to another sink or cluster. This must happen before the
- * sink initializes Kafka transactions, because that would lock out the owner's producer. The feed
- * position is therefore read without a transaction here, and may be stale. */
+ * sink initializes Kafka transactions, because initializing them would lock out the producer of the
+ * topic's owner. The owner is found from the stored feed position. That position must therefore be
+ * read without a transaction, and may be stale. */
 static bool check_owner(struct sink_target *t)
 {
     struct position_search s = { .target = t };
@@ -168,9 +172,9 @@ static void on_data_record(void *context, const struct kafka_record *record)
 
 /* Reads all records of the data topic into t->content.
  *
- * Unless the target is read-only, it first waits until the sink's last write is visible in all
- * partitions. It waits by rereading the feed position. That read starts a transaction, and Kafka
- * delays a new transaction until the previous one is visible. */
+ * Unless the target is read-only, it first calls read_position, which has the effect of waiting
+ * until the sink's last write is visible in all partitions. That is because read_position starts a
+ * transaction, and Kafka delays a new transaction until the previous one is visible. */
 static bool list_kafka(struct sink_target *t)
 {
     char expected[POSITION_MAX];

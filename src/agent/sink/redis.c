@@ -146,9 +146,9 @@ static bool list_below(struct listing *l, const char *kind)
     return redis_scan(t->connection, span_text(prefix), on_key, l);
 }
 
-/* Reads the configs and flags in Redis into t->content. Each has a second Redis key with its
- * version. If that key is missing or wrong, the entry gets the impossible digest 0, so that it
- * counts as different from the cluster's value. */
+/* Reads the configs and flags in Redis into t->content. Redis also stores each one's version number
+ * under a second key. If that key is missing or has the wrong number, the entry's digest is set to
+ * 0. No value has that digest, so the entry counts as different from the cluster's. */
 static bool list_redis(struct sink_target *t)
 {
     struct listing l = { .target = t };

@@ -1,23 +1,27 @@
-/* `confman sink run`: writes each page of the change feed to the target, with its feed position.
+/* `confman sink run`: writes each page of the change feed to the target, with its feed position. A
+ * process that runs this command is called a runner.
  *
  * The position stored at the target is authoritative, and is read again after any failure. Each
- * write is conditional on the expected position, so a second process (runner) for the same sink
- * does no harm; the lease only avoids duplicate work.
+ * write is conditional on the expected position, so a second runner for the same sink does no harm.
+ * The sink's lease only avoids duplicate work.
  *
  * A position is "CLUSTER:SCOPE:CURSOR": the cluster's ID, a checksum of the settings that select
- * the data, and the place in the feed. Without a usable cursor the runner takes a snapshot: it
- * lists the target's content, writes what differs, and deletes the rest. During a snapshot the
- * cursor is "snapshot-RANDOM", so an interrupted snapshot is restarted, without repeating the
- * writes that it has made. If a transaction must be split over several writes, "+N" after the
- * cursor says that the next N changes have been written too.
+ * the data, and the place in the feed. If a transaction must be split over several writes, "+N"
+ * after the cursor says that the next N changes have been written too.
+ *
+ * Without a usable cursor the runner takes a snapshot: it lists the target's content, writes what
+ * differs, and deletes the rest. During a snapshot the cursor is "snapshot-RANDOM". A runner that
+ * finds such a cursor starts the snapshot again, but does not repeat the writes that were already
+ * made.
  *
  * A target can lose data and still have its position. The runner therefore compares the target with
  * the cluster at the cursor's revision: after each connect, when a table or topic was replaced, and
  * periodically. It writes what is missing or wrong, and deletes nothing.
  *
- * A snapshot must not destroy another writer's data. If the target has a position, the sink owns
- * each entry whose name exists in the cluster, or was deleted there after that position. Without a
- * position, a snapshot needs "overwrite", or evidence that the target has only this cluster's data.
+ * A snapshot must not destroy another writer's data. If the target has a position, an entry belongs
+ * to the sink if its name exists in the cluster, or was deleted there after that position. Without
+ * a position, a snapshot needs the setting "overwrite", or evidence that the target has only this
+ * cluster's data.
  *
  * Target operations run on a second thread, so that the lease is renewed while they block. */
 #include <inttypes.h>
@@ -250,9 +254,9 @@ static int fail_permanently(struct runner *r, const char *why)
 /* True if the target's data came from an earlier cluster with the same ID. Recreating a cluster
  * with the same members reuses the ID.
  *
- * Two signs together reveal this: the cluster has no saved position for the sink, and the target's
- * revision is ahead of the cluster's. The second sign disappears once the cluster's revision
- * catches up, so the result is saved in the sink's status key. */
+ * We detect this when the cluster has no saved position for the sink, and yet the target's revision
+ * is ahead of the cluster's. The cluster's revision will eventually catch up and hide that
+ * evidence, so the result is saved in the sink's status key. */
 static bool is_from_earlier_cluster(struct runner *r)
 {
     char *recorded = r->session.report.position;
@@ -502,8 +506,9 @@ static int copy_page(struct runner *r)
         if (r->resync || !sink_entry_is_up_to_date(&r->target, e, c))
             page.changes[n++] = *c;
         if (e)
-            /* The cluster has this config or flag. Entries that are still marked `present` after
-             * the last page exist only at the target, and are then deleted. */
+            /* The cluster has this config or flag, so take it off the list of entries to delete.
+             * After the last page, the entries that are still marked `present` exist only at the
+             * target, and are deleted. */
             e->present = false;
     }
     if (!page.more) {
@@ -557,9 +562,9 @@ static int delete_orphans(struct runner *r)
 /* ---- comparing the target with the cluster ---- */
 
 /* True if it is time to compare the target with the cluster. A target that is marked
- * `incomparable`, for example because it is too large, is normally skipped. The exception is an
- * interrupted repair, which must be finished: the target may be too large only because of that
- * repair's own writes. */
+ * `incomparable`, for example because it is too large, is normally skipped. But it is still
+ * compared if a repair was interrupted, because that repair must be finished. The repair's own
+ * writes may be what made the target too large. */
 static bool comparison_due(const struct runner *r)
 {
     return r->ops->list && (!r->target.incomparable || r->session.report.repairing) &&
@@ -576,8 +581,8 @@ static int repair_page(struct runner *r, struct feed_page *page, bool *repaired)
         if (!sink_entry_is_up_to_date(&r->target, e, &page->changes[i]))
             page->changes[n++] = page->changes[i];
         if (e)
-            /* The cluster has this entry. Entries that are still marked `present` after the last
-             * page exist only at the target. */
+            /* The cluster has this entry too, so clear its mark. An entry that is still marked
+             * `present` after the last page exists only at the target. */
             e->present = false;
     }
     if (n && r->confirming)

@@ -17,9 +17,9 @@ enum stage { CLOSED, REPAIRS, SNAPSHOT_BEGINS, SNAPSHOT_COPIES, SNAPSHOT_DELETES
  * with other settings. The code compares these values with < and >=, so their order matters. */
 enum origin { NO_POSITION, OTHER_CLUSTER, OTHER_SCOPE, THIS_SINK };
 
-/* A special value for the feed position in the sink's status key. It means that the target's data
- * came from an earlier cluster with the same cluster ID. That is possible because a recreated
- * cluster can get the same ID. */
+/* Stored in the sink's status key in place of a feed position, to record that the target's data
+ * came from an earlier cluster. Comparing cluster IDs would not reveal that, because a recreated
+ * cluster can get the same ID as the earlier one. */
 #define POSITION_DISOWNED "disowned"
 
 struct runner {
@@ -69,8 +69,8 @@ struct runner {
 
 /* Requires an initialized r->session. The caller closes r->worker and r->loop. */
 void runner_open_loop_and_worker(struct runner *r);
-/* The next two functions handle signals and finished target operations, and wait at most `ms` for
- * one. */
+/* The next two functions wait at most `ms` for an event, and handle it. An event is a signal, or
+ * the end of an operation on the target. */
 void runner_poll_events(struct runner *r, int64_t ms);
 void runner_poll_and_renew_lease(struct runner *r, int64_t ms);
 /* Keeps renewing the lease. Returns early after a stop signal. */

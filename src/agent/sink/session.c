@@ -90,9 +90,9 @@ static int finish_call(struct sink_session *s, int status)
     return status;
 }
 
-/* Pause before a rate-limited request is retried. Only that request is retried, until the timeout.
- * Restarting the sink's whole step instead would never succeed if the step needs more requests than
- * the rate limit allows in one burst. */
+/* How long to pause before a rate-limited request is retried. The request is retried by itself
+ * until the timeout, instead of restarting the step of the sink that it belongs to. A step may need
+ * more requests than the rate limit allows in one burst, and would then fail on every restart. */
 enum { RATE_PAUSE_MS = 250 };
 
 /* Pauses before a retry. Returns false if the sink process must stop, or has lost its connection or
@@ -227,9 +227,9 @@ static void load_report(struct sink_session *s, struct span text)
         for (size_t i = 0; i < NUMBERS; i++)
             *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
     }
-    /* If a webhook sink's saved feed position has another cluster's ID, keep that position. The old
-     * ID is the only way for the sink to detect that the cluster was restored from a backup. Keep
-     * it even if the webhook's URL has changed, because the receiver may be the same.
+    /* A webhook sink must detect that the cluster was restored from a backup. Its only evidence is
+     * a saved feed position with another cluster's ID, so keep such a position. Keep it even if the
+     * webhook's URL has changed, because the receiver may be the same.
      *
      * A sink that has never sent anything has no saved position. The old cluster ID is then taken
      * from `prefix`. */

@@ -98,8 +98,9 @@ struct target_ops {
     target_op *close; /* called only if there is a connection */
     /* The target's commits are slow, so several pages of a backlog are written in one batch. */
     bool large_batches;
-    /* The target can drop or change a write without an error, as an SQL trigger or rule does.
-     * Repaired entries are therefore read back. */
+    /* True if the target can drop or change a write without reporting an error, as an SQL trigger
+     * or rule does. After the sink has repaired wrong entries in such a target, it reads them back
+     * to verify the repair. */
     bool may_alter_writes;
 };
 extern const struct target_ops postgres_target, redis_target, kafka_target, webhook_target;

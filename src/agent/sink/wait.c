@@ -1,5 +1,6 @@
-/* Does the waiting for `confman sink run`. While the runner sleeps or the target blocks, it must
- * still renew its lease and react to signals, and it can read the next page of changes. */
+/* The functions with which `confman sink run` sleeps, or waits for a blocking operation on the
+ * target. During a wait, the process must still renew its lease and react to signals. It can also
+ * read the next page of changes. */
 #include <unistd.h>
 #include "agent/sink/runner.h"
 #include "cli/client.h"

@@ -137,8 +137,8 @@ static bool post(struct sink_target *t, const char *body, struct span *answer)
 /* Asks the webhook receiver for its change feed position, and copies it to `out`. Sets *forgets if
  * the receiver does not store a position.
  *
- * The header webhook-id is a hash of the body. The body contains a nonce, so that two queries do
- * not have the same ID. */
+ * The request's body contains a nonce. Without it, two queries would have the same webhook-id
+ * header, which is a hash of the body. */
 static bool request_position(struct sink_target *t, char out[POSITION_MAX], bool *forgets)
 {
     struct span answer;

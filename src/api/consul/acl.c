@@ -324,10 +324,12 @@ static void translate_sessions(struct consul_acl *a)
     grant(a, keys_prefix(KEYS_SESSION), keys_prefix_end(KEYS_SESSION), lowest);
 }
 
-/* Grants the access `level` on a service's store keys, which lie under three prefixes: health,
- * maintenance and registrations. `rest` is the part of the key after the prefix and the namespace,
- * such as "web/". READ is granted only on the registrations, because a lookup needs no other
- * permission. */
+/* Grants the access `level` on a service's store keys. The keys lie under three prefixes, for
+ * health, maintenance and registrations. `rest` is the part of the key after the prefix and the
+ * namespace, such as "web/".
+ *
+ * If `level` is READ, only the registrations become readable, because a service lookup checks no
+ * other keys. */
 static void add_catalog_region(struct regions *out, struct span rest, bool prefix, enum level level)
 {
     static const enum keys_prefix_id roots[] = { KEYS_HEALTH, KEYS_MAINTENANCE, KEYS_SERVICE };

@@ -195,9 +195,9 @@ struct consul_view {
 /* Returns the X-Consul-Index of a response. It changes whenever the response may have changed. */
 uint64_t consul_compute_response_index(const struct consul_call *c, const struct catalog *catalog);
 /* Returns the X-Consul-Index to send, so that a client never sees the index go backward.
- * `client_index` is the request's ?index. If `member_index` is lower, the smallest multiple of
- * 10^12 that makes up the difference is added to it. If the data is unchanged, the result equals
- * `client_index`. */
+ * `client_index` is the request's ?index. If `member_index` is lower, it is raised in steps of
+ * 10^12 until it is at least `client_index`. If the data has not changed since the client's last
+ * response, the result therefore equals `client_index`. */
 uint64_t consul_keep_index_monotonic(uint64_t member_index, uint64_t client_index);
 /* True if the client has already seen newer data than this member has. `client_index` is the
  * request's ?index, and `response_index` must come from consul_keep_index_monotonic. */

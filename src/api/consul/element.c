@@ -50,9 +50,9 @@ static const struct catalog_record *node_record(struct consul_response_writer *t
     if (t->node == a)
         return &t->node_record;
     size_t stored = a->itself ? stored_bytes(a->itself) : 0;
-    /* Normally, reading a record increases the CPU budget for ?filter=. In /v1/catalog/services,
-     * reading a node's record does not. That route rereads the node for each of its services, so
-     * the budget would grow too much. */
+    /* The CPU budget for ?filter= normally grows with the size of each record that is read. Make an
+     * exception for node records in /v1/catalog/services. That route reads a node's record again
+     * for each of the node's services, so the budget would grow too much. */
     bool repeats = t->call->op == CONSUL_CATALOG_SERVICES;
     grant_steps(t, repeats ? 0 : stored);
     (void)consul_filter_consume_cpu_budget(&t->run, stored);

@@ -239,8 +239,9 @@ bool consul_parse_catalog_register(struct consul_request_parser *r)
 }
 
 /* True if a catalog/deregister body has a field that is meant for catalog/register, such as Service
- * or Check. Such a client probably wants to remove one service or check, not the whole node. The
- * fields NodeMeta and TaggedAddresses make the result true only if the body has no Address. */
+ * or Check. The client then probably wants to remove one service or check, not the whole node.
+ * NodeMeta and TaggedAddresses count as such fields too, except when the body also has an
+ * Address. */
 static bool describes_part(const struct given_entry *g)
 {
     return g->id.len || (!g->address.len && (g->facts.n_meta || g->facts.n_tagged)) ||

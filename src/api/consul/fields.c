@@ -18,7 +18,8 @@ static const struct filter_field weight_fields[] = {
     END,
 };
 
-/* No instance has Connect or Proxy settings, but clients filter on them to leave out proxies. */
+/* Instances never have Connect or Proxy settings here. Filters can still name these fields, because
+ * clients use them to leave out proxies. */
 static const struct filter_field connect_fields[] = {
     { "Native", FILTER_BOOL, NULL },
     END,
@@ -79,18 +80,12 @@ const struct filter_field consul_instance_fields[] = {
 };
 
 const struct filter_field consul_check_fields[] = {
-    { "Node", FILTER_TEXT, NULL },
-    { "CheckID", FILTER_TEXT, NULL },
-    { "Name", FILTER_TEXT, NULL },
-    { "Status", FILTER_TEXT, NULL },
-    { "Notes", FILTER_TEXT, NULL },
-    { "Output", FILTER_TEXT, NULL },
-    { "ServiceID", FILTER_TEXT, NULL },
-    { "ServiceName", FILTER_TEXT, NULL },
-    { "ServiceTags", FILTER_TEXTS, NULL },
-    { "Type", FILTER_TEXT, NULL },
-    { "PeerName", FILTER_TEXT, NULL },
-    END,
+    { "Node", FILTER_TEXT, NULL },         { "CheckID", FILTER_TEXT, NULL },
+    { "Name", FILTER_TEXT, NULL },         { "Status", FILTER_TEXT, NULL },
+    { "Notes", FILTER_TEXT, NULL },        { "Output", FILTER_TEXT, NULL },
+    { "ServiceID", FILTER_TEXT, NULL },    { "ServiceName", FILTER_TEXT, NULL },
+    { "ServiceTags", FILTER_TEXTS, NULL }, { "Type", FILTER_TEXT, NULL },
+    { "PeerName", FILTER_TEXT, NULL },     END,
 };
 
 const struct filter_field consul_node_fields[] = {

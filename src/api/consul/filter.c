@@ -554,8 +554,8 @@ static bool read_number(struct span s, int64_t *out)
  * - f->item_steps, the cost of copying PCRE2's backtracking frame, which happens for each item;
  * - f->item_reach, the most bytes that an item can read before it fails.
  *
- * PCRE2 does not report the reach, so it is estimated from the pattern. Only back references and
- * counted repetitions such as a{500} can read many bytes. */
+ * PCRE2 does not report how many bytes an item can read, so item_reach is estimated from the
+ * pattern. Only back references and counted repetitions such as a{500} can read many bytes. */
 static void estimate_cost(struct filter *f)
 {
     size_t frame_bytes = 0, count = 0;
@@ -583,11 +583,11 @@ static bool may_be_supplementary(struct span s)
 }
 
 /* Estimates the worst-case cost of the non-ASCII ("wide") characters in a regular expression. They
- * make both matching and compiling slower:
- * - The estimate for matching is stored in f->class_weight.
- * - If compiling the filter's patterns could take too long, the result is false. To compile a
- *   case-insensitive range, PCRE2 visits every character in it, and a non-ASCII range can be
- *   huge. */
+ * slow down matching, and that cost is stored in f->class_weight.
+ *
+ * They also slow down compiling: for a case-insensitive range, PCRE2 visits every character in it,
+ * and a non-ASCII range can be huge. Returns false if compiling the filter's patterns could take
+ * too long. */
 static bool charge_wide_characters(struct type_checker *m, struct filter *f)
 {
     enum { WIDE_RANGES_MAX = 16, WIDE_PER_STEP = 8 };

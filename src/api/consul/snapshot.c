@@ -39,7 +39,8 @@ static bool is_lookup(enum consul_op op)
 }
 
 /* Estimates the size of the JSON for an instance or node with its checks. In that JSON, each check
- * repeats the instance's tags, which are part of the instance's record. */
+ * repeats the instance's tags. The tags are part of the instance's record, so the estimate counts
+ * the record once more for each check. */
 static size_t estimate_instance_bytes(const struct catalog_instance *i)
 {
     enum { FIELD_NAME_BYTES = 400 };

@@ -32,8 +32,10 @@ bool dns_zone_find_address_of_other_ip_family(const struct dns_lookup *l,
     struct catalog_record r;
     if (!i || !i->record || !dns_zone_query_wants_type(l, six ? DNS_AAAA : DNS_A))
         return false;
-    /* Skip parsing if the raw record does not contain the tag's name. This is the common case: most
-     * clients ask for both IPv4 and IPv6, but few instances register both. */
+    /* We need the instance's address of the other IP family, which is stored as a tagged address
+     * named "lan_ipv4" or "lan_ipv6". Skip parsing the record if its raw text lacks that name. This
+     * is the common case: most clients ask for both IPv4 and IPv6, but few instances register
+     * both. */
     struct span value = kv_value(i->record);
     if (l->zone->parsed == ZONE_TAGGED_MAX || !memmem(value.data, value.len, name.data, name.len))
         return false;
@@ -244,9 +246,9 @@ void dns_zone_put_ns_records(const struct dns_lookup *l, enum dns_section sectio
         const struct catalog_agent *a = s->instances.items[i]->agent;
         char text[CATALOG_NODE_NAME];
         struct span name = catalog_node_name(a, text);
-        /* If the node's name has a dot, as in "a.b", use the form "0a000005.addr.dc1.consul"
-         * instead. A resolver with QNAME minimization would first query "b.node.dc1.consul", and
-         * stop at its NXDOMAIN. */
+        /* If the node's name has a dot, as in "a.b", name the node by its address instead, as in
+         * "0a000005.addr.dc1.consul". Some resolvers could not look up "a.b.node.dc1.consul": with
+         * QNAME minimization they first query "b.node.dc1.consul", and give up at its NXDOMAIN. */
         names[i] = memchr(name.data, '.', name.len)
                        ? dns_zone_build_host_name_for_ip(l, &a->address, bytes[i])
                        : build_node_name(l, a, bytes[i]);

@@ -11,9 +11,9 @@ enum { ADDRESS_RECORD = 12 };
 /* An iterator that visits each instance of a list once, in a random order. It uses a random start
  * and a stride that is coprime to the list's length.
  *
- * A fixed stride of 1 would be unfair, because unhealthy instances are skipped. The instance after
- * an unhealthy one would come first both when the walk starts at it and when it starts at its
- * neighbor, and so would get twice the load. */
+ * A fixed stride of 1 would be unfair, because unhealthy instances are skipped. Suppose A is
+ * unhealthy and B follows it. B would come first whether the walk starts at A or at B, and so would
+ * get twice the load. */
 struct walk {
     const struct catalog_list *list;
     struct span tag; /* only instances with this tag are visited; empty for all */
@@ -22,7 +22,7 @@ struct walk {
     const struct prepared_query
         *query; /* visit only the instances that this prepared query selects; may be NULL */
     struct arena *scratch;                /* for evaluating the prepared query */
-    struct map nodes;                     /* see prepared_query_matches_instance */
+    struct map nodes;                     /* caches, for each node, whether it matches `query` */
     const struct catalog_tags *last_miss; /* the last tag set that lacked the wanted tag */
 };
 
@@ -173,9 +173,9 @@ static bool put_new_address(struct dns_lookup *l, uint32_t slots, const struct c
     return *place != 0;
 }
 
-/* True if the node's record must be searched for tagged addresses. A large record is added to
- * `searched`, so that it is searched only once. A small record is not added, and is searched every
- * time. That keeps ordinary queries from allocating memory for the map. */
+/* True if the node's record must be searched for tagged addresses. The map `searched` remembers the
+ * large records, so that each of them is searched only once. Small records are simply searched
+ * every time, so that ordinary queries allocate no memory for the map. */
 static bool must_search_node(struct map *searched, const struct catalog_instance *node)
 {
     enum { LARGE_RECORD_BYTES = 2048 };
@@ -530,7 +530,9 @@ enum dns_code dns_zone_lookup_prepared_query(struct dns_lookup *l, size_t n_labe
      * can also mean tag X of a service named "query". */
     else if (l->domain->brief)
         code = is_protocol ? DNS_OK : dns_zone_lookup_service(l, n_labels + 1);
-    else /* For another region answer SERVFAIL, because its prepared queries are not known here. */
+    /* If the name asks for another region's prepared query, answer SERVFAIL, because we do not know
+     * that region's queries. */
+    else
         code = here ? missing_service(l, n_labels) : DNS_SERVFAIL;
     arena_close(&scratch);
     arena_close(&arena);

@@ -174,11 +174,13 @@ static bool is_other_region(const struct dns_zone_view *v, struct span name)
     return v->is_other_region && v->is_other_region(v->context, name);
 }
 
-/* True if, assuming that DNS label `i` names another region, this member lacks that region's
- * catalog. `is_mirrored` is true if the member has a catalog under that name.
+/* True if this member has no catalog for the region that DNS label `i` names. The caller must check
+ * separately that the label is another region's name. `is_mirrored` is true if the member has a
+ * catalog under that name.
  *
- * A keyword such as "service" is normally not taken as a region name. It is taken as one if `alias`
- * is set, which means that the label is also the configured name of the local datacenter. */
+ * A label that is also a keyword, such as "service", is normally read as the keyword and not as a
+ * region name. The exception is a label that is also the configured name of the local datacenter
+ * (`alias`). */
 static bool lacks_catalog(const struct dns_lookup *l, size_t i, bool is_mirrored, bool alias)
 {
     return l->view->regions_loading || (!is_mirrored && (alias || !kind_of(l, i)));
@@ -193,9 +195,9 @@ static enum dns_code below(struct dns_lookup *l, size_t n, bool needs_datacenter
     const struct catalog_region *other = catalog_find_region(v->regions, last);
     bool alias = span_equal(last, l->zone->datacenter);
     l->pinned = other || alias || span_equal(last, v->datacenter);
-    /* Answer SERVFAIL if the query names another region whose catalog this member does not have
-     * yet. This applies even if the local datacenter is configured with that region's name, because
-     * the region takes precedence. */
+    /* Answer SERVFAIL if the query names another region, and this member does not have that
+     * region's catalog yet. The same name may also be configured as the local datacenter's name. It
+     * then still means the other region. */
     if (lacks_catalog(l, n - 1, other, alias) && is_other_region(v, last))
         return DNS_SERVFAIL;
     l->catalog = other ? other->catalog : v->catalog;

@@ -387,10 +387,12 @@ static bool field_has_allowed_vips(struct response_writer *t, const struct catal
 }
 
 /* True if the instance might list a VIP address that belongs to another service; false if it
- * certainly does not. It searches the record's raw JSON, which is much faster than parsing it.
+ * certainly does not. This function searches the record's raw JSON, which is much faster than
+ * parsing it.
  *
- * It examines every field named "vipAddress" or "secureVipAddress". It also examines "name",
- * because an instance registered through another API has its service name as its VIP address. */
+ * It examines every field named "vipAddress" or "secureVipAddress". It also examines "name", the
+ * service name. That name serves as the VIP address of an instance that was not registered through
+ * Eureka's API. */
 static bool might_have_foreign_vip(struct response_writer *t, const struct catalog_instance *i)
 {
     struct span rest = kv_value(i->record), name = SPAN("{\"name\""), suffix = SPAN("ipAddress\"");
@@ -570,9 +572,9 @@ static void write_service(struct response_writer *t, const struct catalog_servic
 
 /* ---- deregistered instances ---- */
 
-/* Returns the hash by which duplicate deletions in a delta are detected. Besides the instance ID,
- * it covers the host, port and VIP address, because some clients use those to find the instance to
- * delete. */
+/* Returns a hash that identifies a deleted instance, so that a delta response does not list the
+ * same deletion twice. The hash covers not just the instance ID but also the host, port and VIP
+ * address, because some clients use those to find the instance to delete. */
 static uint64_t deletion_hash(const struct eureka_info *info)
 {
     static const int fields[] = { EUREKA_APP_NAME, EUREKA_ID, EUREKA_HOST, EUREKA_VIP_NAME };
@@ -646,8 +648,8 @@ static void visit_tombstone(void *context, const struct catalog_key_parts *p,
 }
 
 /* Notes that an instance has a recent provisional write. If the instance no longer exists, adds it
- * to the delta response as deleted. That needs the instance's details. A provisional deregistration
- * has none, so they are then read from the committed record. */
+ * to the delta response as deleted, along with its details. The details come from `record`, or from
+ * the committed record if `record` is a provisional deregistration, which has none. */
 static void visit_provisional(void *context, const struct catalog_key_parts *p,
                               const struct kv_version *record)
 {
@@ -681,8 +683,9 @@ static bool may_read(const struct response_writer *t, const struct catalog_servi
 /* Writes Eureka's field versions__delta: 1 for a full list, and a hash of the content for a delta.
  * The hash is never 1, and fits the 32-bit integer into which some clients parse it.
  *
- * Different deltas need different versions, even if they come from different members.
- * py_eureka_client skips a delta whose version and apps__hashcode are unchanged. */
+ * A hash is used because different deltas need different versions, even if they come from different
+ * members. py_eureka_client skips a delta whose version and apps__hashcode are the same as last
+ * time. */
 static void write_version(struct response_writer *t)
 {
     uint64_t version = 1;

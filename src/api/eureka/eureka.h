@@ -151,8 +151,9 @@ const char *eureka_merge_request_metadata_into_record(const struct catalog_insta
                                                       struct arena *arena,
                                                       struct catalog_record *out);
 /* Gives the status check of `r` another ID if its usual ID is taken, so that a client can always
- * report DOWN. For an instance "web", the usual ID is "service:web:2". That is also the ID of the
- * heartbeat check of an instance "web:2", which may run on the same host (`agent`). */
+ * report DOWN. For example, two instances "web" and "web:2" may run on the same host (`agent`). The
+ * status check of "web" and the heartbeat check of "web:2" would then both have the ID
+ * "service:web:2". */
 void eureka_rename_status_check_if_taken(const struct catalog *c, struct span agent, struct span id,
                                          struct catalog_record *r, struct arena *arena);
 /* Different Eureka instances on one host can map to the same catalog ID or check ID. Returns an
@@ -225,19 +226,20 @@ bool eureka_instance_cannot_have_vip(const struct catalog_instance *i, struct sp
 bool eureka_instance_has_vip(const struct catalog_instance *i, struct span vip,
                              struct arena *arena);
 
-/* VIP addresses to search for together. Bit k of a mask stands for names[k]. Must start zeroed. */
+/* A set of VIP addresses to search for together. The struct must start zeroed. A subset of it is
+ * represented as a bit mask, in which bit k stands for names[k]. */
 enum { EUREKA_VIP_SET_MAX = 2 * EUREKA_VIPS_MAX };
 struct eureka_vip_set {
     struct span names[EUREKA_VIP_SET_MAX], lower_case[EUREKA_VIP_SET_MAX];
     size_t n;
-    /* A hash index of the names. Each name is hashed in lower case, and the hash's low byte selects
-     * an element. That element has the name's bit set. */
+    /* A hash index of `names`. Bit k of by_hash[b] is set if b is the low byte of the hash of
+     * lower_case[k]. */
     uint64_t by_hash[256];
 };
 void eureka_vip_set_add(struct eureka_vip_set *set, struct span vip, struct arena *arena);
-/* Returns the mask of the VIP addresses in `set` that any instance of the service has. For each
- * such address k, sets oldest[k] to the lowest mod revision of an instance that has it. Reads each
- * instance at most once. `s` may be NULL. */
+/* Finds which VIP addresses in `set` are used by an instance of the service `s`, which may be NULL.
+ * Returns a mask in which bit k stands for address k. For each address found, sets oldest[k] to the
+ * lowest mod revision among the instances that use it. Reads each instance at most once. */
 uint64_t eureka_find_vips_of_service(const struct catalog_service *s,
                                      const struct eureka_vip_set *set, struct alloc *alloc,
                                      int64_t oldest[EUREKA_VIP_SET_MAX]);

@@ -107,8 +107,9 @@ static void save_center(struct pair_list *s, const struct eureka_info *info)
     }
 }
 
-/* Stores the Eureka fields that the catalog lacks in the record's extra pairs. `id` is the
- * catalog's ID for the instance, and `client_id` is the ID that the client gave. */
+/* Some of Eureka's fields have no counterpart in a catalog record. This function stores them as
+ * extra name-value pairs of the record. `id` is the catalog's ID for the instance, and `client_id`
+ * is the ID that the client gave. */
 static void save_more(const struct eureka_info *info, struct span id, struct span client_id,
                       struct arena *arena, struct catalog_record *out)
 {
@@ -516,9 +517,9 @@ const char *eureka_find_id_conflict(const struct catalog *c, struct span agent, 
     const struct catalog_instance *i = catalog_find_instance(a, id);
     struct span taken =
         is_other_eureka_instance(i, id, r, arena) && !is_evicted(i) ? id : SPAN_NONE;
-    /* Unlike an instance ID, a check ID stays in use while its instance is evicted. The failed
-     * heartbeat check is what marks that instance as evicted. If the new instance took over the
-     * check, the evicted one would look alive again. */
+    /* The ID of an evicted instance may be reused, but the IDs of its checks may not. An instance
+     * counts as evicted because its heartbeat check has failed. If the new instance took that check
+     * away, the evicted instance would look alive again. */
     for (size_t k = 0, at; k < r->n_checks && !taken.len; k++) {
         i = catalog_find_instance_by_check_id(c, a, r->checks[k].id, &at, arena);
         if (i && !span_equal(catalog_instance_id(i), id) &&

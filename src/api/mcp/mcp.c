@@ -66,9 +66,9 @@ static void respond_error(const struct message *m, int status, int code, const c
 
 void mcp_build_error(enum err e, const char *detail, struct arena *arena, struct http_answer *out)
 {
-    /* The request was not parsed, so its ID is unknown. MCP's schema would omit the ID. Send a null
-     * ID instead, as in section 5 of JSON-RPC 2.0, because the Python SDK otherwise discards the
-     * error. */
+    /* The request was not parsed, so its ID is unknown. MCP's schema says to omit the ID in that
+     * case, but the Python SDK discards an error without one. So send a null ID, as in section 5 of
+     * JSON-RPC 2.0. */
     struct mcp_call call = { .id = SPAN("null") };
     const struct message m = { .arena = arena, .call = &call, .out = out };
     respond_error(&m, err_http(e), err_http(e) < 500 ? INVALID_REQUEST : INTERNAL_ERROR,
@@ -196,8 +196,8 @@ static bool check_version_header(const struct message *m)
     return false;
 }
 
-/* In the newest MCP revision, each request states its version and capabilities in the body, and its
- * headers must match the body. */
+/* Checks a request of the newest MCP revision. Such a request must state its version and
+ * capabilities in the body, and its headers must match the body. */
 static bool check_modern(const struct message *m, struct span version)
 {
     if (!jdoc_get_typed(m->meta, "io.modelcontextprotocol/clientCapabilities", JDOC_OBJECT)) {

@@ -18,7 +18,8 @@ enum err rest_read_permitted_range(const struct rest_filter *caller, const struc
         struct kv_range range = *whole;
         struct kv_range_result found;
         *permitted = true;
-        /* The caller of a count-only request needs only *permitted, so skip the counting. */
+        /* For a count-only request, the calling function needs to know only whether any part of the
+         * range is readable (*permitted). So stop here, without counting keys. */
         if (whole->count_only)
             break;
         range.key = part.key;

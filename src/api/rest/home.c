@@ -75,9 +75,9 @@ static enum err draft_by_edit(const struct draft_request *d, const struct kv *kv
     return ERR_OK;
 }
 
-/* A revision is valid only in its own region, but a time is valid in all. So this converts a
- * rollback's target revision to a time. At that time, all keys of the rollback had the same values
- * as at the revision. Returns 0 if the history yields no such time. */
+/* Converts a rollback's target revision to a time, because a revision is valid only in its own
+ * region and a time is valid in all. Returns a time at which all keys of the rollback had the
+ * values that they had at that revision, or 0 if the history shows no such time. */
 static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
 {
     enum { VERSIONS_MAX = 100 }; /* maximum number of versions examined per key */
@@ -100,9 +100,10 @@ static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
 /* Replaces a rollback's target revision with a time, before the request is forwarded to the home
  * region. Each region numbers its revisions independently, but a time is valid in all of them.
  *
- * The client may have got the revision from a read, which returns this region's revisions, or from
- * a forwarded write, which returns the home region's. So this fails unless the request has
- * ?consistency=local, which declares that the revision is this region's. */
+ * We can translate only this region's revisions, and cannot tell which region the client's revision
+ * belongs to. A read returns this region's revisions, but a forwarded write returns the home
+ * region's. So this fails unless the request has ?consistency=local, which declares that the
+ * revision is this region's. */
 static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
                                  struct arena *arena, struct http_request *http,
                                  const char **detail)
@@ -189,8 +190,9 @@ void rest_translate_draft_revision_to_local_region(const struct rest_call *c, co
     const struct kv_version *v = kv_get(kv, draft_key(arena, id, ""), 0);
     revision = v && kv_version(v) == edit ? v->mod_revision : 0;
     a->body = replace_number(body, digits, revision, arena);
-    /* "published_revision" is optional. Search for it only before the first nested field, so that a
-     * field with the same name in the draft's values cannot match. */
+    /* The field "published_revision" may be missing. A search of the whole body could then find a
+     * field of the same name inside the draft's values. So search only up to "approvals", the first
+     * field with nested content. */
     const struct span nested = SPAN(",\"approvals\":");
     const uint8_t *end = memmem(a->body.data, a->body.len, nested.data, nested.len);
     struct span head = span_of(a->body.data, end ? (size_t)(end - a->body.data) + 1 : 0);

@@ -301,8 +301,9 @@ struct rest_page_window *rest_page_key_range_open(const struct rest_call *call, 
     return window;
 }
 
-/* Returns a list item's key with invalid UTF-8 replaced, as in the JSON response. Pagination later
- * reads the keys back from that response, so both forms must be equal. */
+/* Returns a list item's key as it will appear in the JSON response, with invalid UTF-8 replaced.
+ * Pagination later reads the keys back from that response, and they must equal the keys that are
+ * computed here. */
 static struct span key_in_response(struct span key, struct arena *arena)
 {
     struct buf b;

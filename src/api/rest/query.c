@@ -120,8 +120,9 @@ static enum err parse_query_param(void *context, struct span name, struct span v
     return ERR_OK;
 }
 
-/* Rejects query parameters that this write does not support, but that the client may expect to
- * restrict it, such as ?revision= or ?prefix=. */
+/* Rejects query parameters that this write does not support, such as ?revision= or ?prefix=.
+ * Ignoring them would be unsafe, because the client may expect them to limit what the write
+ * changes. */
 static enum err check_write(const struct rest_call *c, const struct query *q, const char **detail)
 {
     bool rule = c->route == ROUTE_SCHEMA || c->route == ROUTE_GUARD;

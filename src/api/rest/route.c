@@ -171,9 +171,9 @@ static enum err record_selector(void *context, struct span name, struct span val
     return ERR_OK;
 }
 
-/* Rejects repeated parameters that select what a write changes. Routes use only the last value, so
- * an import with keep=a&keep=b would delete a. A malformed query is left for the route to
- * report. */
+/* Some query parameters select what a write changes. Rejects a query that gives one of them twice
+ * with different values. A route would use only the last value, so an import with keep=a&keep=b
+ * would delete a. A malformed query is left for the route to report. */
 static enum err check_repeated_params(struct span query, struct arena *arena, const char **detail)
 {
     if (!query.len || !memchr(query.data, '&', query.len))
@@ -302,8 +302,8 @@ static enum err extract_common_params(struct http_request *http, struct arena *a
     return extract_consistency(&http->query, arena, out, detail);
 }
 
-/* Makes the read linearizable within this region if its consistency level requires that. Besides
- * "linearizable", the levels "session", "home" and "global" do. */
+/* Makes the read linearizable within this region if its consistency level is "linearizable",
+ * "session", "home" or "global". */
 static void apply_consistency(struct rest_call *c)
 {
     if (!consistency_needs_read_index(c->consistency))

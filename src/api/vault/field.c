@@ -250,9 +250,9 @@ json_t *vault_validate_and_convert_param_types(const char *fields, json_t *param
         bool known = find_field(fields, span_text(name), &f);
         /* Ignore an unknown field if its value is empty.
          *
-         * The exception is an unknown field with the value {"cas": 0}. That is a misspelled
-         * "options", and ignoring it would drop the write's condition. A top-level "cas": 0 is
-         * still ignored, because Terraform sends it with every write. */
+         * The exception is a value that contains "cas", as in "optoins": {"cas": 0}. That field is
+         * a misspelled "options", and ignoring it would drop the write's condition. A top-level
+         * "cas": 0 is still ignored, because Terraform sends it with every write. */
         if (!known && vault_is_empty_value(given) && !vault_has_field(given, "cas"))
             continue;
         json_t *value = known ? read_value(&r, &f, given) : NULL;

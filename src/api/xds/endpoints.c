@@ -91,9 +91,11 @@ static void keep_healthy(struct selection *c)
     c->home_percent = home ? OVERPROVISION_PERCENT * home_kept / home : 0;
 }
 
-/* Returns an endpoint's load balancing weight. If too few instances in the client's zone are
- * healthy, that zone should get only `home_percent` of the calls. xDS priorities are meant for
- * this, but gRPC cannot split calls between priorities, so the weights are scaled instead. */
+/* Returns an endpoint's load balancing weight.
+ *
+ * If too few instances in the client's zone are healthy, that zone should get only `home_percent`
+ * percent of the calls, and the other zones the rest. xDS normally expresses this with priorities,
+ * but gRPC cannot split calls between priorities. So we scale the weights to get the same split. */
 static uint64_t weight_of(const struct selection *c, const struct xds_instance *i)
 {
     bool home = in_client_zone(c, i), spills = c->home_percent && c->home_percent < 100;

@@ -101,8 +101,11 @@ static struct span manager(struct arena *a, struct span routes, struct span more
 }
 
 /* Makes Envoy ignore every Upgrade header except "websocket" (RFC 9110 7.8), instead of answering
- * 403. Envoy's regular expressions (RE2) have no negation. So there is one pattern for each prefix
- * of the word: "w" not followed by "e", "we" not followed by "b", and so on. */
+ * 403.
+ *
+ * That needs a pattern for "anything but websocket", and Envoy's regular expressions (RE2) have no
+ * negation. So there is one pattern for each prefix of the word: "w" not followed by "e", "we" not
+ * followed by "b", and so on. */
 static struct span ignore_other_upgrades(struct arena *a)
 {
     static const char kept[] = "websocket";

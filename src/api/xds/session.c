@@ -78,9 +78,9 @@ void xds_prune_unused_resources(struct xds_session *s, enum xds_type type)
 static void subscribe(struct xds_watch *w, struct xds_session_resource *e, bool wanted)
 {
     e->subscribed = wanted;
-    /* If the client also has a wildcard subscription, send a response even when it unsubscribes
-     * from a name. The client cannot know by itself whether the wildcard still covers that
-     * resource. */
+    /* Unsubscribing from a name also needs a response if the client has a wildcard subscription.
+     * The wildcard may still cover that resource, and only the response tells the client whether it
+     * does. */
     e->owed = wanted || w->wildcard;
     if (!e->owed)
         e->hash = 0;

@@ -99,9 +99,9 @@ static void drop_unused(struct xds_session *s)
  * service are examined even if none is sent. */
 enum { RESPONSE_INSTANCES_MAX = 500000 };
 
-/* The maximum number of route targets (traffic shares and mirrors) in one response. A sidecar
- * cannot reach it. It has at most 64 upstreams with 2,049 targets each, and the targets are counted
- * twice if the sidecar is also an HTTP proxy: 262,272 in all. */
+/* The maximum number of route targets (traffic shares and mirrors) in one response. It is high
+ * enough for any sidecar. A sidecar has at most 64 upstreams with 2,049 targets each, which count
+ * twice if it is also an HTTP proxy: 64 * 2,049 * 2 = 262,272. */
 enum { RESPONSE_TARGETS_MAX = 300000 };
 
 bool xds_count_route_targets_toward_session_limit(struct xds_builder *m,
@@ -121,11 +121,13 @@ struct response {
     bool has_changes;
 };
 
-/* Determines which Envoy clusters or listeners a wildcard subscription covers. If `keep` is set, it
- * also covers the client's obsolete clusters, which the client's current routes may still use.
+/* Determines which Envoy clusters or listeners a wildcard subscription covers. If `keep` is set,
+ * the subscription also keeps the obsolete clusters that the client already has, because the
+ * client's current routes may still use them.
  *
- * A reconnecting state-of-the-world (non-delta) client does not say which clusters it has. It is
- * assumed to have one for each endpoints resource that it subscribes to. */
+ * A client of the state-of-the-world (non-delta) protocol does not say which clusters it has when
+ * it reconnects. It is assumed to have one cluster for each endpoints resource that it subscribes
+ * to. */
 static void expand_wildcard(struct xds_builder *m, bool keep)
 {
     struct xds_session *s = m->session;
@@ -318,9 +320,9 @@ bool xds_session_send_updates(struct xds_session *s, const struct xds_view *view
         refresh_services(s, view);
     respond(&m, XDS_CLUSTER, true);
     respond(&m, XDS_ENDPOINTS, false);
-    /* Send listeners and routes only after Envoy has acknowledged the clusters, which it does once
-     * they are warmed up. Do not wait for a gRPC client, because it requests clusters only after it
-     * has the route. */
+    /* For Envoy, send listeners and routes only after it has acknowledged the clusters, which it
+     * does once they are warmed up. For a gRPC client, send them at once, because it requests
+     * clusters only after it has the route. */
     if (!clusters->wildcard || is_acknowledged(clusters)) {
         respond(&m, XDS_LISTENER, false);
         respond(&m, XDS_ROUTES, false);

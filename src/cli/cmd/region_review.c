@@ -310,8 +310,8 @@ static int review(const struct options *o, bool restore)
     json_decref(written);
     order_deletions_last(found);
     defer_removals_of_recreated_secrets(found);
-    /* Restore encryption keys before the data that they encrypt. The original order does not ensure
-     * that, because a key rotation writes the keys last. */
+    /* Restore encryption keys before the data that they encrypt. Restoring in the order of the
+     * original writes would not do that, because a key rotation makes the keys the newest write. */
     move_to_front(found, SECRET_MESH, false);
     move_to_front(found, SECRET_SEAL "/", false);
     move_to_front(found, SECRET_SEAL, true);

@@ -67,10 +67,9 @@ static enum outcome_of_write write_object(struct directory_command *r, struct pl
         cli_error(EXIT_REFUSED, "%s was changed by someone else", label_of(r, c));
         return WRITE_REFUSED;
     }
-    /* To undo the creation of a Vault policy, delete its store key directly. Vault's API is not
-     * used, because it also saves the deleted policy's ACL restrictions, to keep them in force. An
-     * older policy of the same name may have been deleted earlier, and its saved restrictions would
-     * then be overwritten. */
+    /* To undo the creation of a Vault policy, delete its store key directly. A deletion through
+     * Vault's API would also save the policy's ACL restrictions, to keep them in force. That could
+     * overwrite the saved restrictions of an earlier deleted policy with the same name. */
     if (undo && c->kind == KIND(POLICY) && !to.len) {
         int deleted = directory_delete_raw_key(r, c->kind, c->name);
         c->written = deleted != EXIT_DONE;

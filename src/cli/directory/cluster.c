@@ -99,8 +99,8 @@ static const char *catch_up_failure(struct directory_command *r, int status,
 {
     if (status == EXIT_UNREACHABLE)
         return "the check for the latest writes got no response";
-    /* Status 401 counts as a failure to catch up. The home region returns it if authentication is
-     * enabled there but not in this region. */
+    /* A 401 also means that catching up has failed. The home region answers 401 if it has
+     * authentication enabled and this region does not. */
     if (r->http_status < 500 && r->http_status != 401 && r->http_status != 409 &&
         r->http_status != 429)
         return NULL;
@@ -518,9 +518,11 @@ static int read_selected(struct directory_command *r, const struct managed_objec
     return status;
 }
 
-/* Rejects an object whose name is not valid UTF-8. REST lists replace invalid bytes with U+FFFD, so
- * a listed name that contains U+FFFD is suspect. It is accepted only if it is listed once and the
- * object can be read by that name. */
+/* Rejects an object whose name is not valid UTF-8.
+ *
+ * REST lists replace invalid bytes with U+FFFD. So a U+FFFD in a listed name may be a real
+ * character, or may hide an invalid byte. It is taken to be real if the name is listed only once
+ * and the object can be read by that name. */
 static int check_encoding(struct directory_command *r, size_t i)
 {
     const struct managed_object *x = &r->current.items[i];

@@ -87,8 +87,9 @@ static bool has_target(struct view *v, struct span at, struct target t)
 /* True if a flag in the environment `at` can find its dependency `t`, a shared rule or a
  * prerequisite flag.
  *
- * `t` need not exist in `at` itself, if `at` has child environments and all of them have `t`. That
- * is because a child that inherits the flag looks up `t` among its own rules and flags. */
+ * A child environment that inherits the flag looks up `t` among its own rules and flags. So `t` may
+ * be missing from `at` itself, as long as `at` has child environments and each of them can find
+ * `t`. */
 static bool is_provided(struct view *v, struct span at, struct target t, int depth)
 {
     const struct directory_objects *lists[] = { &v->run->desired, &v->run->environments };

@@ -29,7 +29,8 @@ static void add_load(const struct directory_command *r, struct load *l,
            after = c->after ? c->after->value.len : 0;
     l->changes++;
     l->lookups += c->lookups;
-    /* Count the larger of the old and new value, because the undo must fit into one request too. */
+    /* Count the larger of the old and the new value. Undoing this step writes the old values back,
+     * and that must fit into one request too. */
     l->bytes +=
         ITEM_BYTES + 2 * c->name.len + r->change_log.len + (before > after ? before : after);
 }
@@ -118,9 +119,9 @@ static enum tolerance tolerance_for(const struct tracked *t, struct simulation_r
 
 /* ---- groups ---- */
 
-/* Returns a planned change that may fix the validation errors of the config or flag `t`, and so
- * should be added to the current transaction. Returns NULL if `t` has no errors beyond those that
- * o->tolerance allows. */
+/* Checks whether the config or flag `t` has worse validation errors than o->tolerance allows. If
+ * so, returns a planned change that may fix them, which the caller should add to the current
+ * transaction. Otherwise returns NULL. */
 static struct planned_change *find_needed(struct orderer *o, struct tracked *t)
 {
     struct planned_change *next;
@@ -174,9 +175,9 @@ static bool repair_values(struct orderer *o, struct planned_change *c, bool may_
     return valid;
 }
 
-/* Starts a group of changes for one transaction with `first`, and simulates it. If `may_grow` is
- * set and the change makes values invalid, adds further changes that make them valid again. Returns
- * false if a value stays invalid. */
+/* Starts a group of changes that will share one transaction, beginning with the change `first`, and
+ * simulates the group. If `may_grow` is set and the change makes values invalid, adds further
+ * changes that make them valid again. Returns false if a value stays invalid. */
 static bool form_group(struct orderer *o, struct planned_change *first, bool may_grow)
 {
     struct load load = { 0 };

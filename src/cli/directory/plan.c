@@ -125,8 +125,8 @@ int directory_build_plan(struct directory_command *r)
         status = directory_load(r, r->options.args[0]);
     if (status == EXIT_DONE)
         status = directory_catch_up_with_home_region(r, &why_stale);
-    /* Read the rollouts before the objects, so that a rollout that ends in between is not
-     * missed. */
+    /* Read the rollouts before the objects. In the other order, a rollout could end between the two
+     * reads, and the plan would miss it. */
     if (status == EXIT_DONE)
         status = directory_fetch_rollouts(r);
     if (status == EXIT_DONE)
@@ -244,8 +244,9 @@ static void add_reach(struct directory_command *r, struct reaches *list, struct 
     while (at && compare_reach(&list->items[at - 1], &x) > 0)
         at--;
     if (at && compare_reach(&list->items[at - 1], &x) == 0) {
-        /* Merge with the existing entry, keeping the stricter requirements. Two different guards
-         * can compare as equal if the caller is not allowed to see their names. */
+        /* Merge with the existing entry, keeping the stricter requirements. The requirements can
+         * differ because entries are compared by guard name. If the names are hidden from the
+         * caller, two different guards look the same. */
         struct reach *same = &list->items[at - 1];
         same->approvals = x.approvals > same->approvals ? x.approvals : same->approvals;
         same->rollout |= x.rollout;

@@ -95,8 +95,9 @@ int directory_check_quotas(struct directory_command *r)
     return status;
 }
 
-/* Returns a change to a config that the guard covers and whose old value is larger than `max`
- * bytes, or NULL. An undo could not restore that value. */
+/* Looks for a planned change that an undo could not revert, because the config's old value is
+ * larger than `max` bytes, the size limit of the guard in `x`. Only configs that this guard covers
+ * are considered. Returns NULL if there is no such change. */
 static const struct planned_change *find_oversized(struct directory_command *r,
                                                    const struct reach *x, int64_t max)
 {

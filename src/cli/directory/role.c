@@ -53,11 +53,12 @@ static ptrdiff_t find_including(const struct permissions *all, const struct auth
 }
 
 /* Decides whether to list `grant` when a role is written in its normal form. A grant is a shorthand
- * for one or more permissions, and `all` holds the role's actual permissions. Returns true if both
- * conditions hold:
- * - The role has every permission that the grant gives.
- * - At least one of them equals a permission of the role that no earlier grant accounts for.
- * Marks those equal permissions in all->granted. */
+ * for one or more permissions, and `all` holds the role's actual permissions. The grant is listed
+ * if both conditions hold:
+ * - It is accurate: the role has every permission that the grant gives.
+ * - It adds something: some permission that it gives is an exact match for one of the role's, and
+ *   no earlier grant has matched that one.
+ * all->granted records which of the role's permissions have been matched, and is updated here. */
 static bool use_grant(struct permissions *all, struct span grant)
 {
     struct directory_error defect = { 0 };

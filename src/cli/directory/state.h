@@ -53,7 +53,8 @@ struct plan_simulation {
      * have the value that was fetched from the cluster. */
     struct directory_objects outside;
     VEC(struct environment_node *) environments;
-    /* the values that some order of the changes could make invalid */
+    /* The configs and flags to validate: those that could become invalid, depending on the order in
+     * which the changes are applied. */
     VEC(struct simulated_value) values;
 
     /* Results of the last call of plan_simulation_validate_config_or_flag: */
@@ -61,7 +62,8 @@ struct plan_simulation {
     /* The planned changes that could affect the result of the last validation, including changes
      * that the simulation has not applied yet. */
     VEC(struct planned_change *) consulted;
-    int steps; /* remaining budget for following flags' prerequisites */
+    /* How many more prerequisites and shared rule references this validation may follow. */
+    int steps;
 };
 
 void plan_simulation_open(struct plan_simulation *s, struct directory_command *r);

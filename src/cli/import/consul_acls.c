@@ -199,10 +199,11 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
     return span_text(name);
 }
 
-/* Reports the Consul rules of the form `node "NAME" write` that would match nothing in confman, and
- * so are skipped. That happens if confman maps NAME to an IP address, as it does for a member's
- * name. The node is then never stored as NAME. It is stored under its address, or as NAME-agent if
- * it runs an agent. */
+/* Reports the Consul rules of the form `node "NAME" write` that are skipped because they would
+ * match nothing in confman.
+ *
+ * confman maps some node names, such as a member's name, to an IP address. It stores such a node
+ * under its address, or as NAME-agent if the node runs an agent. No node is then called NAME. */
 static void omit_rules_on_addresses(struct migration *m, const struct consul_acl *a)
 {
     struct catalog_address ip;
@@ -449,8 +450,9 @@ static bool read_settings(struct acls *x)
     return true;
 }
 
-/* Reports the Consul objects that confman cannot import. Errors are ignored, because Consul rejects
- * these requests if a feature is missing or off. Intentions can exist even without ACLs. */
+/* Reports the Consul objects that confman cannot import. Errors from listing them are ignored,
+ * because Consul rejects these requests if a feature is missing or off. This is needed even if
+ * Consul has no ACLs, because it can still have intentions. */
 static void report_unsupported(struct migration *m)
 {
     static const struct {

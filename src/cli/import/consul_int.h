@@ -18,8 +18,9 @@ struct migration_write {
     enum migration_api api;
     const char *method, *path; /* for MOVE_RAW, the path is the key to put */
     struct span body;
-    /* The body of a partial update, which is posted to ?action=update if it is not empty. `body` is
-     * then sent only if the server does not support that action. */
+    /* The body of a partial update; may be empty. If it is set, it is posted to ?action=update
+     * instead of sending `body`. `body` is then the fallback for a server that does not support
+     * that action. */
     struct span update;
 };
 

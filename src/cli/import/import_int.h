@@ -24,9 +24,9 @@ struct import_session {
     struct sink_error error; /* once an error is recorded, no more values are added */
 };
 
-/* Each import_add_* function adds one config. If the source has no environments, pass SPAN_NONE as
- * `environment`, and the config goes to the one that --environment names. Otherwise --environment
- * only selects which of the source's environments are imported.
+/* Each import_add_* function adds one config. `environment` is the config's environment at the
+ * source, and --environment selects which of those are imported. If the source has no environments,
+ * pass SPAN_NONE. The config then goes to the environment that --environment names.
  *
  * "${" in text is escaped, because it is the application's placeholder and not a confman
  * reference. */

@@ -668,9 +668,9 @@ static void catch_up_with_home_region(struct import *im)
     json_decref(request_confman(im, "sys/import/secret/", body));
     json_decref(body);
     int http = client_http_status(im->client);
-    /* Ignore the error "Vault is sealed". The server catches up before it checks the seal, so this
-     * error shows that it has caught up. The import can continue too, because only some items need
-     * an unsealed server. */
+    /* Ignore the error "Vault is sealed". This request only serves to make the server catch up with
+     * the home region, and the server does that before it checks the seal. The import can continue,
+     * because only some of its items need an unsealed server. */
     if (im->status == EXIT_DONE && http > 404 && strcmp(im->why, "Vault is sealed") != 0)
         im->status = client_print_last_error_response(im->client);
 }

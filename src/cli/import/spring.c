@@ -17,8 +17,9 @@
 
 #define SHARED "application"
 #define BASE "default"
-/* The config that records which document of a multi-document file set each property. The /spring
- * routes use it to order property sources. */
+/* The name of a reserved config. A Spring file can contain several documents, and this config
+ * records which document each property came from. The /spring routes use it to order property
+ * sources. */
 #define NUMBERS "@on-profile"
 #define ANY "/" /* a pseudo application name that means "any application" */
 #define REPOSITORY_TOO_LARGE "the properties of all files and profiles exceed 256 MiB"
@@ -261,9 +262,9 @@ static void remove_overridden(json_t *properties, json_t *indexed, const char *n
         json_object_clear(indexed);
 }
 
-/* Removes from every application of a Spring profile the values that a new value of the property
- * `name` overrides. Call this when the property is set for all applications of the profile, because
- * that value takes precedence over the earlier ones. */
+/* Call this when the property `name` is set for all applications of a Spring profile. The new value
+ * takes precedence over those that single applications have set earlier. So this removes the
+ * overridden values from each application. */
 static void remove_from_all(json_t *applications, json_t *holders, const char *name)
 {
     const char *application;

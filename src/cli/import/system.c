@@ -51,8 +51,8 @@ struct import_state {
      * of names such as "json/prod" or "flags/prod". The set is saved in a key on the server (the
      * marker key). */
     json_t *owned;
-    /* The data of the last successful pass, by format and environment; NULL if the next pass must
-     * compare everything. */
+    /* The data that the last successful pass over the source imported, by format and environment.
+     * If NULL, the next pass must compare everything with the cluster. */
     json_t *written;
     unsigned passes;
     /* Number of configs and flags that this pass would add to and remove from the environments in

@@ -6,7 +6,8 @@
 #pragma once
 #include "core/account/account.h"
 
-#define CONSUL_TOKEN_ACCOUNTS "consul-" /* the prefix of the accounts' names */
+/* The name prefix of the service accounts that represent imported Consul tokens. */
+#define CONSUL_TOKEN_ACCOUNTS "consul-"
 #define CONSUL_TOKEN_KEY_ID "00000000"
 
 /* Minimum length of a token's secret. The account's name is a public hash of the secret, so a

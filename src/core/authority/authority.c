@@ -142,9 +142,9 @@ bool ca_is_serial_revoked(const struct ca_state *a, struct span serial)
 bool ca_revoke_serial(struct ca_state *a, struct span serial, int64_t now_s, bool evict_if_full)
 {
     size_t kept = 0;
-    /* Keep an expired certificate on the revocation list until its slot is needed. It may look
-     * expired only because our clock is wrong, and removing it from the list would then make it
-     * valid again. */
+    /* Certificates stay on the revocation list after they expire. An expired one is removed only to
+     * make room in a full list. The reason is that our clock may be wrong: if the certificate has
+     * not really expired, removing it from the list makes it valid again. */
     evict_if_full =
         evict_if_full && a->n_revoked == AUTHORITY_REVOKED_MAX && !ca_is_serial_revoked(a, serial);
     for (size_t i = 0; i < a->n_revoked; i++)

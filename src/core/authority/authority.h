@@ -1,10 +1,10 @@
 /* authority: the stored state of the mesh's certificate authority (CA), and its rotation schedule.
  *
- * One record holds the whole state, so each step is one write. A root or an issuer is rotated in
- * three steps: the new one is announced, it starts signing, and the old one is removed. Each step
- * lasts one certificate lifetime, and every certificate is delivered with the current roots and
- * revocation lists. The holder of a valid certificate therefore already trusts the signer of the
- * next step.
+ * A root or an issuer is rotated in three steps: the new one is announced, it starts signing, and
+ * the old one is removed. One record holds the whole state, so each step is one write. Each step
+ * lasts one certificate lifetime, so all older certificates expire before the next step. Every
+ * certificate is delivered with the current roots and revocation lists. The holder of a valid
+ * certificate therefore already trusts the signer of the next step.
  *
  * With regions, the home region owns that record, and each region has an additional record; see
  * "regions" below.
@@ -86,8 +86,9 @@ enum ca_rotation_task ca_next_rotation_task(const struct ca_state *a, int64_t no
 /* Moves the CA to the next rotation step. To start a rotation from AUTHORITY_STEADY, the caller
  * must first put the new signer in signers[1].
  *
- * The last step removes the old issuer, but its certificates can normally still be renewed. Set
- * `forced` to forbid that, if the old issuer may be compromised. */
+ * The last step removes the old issuer. Normally, a certificate that the old issuer signed can
+ * still be renewed afterwards. `forced` forbids such renewals; set it if the old issuer may be
+ * compromised. */
 void ca_advance_rotation(struct ca_state *a, int64_t now_s, bool forced);
 
 bool ca_is_serial_revoked(const struct ca_state *a, struct span serial);
@@ -109,13 +110,14 @@ void ca_encode_join_token(const struct ca_join_token *j, struct buf *out);
 
 /* ---- regions ---- */
 
-/* All regions share the issuers (intermediate CAs) in struct ca_state. For each shared issuer, a
- * region also has a regional issuer under the same root. A regional issuer becomes trusted, and is
- * later removed, together with its shared issuer. One rotation therefore replaces all of them.
+/* All regions share the issuers (intermediate CAs) in struct ca_state. For each shared issuer,
+ * every region also has its own regional issuer under the same root. A regional issuer becomes
+ * trusted together with its shared issuer, and is later removed together with it. So one rotation
+ * replaces the shared issuer and all regional issuers.
  *
- * Envoy accepts a certificate only if Envoy has the issuer's revocation list. So a new regional
- * issuer does not sign at first, and the shared issuer signs instead. The new issuer takes over
- * once every region has distributed that issuer's revocation list for one certificate lifetime. */
+ * A new regional issuer does not sign at first, and the shared issuer signs instead. The reason is
+ * that Envoy accepts a certificate only if it already has the issuer's revocation list. The new
+ * issuer takes over once every region has distributed that list for one certificate lifetime. */
 
 enum {
     /* Maximum number of regional issuers (a region's own intermediate CAs) in one region. There is
@@ -127,9 +129,9 @@ enum {
 };
 
 struct ca_regional_issuer {
-    /* Each regional issuer is created for one shared issuer; this is the hash of that issuer's
-     * certificate. During a CA rotation, both issuers become trusted at the same time, and stop
-     * being trusted at the same time. */
+    /* Each regional issuer is created for one shared issuer, and this is the hash of that shared
+     * issuer's certificate. During a CA rotation, a regional issuer becomes trusted together with
+     * its shared issuer, and stops being trusted together with it. */
     int64_t parent;
     struct span certificate, key, revocations;
     /* The time from which this issuer may sign. It is 0 until all regions distribute this issuer's
@@ -204,9 +206,11 @@ struct ca_serial_list ca_list_revoked_serials(const struct ca_state *a,
 void ca_prune_obsolete_issuers_and_serials(const struct ca_state *ca,
                                            struct ca_region_record *regional);
 /* Updates this region's progress in a CA rotation, from the shared state `ca` and the other
- * regions' records. In each rotation step, the region first waits for its older certificates to
- * expire, and then for its sidecars to receive the change. Returns true if the region is in the
- * second wait: the certificates have expired, but the step is not yet marked as done. */
+ * regions' records.
+ *
+ * In each step of a rotation, the region waits twice: first until its older certificates have
+ * expired, and then until its sidecars have received the change. Returns true during the second
+ * wait, which lasts until the step is marked as done. */
 bool ca_update_local_region_rotation_state(const struct ca_state *ca,
                                            struct ca_region_records *regions, int64_t now_s);
 /* True if a rotation is waiting for this region. */

@@ -1,5 +1,5 @@
-/* Fuzzes the records of the certificate authority. A record must stay readable after its next
- * rotation step. */
+/* Fuzzes the stored records of the certificate authority. If a record decodes, it must still decode
+ * after the CA's rotation has advanced by one step. */
 #include "base/check.h"
 #include "core/authority/authority.h"
 

@@ -58,8 +58,8 @@ static uint32_t pick_round_robin(const struct balance_table *t, const struct bal
     return t->points[at].slot;
 }
 
-/* True if the target has less than 1.25 times its share of the calls, rounded up. See Mirrokni et
- * al., "Consistent Hashing with Bounded Loads". */
+/* True if the target can take another call. Its limit is 1.25 times its share of all calls, rounded
+ * up. See Mirrokni et al., "Consistent Hashing with Bounded Loads". */
 static bool has_capacity(const struct balance_table *t, uint32_t slot,
                          const struct balance_pick_args *d)
 {

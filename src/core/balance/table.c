@@ -12,8 +12,9 @@ enum {
      * the ring to its target. */
     POINTS_CACHED = 1 << 15,
     SHARE_ONE = 1 << 16,
-    /* The caller's zone gets all calls while at least 10 / SPILL_TENTHS (71%) of its instances are
-     * healthy. Below that, some calls go to other zones. */
+    /* Decides when calls spill over to other zones. The caller's zone gets its fraction of healthy
+     * instances times 1.4 (14 tenths) as its share of the calls. So it gets all calls while at
+     * least 10/14, or 71%, of its instances are healthy. */
     SPILL_TENTHS = 14,
 };
 
@@ -51,9 +52,9 @@ static struct zones zone_multipliers(struct balance_target *const *targets, size
 
 static void make_alias(struct balance_table *t, struct alloc *alloc)
 {
-    /* left[i] is how much of target i's weight has yet to be placed in the alias table. All weights
-     * are multiplied by the number of targets, so that their average is exactly t->shares, the sum
-     * of the original weights. */
+    /* left[i] is the part of target i's weight that is not in the alias table yet. Each weight is
+     * first multiplied by the number of targets. The average weight is then a whole number:
+     * t->shares, the sum of the original weights. */
     uint64_t *left = mem_alloc(alloc, t->n * sizeof(*left));
     uint32_t *work = mem_alloc(alloc, t->n * sizeof(*work));
     /* `work` holds two stacks of slot indexes. Slots whose share of the traffic is below average

@@ -225,11 +225,11 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     free_instance(c, i);
 }
 
-/* True if the registration `r` uses no name other than that of the service `s`. That is, its name
- * and its Eureka VIP addresses all equal the service's name, ignoring case.
+/* True if the registration `r` uses only the name of the service `s`: its name and its Eureka VIP
+ * addresses all equal the service's name, ignoring case.
  *
- * The result is always false if the service's name contains a byte that needs escaping. That byte
- * could be a comma or a space, which has a special meaning in a list of VIP addresses. */
+ * Returns false if the service's name contains a byte that needs escaping. Such a byte could be a
+ * comma or a space, and a list of VIP addresses would then not be read as that one name. */
 static bool has_only_service_name(const struct catalog_service *s, const struct catalog_record *r)
 {
     if (catalog_compare_ignoring_case(r->name, s->key) != 0)
@@ -301,9 +301,10 @@ static void place_instance(struct catalog *c, struct catalog_instance *i, struct
     catalog_list_add(hidden ? &s->hidden : &s->instances, c->alloc, i, catalog_compare_by_agent);
 }
 
-/* Raises the revision of the service `s` to at least that of its host `node`. Normally a change to
- * a host raises the revisions of its services at once. But a rebuild of the index can load a
- * service after its host, and the service must then pick up the host's revision here. */
+/* Raises the revision of the service `s` to at least that of `node`, the host of one of its
+ * instances. Normally a change to a host raises the revisions of its services at once. But while
+ * the index is rebuilt, a host can be loaded before its services. Those services miss that update,
+ * and get it here. */
 static void inherit_node_revisions(struct catalog *c, struct catalog_service *s,
                                    const struct catalog_instance *node)
 {
@@ -467,8 +468,9 @@ static const struct kv_version *read_version(struct catalog *c, const struct kv 
     return c->overlay.shadows.root ? catalog_get_key_from_overlay_or_store(c, kv, key) : v;
 }
 
-/* True if the record names the same service as its key. Any other record is invalid, because
- * permissions are checked only on the key. */
+/* True if the service name in the record matches the one in its store key. A mismatch makes the
+ * record invalid. Permissions are checked only on the key, so they would not cover the service that
+ * the record names. */
 static bool name_matches_key(struct catalog *c, const struct catalog_record *r,
                              const struct catalog_key_parts *p)
 {

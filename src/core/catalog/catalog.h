@@ -200,12 +200,13 @@ struct catalog_instance {
     uint8_t held;
     /* True if the instance has exactly one check, with the ID "service:<instance ID>". */
     bool plain;
-    /* True if the instance is known to have no other name than its service's name. That covers both
-     * the name that it registered and its Eureka VIP addresses (alternative lookup names). Eureka
-     * lookups can then match the instance without parsing its registration. */
+    /* True if the name that the instance registered and its Eureka VIP addresses (alternative
+     * lookup names) are all known to equal its service's name. Eureka lookups can then match the
+     * instance without parsing its registration. */
     bool has_only_service_name;
     struct catalog_check_timer *ttl; /* linked list of the timers of its checks */
-    /* passing and warning are the load-balancing weights for those two statuses. */
+    /* `passing` and `warning` are the instance's load-balancing weights while its health status is
+     * "passing" or "warning". */
     uint16_t port, passing, warning;
     /* The earliest Unix time at which a critical check can cause the instance to be hidden or
      * deregistered. */
@@ -286,8 +287,8 @@ bool catalog_is_ready(const struct catalog *c);
 int64_t catalog_host_tombstone_revision(const struct catalog *c, const struct catalog_agent *a);
 
 /* Sets the list of cluster members, in any order. If several share an address, the first is used.
- * Returns true if the members have changed. In that case it also replaces the catalog's list of
- * blocking queries to wake with the queries that this change affects. */
+ * Returns true if the members have changed. In that case, catalog_get_blocking_queries_to_wake then
+ * returns the queries that this change affects, in place of its earlier list. */
 bool catalog_set_members(struct catalog *c, const struct catalog_member *members, size_t n);
 /* Returns how often the list of cluster members has changed. Members appear as catalog nodes, but
  * changing them raises no revision. A cache must therefore check this count as well as
@@ -886,6 +887,6 @@ void catalog_build_txn_to_sync_blocking_query_indexes(struct catalog *c, struct 
 /* Adds a write that raises the X-Consul-Index of all queries on the namespace, except the list of
  * services. `ns` is escaped. The write wakes no blocking query. */
 void catalog_add_blocking_index_bump_to_txn(struct span ns, struct txn *out);
-/* Returns the lowest revision that queries on the namespace's services and nodes may report. This
- * is the revision of the namespace's "/floor" key, or 0 if there is no such key. */
+/* Queries on a namespace's services and nodes never report a revision below that of the namespace's
+ * "/floor" key. Returns that key's revision, or 0 if the key does not exist. */
 int64_t catalog_min_blocking_query_revision(const struct catalog *c, struct span ns);

@@ -22,15 +22,15 @@ enum catalog_key_kind catalog_classify_key(struct span key, struct catalog_key_p
 /* The start of the stored JSON of a registry value that was accepted without a quorum and committed
  * later. "late_ms" is the time from the client's request to the commit. */
 #define CATALOG_LATE "{\"late_ms\":"
-/* The start of the stored JSON when a provisional edit of a health check is committed. The field
- * holds the commit delay. Its name differs from the "late_ms" of registrations, so that conflict
- * resolution does not mistake a check edit for a newer registration. */
+/* Like CATALOG_LATE, but for a value that was written by a provisional edit of a health check. The
+ * field also holds the commit delay. It has a different name, so that conflict resolution does not
+ * mistake the check edit for a newer registration. */
 #define CATALOG_CHECK_LATE "{\"check_late_ms\":"
 #define CATALOG_AGE_MS_MAX (INT64_C(1) << 48)
-/* Returns the time from a client's request to its commit, for a value that was accepted without a
- * quorum and committed later. That time is the value's first JSON field, "late_ms" or
- * "check_late_ms". Returns 0 if it has neither. Sets *rest to the remaining fields and the closing
- * brace. */
+/* Returns the commit delay of a value that was accepted without a quorum: the time from the
+ * client's request to the commit. The delay is stored in the value's first JSON field, "late_ms" or
+ * "check_late_ms". Returns 0 if the value has neither. Sets *rest to the remaining fields and the
+ * closing brace. */
 int64_t catalog_parse_provisional_commit_delay_ms(struct span value, struct span *rest);
 /* Compares two values, ignoring "late_ms" and "check_late_ms" in the stored one. */
 bool catalog_values_equal_ignoring_commit_delay(struct span stored, struct span value);
@@ -238,8 +238,8 @@ void catalog_agent_set_address(struct catalog_agent *a, const struct catalog_rec
 /* Returns a check's output, truncated to CATALOG_OUTPUT_MAX bytes. */
 struct span catalog_truncate_check_output(const struct catalog_write_context *context,
                                           struct span output);
-/* Extends a registration's transaction so that it also puts the instance in maintenance. An
- * existing maintenance keeps its reason. */
+/* Extends a registration's transaction so that it also puts the instance in maintenance mode. If
+ * the instance is already in that mode, `reason` does not replace the stored reason. */
 enum err catalog_add_maintenance_to_txn(const struct catalog_write_context *context,
                                         struct span service, struct span id, struct span reason,
                                         struct txn *t) MUST_CHECK;

@@ -123,9 +123,8 @@ enum err catalog_build_expire_instance_txn(const struct catalog_write_context *c
 
 /* ---- tombstones ---- */
 
-/* `t` is the tombstone of a host's own record. Returns true if a service on that host still has the
- * tombstone's revision as its own revision. That is the case if the service has not changed since
- * the tombstone was written. */
+/* True if the revision of some service on a host comes from `t`, the tombstone of that host's own
+ * record. That is the case if the service has not changed since the tombstone was written. */
 static bool sets_revision_of_a_service(const struct catalog_tombstone *t)
 {
     struct catalog_key_parts p;
@@ -138,8 +137,8 @@ static bool sets_revision_of_a_service(const struct catalog_tombstone *t)
     return false;
 }
 
-/* True if the tombstone must be kept. Without it, some query would report a lower revision after
- * the index is rebuilt from the store. */
+/* True if the tombstone must be kept, because some query reports its revision. If it were deleted,
+ * that query would report a lower revision once the catalog is rebuilt from the store. */
 static bool is_needed(const struct catalog_tombstone *t)
 {
     int64_t revision = t->record->mod_revision;

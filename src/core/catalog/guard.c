@@ -32,8 +32,8 @@ struct catalog_mass_failure_guard *catalog_mass_failure_guard_open(struct alloc 
     return g;
 }
 
-/* Frees the per-service records of health check timeouts, for services whose last timeout was
- * before before_ms. */
+/* Frees a service's record of recent health check timeouts (struct burst) if its last timeout is
+ * older than before_ms. Does so for all services. */
 static void end_bursts(struct catalog_mass_failure_guard *g, int64_t before_ms)
 {
     for (struct burst **at = &g->first, *b; (b = *at) != NULL;) {

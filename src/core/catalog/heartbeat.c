@@ -127,9 +127,9 @@ static void probe_soon(struct catalog *c, struct catalog_check_timer *t)
     schedule(c, t, c->now_ms + jitter_ms(t, t->ttl_ms < SPREAD_MS ? t->ttl_ms : SPREAD_MS));
 }
 
-/* Updates a check's probe timer. This is called for all checks of an instance whenever one of them
- * is written. A write of another check must not cancel this check's scheduled retry, so the retry
- * is canceled only if this check's own result has changed. */
+/* Updates a check's probe timer. The timer may be set for an early retry of the probe. That retry
+ * is canceled only if this check's own result has changed. The comparison is needed because a write
+ * to any one check of an instance calls this function for all of the instance's checks. */
 static void set_probe_timer(struct catalog *c, struct catalog_check_timer *t,
                             const struct catalog_check *check)
 {
@@ -166,8 +166,9 @@ struct catalog_check_timer *catalog_next_due_probe(struct catalog *c)
 /* ---- storing a check's new output when its status is unchanged ---- */
 
 /* A check's output often contains a time or a counter, so storing each change would cost one write
- * per result. Writes that change only the output are therefore rate limited by token buckets. Each
- * member deducts from its own buckets when it applies such a write. */
+ * per result. Writes that change only the output are therefore rate limited with token buckets.
+ * Every member has its own copy of the buckets, and charges them whenever it applies such a write
+ * from the log. */
 
 /* Hashes a check's output so that the reported and the stored form get the same hash. As in the
  * stored form, each invalid UTF-8 byte becomes U+FFFD. Only the start of a long output is hashed,
@@ -203,9 +204,9 @@ static void note_output(struct catalog *c, struct catalog_check_timer *t,
     t->since = since;
 }
 
-/* Always false for a hidden instance. Such an instance is deregistered a certain time after it was
- * last written. Storing its check's output would be another write, and would postpone the
- * deregistration. */
+/* Always false for an instance that is hidden for failing its health checks. Such an instance is
+ * deregistered a certain time after it was last written. Storing a check's output is a write too,
+ * and would postpone the deregistration. */
 bool catalog_should_store_check_output(const struct catalog *c, const struct catalog_instance *i,
                                        size_t check_index, struct span output)
 {

@@ -19,9 +19,9 @@ struct mark {
     uint8_t removals;
 };
 
-/* The lowest blocking-query index that a service or namespace may still report. Uncommitted values
- * raise the index. If they are later dropped instead of committed, this keeps the index from going
- * back. */
+/* The lowest blocking index that a service or namespace may still report. A provisional write
+ * raises the blocking index, and may later be dropped instead of committed. This floor then keeps
+ * the index from decreasing. */
 struct index_floor {
     uint64_t index;
     int64_t revision; /* The namespace's newest revision at the time when `index` was set. */
@@ -216,10 +216,11 @@ static void set_floor(struct catalog *c, struct span ns, struct span service, ui
 /* Raises the blocking indexes of the key's service and namespace after a provisional write is added
  * or removed. `more` is the change in the number of provisional values.
  *
- * Consecutive revisions have a gap between their blocking indexes. A provisional write has no
- * revision, so it takes an index from the gap after the current revision. The next commit then has
- * a higher index. Each member starts at its own offset in the gap, so that members with different
- * provisional writes report different indexes. */
+ * A revision's blocking index is the revision shifted left by INDEX_SHIFT, which leaves unused
+ * indexes between two revisions. A provisional write has no revision, so it takes one of the unused
+ * indexes after the current revision. The next commit then has a higher index. Each member starts
+ * at its own offset among the unused indexes, so that members with different provisional writes
+ * report different indexes. */
 static void mark(struct catalog *c, struct span key, int more)
 {
     struct catalog_key_parts p;
@@ -236,8 +237,10 @@ static void mark(struct catalog *c, struct span key, int more)
     /* Update the blocking index of the namespace (i = 0), and then of the service (i = 1).
      *
      * While a host has provisional changes to its own checks or maintenance, queries on a service
-     * report the namespace's index instead of the service's. Their index must not drop when those
-     * changes are gone. So `highest` saves the namespace's index, to be used as their minimum. */
+     * report the namespace's index instead of the service's. When those changes are gone, the
+     * queries report the service's index again, which could be lower. A reported index must not
+     * drop, so the namespace's index is saved in `highest` and becomes the minimum for these
+     * queries. */
     uint64_t highest = 0;
     for (int i = 0; i < 2; i++) {
         struct mark *m = map_get(&c->overlay.marks, keys[i]);
@@ -288,10 +291,10 @@ static uint64_t index_of_uncommitted_writes(const struct catalog *c, struct span
 /* Returns the lowest blocking index that a response at `revision` may report. This is the saved
  * minimum, f->index, plus 1 for each revision since f->revision.
  *
- * The added 1s make sure that every commit raises the index. Normally the index is revision * 256,
- * but more than 255 provisional writes can push f->index above that value for the next few
- * revisions. If the index stayed at f->index meanwhile, blocking queries would miss those
- * commits. */
+ * The index is normally revision * 256. But more than 255 provisional writes can push f->index so
+ * high that the normal index stays below it for the next few revisions. Reporting just f->index
+ * would then hide those commits from blocking queries. Adding 1 per revision makes every commit
+ * raise the index. */
 static uint64_t floor_index(const struct index_floor *f, int64_t revision)
 {
     return f->index + (uint64_t)(revision > f->revision ? revision - f->revision : 0);
@@ -363,9 +366,9 @@ void catalog_build_txn_to_sync_blocking_query_indexes(struct catalog *c, struct 
         if (map_get(&c->overlay.marks, mark_key(ns, ALL_SERVICES)))
             continue;
         const struct catalog_ns *in = catalog_find_or_add_namespace(c, ns);
-        /* Raise X-Consul-Index for the list of services on all members. That index is derived from
-         * the revision of the key that stores a hash of the list, so rewrite that key with its
-         * current value. If the hash is outdated, the leader corrects it later. */
+        /* Raise the X-Consul-Index of the list of services on all members. That index comes from
+         * the revision of the key that stores the service list hash. So rewrite that key, with its
+         * value unchanged. If the stored hash is outdated, the leader corrects it later. */
         if (span_equal(service, ALL_SERVICES) && floor_is_ahead(f, in->list))
             catalog_add_service_list_hash_to_txn(in, in->stored_hash, out);
         if (floor_is_ahead(f, lowest_revision(in, service)))

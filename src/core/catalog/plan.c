@@ -167,9 +167,9 @@ static bool has_content(const struct catalog_record *r)
     return r->n_checks || r->address.len || r->n_meta || r->n_more;
 }
 
-/* Adds the writes that store the changed instance to the transaction `p`. If `i` stands for a host
- * instead of a service, its record is deleted once it has no checks, address or metadata and is not
- * in maintenance. */
+/* Adds the writes that store the changed instance to the transaction `p`. `i` may also be a host's
+ * own record, which belongs to no service. Such a record is deleted if nothing is left to store: no
+ * checks, address, metadata or maintenance mode. */
 static enum err save_instance(const struct catalog_write_context *x,
                               const struct catalog_instance *i, const struct draft *d,
                               struct txn *p)
@@ -276,8 +276,8 @@ static enum err merge(const struct catalog_write_context *x, struct span id,
             copy_results(c, before);
         else
             adopt_check(x, id, c, &others);
-        /* Registering again restarts the time until a critical instance is deregistered, as in
-         * Consul. */
+        /* If a critical check is registered again, restart the countdown after which its instance
+         * is deregistered. Consul does the same. */
         if (before && c->hide_after_ms && c->status == CATALOG_CRITICAL)
             c->since_ms = x->now_ms;
     }
@@ -341,8 +341,8 @@ enum err catalog_build_register_txn(const struct catalog_write_context *context,
     return e;
 }
 
-/* Applies the statuses in the new record to the existing checks, recording each difference as a
- * status change. */
+/* Handles a registration that gives statuses for checks that already exist. If a given status
+ * differs from the stored one, it is recorded as a status change of that check. */
 static void apply_statuses(const struct catalog_write_context *x, struct catalog_record *old,
                            struct draft *d)
 {
@@ -356,9 +356,9 @@ static void apply_statuses(const struct catalog_write_context *x, struct catalog
         if (before && before->status != given->status)
             catalog_change_check_status(&checks[i], &d->h, given->status, given->output, x->now_ms,
                                         x->arena);
-        /* Use the output in the registration in two cases:
+        /* Take the check's output from the registration in two cases:
          * - The check has neither a probe nor a TTL, so nothing else can set its output.
-         * - It is a TTL check, and the registration's output is not empty. */
+         * - It is a TTL check, and the output in the registration is not empty. */
         else if (!given->target.len && (!given->ttl_ms || given->output.len))
             checks[i].output = given->output;
     }
@@ -487,8 +487,9 @@ enum err catalog_build_move_instance_txn(const struct catalog_write_context *con
          * the one being moved. */
         if (from.was[k] && !to.there)
             put(out, to.key[k], kv_value(from.was[k]));
-        /* Delete the old key instead of writing a tombstone. A tombstone would win the conflict
-         * against a provisional registration that has not been merged yet. */
+        /* Delete the key at the old address, instead of writing a tombstone as a deregistration
+         * does. A member may still hold a provisional registration for that key. When it is merged,
+         * it would lose the conflict against the tombstone. */
         delete_if_present(out, from.key[k], from.was[k]);
     }
     return ERR_OK;

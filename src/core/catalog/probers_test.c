@@ -65,8 +65,8 @@ static void assign(struct fixture *w, bool a, bool b, bool c)
     buf_close(&value);
 }
 
-/* Each member gets about a third. When one leaves, its instances are split between the other two
- * and no other instance moves. */
+/* Each of the three members probes about a third of the instances. When one member leaves, its
+ * instances are split between the other two, and no other instance moves. */
 TEST(catalog_probers_share)
 {
     enum { N = 900 };

@@ -206,8 +206,8 @@ static bool creates_check(const struct provisional_instance_writes *g,
  * - The current merge includes `old` but not `e`. If `old` were replaced, a client that keeps
  *   writing could postpone its merge forever.
  * - The writes differ in caller or service, so the merge might authorize `old` but refuse `e`.
- * - `e` is a registration that names a service, and `old` gave only an instance ID. `old` may then
- *   take that ID over from another service, which `e` cannot do. */
+ * - `e` is a registration that names a service, and `old` gave only an instance ID. The two are not
+ *   equivalent: `old` can take that ID over from another service, but `e` cannot. */
 static bool may_replace(const struct provisional *p, const struct provisional_entry *old,
                         const struct provisional_entry *e)
 {
@@ -218,14 +218,14 @@ static bool may_replace(const struct provisional *p, const struct provisional_en
 }
 
 /* Removes the instance's older provisional writes that the write at index `at` makes unnecessary.
+ * Two kinds of registration are kept:
  *
- * The client's first registration is kept, because its later writes need the instance to exist.
- * Only a deregistration removes it.
- *
- * If the write at `at` is a deregistration that names a service, the last registration that gave
- * only an instance ID is kept. Suppose that this registration moved the ID from service A to B, and
- * the client then deregistered from B. Dropping the registration would leave the instance
- * registered in A. */
+ * - The client's first registration, because its later writes need the instance to exist. Only a
+ *   deregistration removes it.
+ * - The last registration that did not name a service, if the write at `at` is a deregistration
+ *   that names one. That registration may have moved the instance ID from service A to B, before
+ *   the client deregistered it from B. Without the move, the instance would stay registered in
+ *   A. */
 static void supersede(struct provisional *p, struct provisional_instance_writes *g, size_t at)
 {
     const struct provisional_entry *e = g->entries.items[at];
@@ -362,9 +362,9 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
     const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
     if (w->op == CATALOG_CHECK_UPDATE) /* truncate the output to save journal space */
         b.write.text = utf8_truncate(w->text, CATALOG_OUTPUT_MAX);
-    /* For a registration, `on` means that committing it may change the instance's maintenance mode.
-     * Set it if the instance is in maintenance now, or if the registration starts a maintenance. A
-     * registration with `replace` is the exception: it keeps the `on` that the caller passed. */
+    /* In a registration, the field `on` means that committing the write may change the instance's
+     * maintenance mode. Set it if the instance is in maintenance now, or if the registration puts
+     * it into maintenance. For a registration with `replace`, leave `on` as the caller set it. */
     if (w->op == CATALOG_REGISTER && !w->replace)
         b.write.on |= (i && i->own == CATALOG_MAINTENANCE) || (w->anew && w->text.len);
     struct provisional_entry head = { .accepted_ms =

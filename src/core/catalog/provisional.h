@@ -1,13 +1,15 @@
-/* provisional: registry writes that a member accepted without a quorum, and how they are merged,
- * that is, committed to the store once there is a quorum again.
+/* provisional: registry writes that a member accepted without a quorum. Once there is a quorum
+ * again, they are merged, that is, committed to the store.
  *
  * An entry is one client write. The entries of one instance (namespace, agent, ID) form a group.
- * The catalog shows the committed state with each group's entries replayed on top, oldest first. A
- * merge replays only the entries that win their conflicts with committed writes, and commits the
- * result in one transaction with compares. Members copy each other's entries, and each member
- * merges all the entries that it has, except those that another member reports as merged. The
- * member that accepted a write may have missed the revocation of a permission, so the merge
- * authorizes each entry again.
+ * The catalog shows the committed state with each group's entries replayed on top, oldest first.
+ *
+ * A merge skips the entries that lose a conflict with a committed write. It replays the others, and
+ * commits the result in one transaction with compares. It authorizes each entry again, because the
+ * member that accepted the write may have missed the revocation of a permission.
+ *
+ * Members copy each other's entries. Each member merges all the entries that it has, except those
+ * that another member reports as merged.
  *
  * Members exchange how long ago a write was accepted (its age) instead of clock readings. This
  * module does no I/O. See docs/services/partitions.md for the rules. */
@@ -58,9 +60,9 @@ struct provisional_origin {
     /* When this member accepted the write, on the monotonic clock
      * (provisional_context.clock_ms). */
     int64_t accepted_ms;
-    /* A write that was accepted without a quorum may also have been proposed to Raft. `stamp` is
-     * then the wall clock time in that proposal, which identifies the write if the proposal
-     * commits. It is 0 if there was no proposal. */
+    /* A write may have been proposed to Raft before it was accepted without a quorum, and that
+     * proposal may still commit. `stamp` is the wall clock time in the proposal, by which the
+     * committed write can be recognized as this one. It is 0 if there was no proposal. */
     int64_t stamp;
     /* True to store two additional fields with the provisional write: `credential`, and whether the
      * client's request included the service name. Older members cannot decode these fields, so set
@@ -83,9 +85,10 @@ void provisional_writes_mark_newer_write_waiting(struct provisional *p,
 void provisional_writes_record_instance_heartbeat(struct provisional *p,
                                                   const struct catalog_instance *i);
 /* Records the result of a probe that ran while this member had no leader. Such a result, called a
- * verdict, is visible only on this member and is never stored, copied or merged. A failure changes
- * the check's status only if the previous probe failed too and `trusted` is set. The caller clears
- * `trusted` if this member's own network is the likely cause. */
+ * verdict, is visible only on this member and is never stored, copied or merged.
+ *
+ * A failure changes the check's status only if the previous probe failed too and `trusted` is set.
+ * Pass false for `trusted` if the failure was probably caused by this member's own network. */
 void provisional_writes_record_probe_result(struct provisional *p, const struct catalog_instance *i,
                                             const struct catalog_probe_report *report,
                                             bool trusted);
@@ -134,9 +137,9 @@ void provisional_writes_record_committed_write_time(struct provisional *p, enum 
 void provisional_writes_record_ttl_update_time(struct provisional *p, const struct catalog_write *w,
                                                const struct catalog_key_parts *key_parts,
                                                int64_t accepted_ms, struct buf *write_ages_out);
-/* Records the time at which the client write `w` was accepted. This applies to a write that defines
- * health checks, replaces all of the instance's checks, or replaces its maintenance mode. w->record
- * may be NULL. */
+/* Records when the client write `w` was accepted, so that a merge can tell whether `w` came after a
+ * provisional write and cancels it. This is for a write that defines health checks, replaces all of
+ * the instance's checks, or replaces its maintenance mode. w->record may be NULL. */
 void provisional_writes_record_health_check_edit_time(struct provisional *p,
                                                       const struct catalog_write *w,
                                                       const struct catalog_key_parts *key_parts,
@@ -154,9 +157,9 @@ void provisional_writes_select_all_for_next_merge(struct provisional *p);
 void provisional_writes_begin_merge_batch(struct provisional *p, struct buf *peer_request);
 void provisional_writes_encode_write_age_reply(const struct provisional *p, struct span request,
                                                struct buf *out);
-/* Records another member's report of how long ago each conflicting write was accepted. We request
- * these reports at the start of a merge batch. `response_age_ms` is the time since the member
- * computed its report. */
+/* Handles another member's reply to the request from provisional_writes_begin_merge_batch. The
+ * reply says how long ago the committed writes that conflict with our provisional writes were
+ * accepted. `response_age_ms` is the time since the member computed the reply. */
 void provisional_writes_on_write_age_reply(struct provisional *p, struct span response,
                                            int64_t response_age_ms);
 

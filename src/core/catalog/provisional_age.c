@@ -48,10 +48,10 @@ struct provisional_write_time provisional_writes_get_time_write_was_accepted(str
      * skip such edits, and use the timestamp of the last registration. */
     if (span_starts(key, SPAN(CATALOG_SERVICES)))
         v = provisional_writes_find_last_registration_version(p, v);
-    /* The estimate `a` is based on when this member applied the write. On a follower that can be
-     * too late: the client may have sent its next write by then. So prefer the timestamp stored in
-     * the write, if it is earlier. If it is earlier by more than ESTIMATE_ERROR_MS, a clock must be
-     * wrong, so keep the estimate. */
+    /* The estimate `a` is based on when this member applied the write. A follower can apply it so
+     * late that the client has already sent its next write, and the two would appear in the wrong
+     * order. So prefer the timestamp stored in the write, if it is earlier. But if it is earlier by
+     * more than ESTIMATE_ERROR_MS, a clock must be wrong, so keep the estimate. */
     int64_t stamped_ms =
         p->now.clock_ms - (p->now.wall_ms - catalog_get_write_accept_time_unix_ms(v));
     if (stamped_ms < a.at_ms && stamped_ms >= a.at_ms - ESTIMATE_ERROR_MS)
@@ -88,11 +88,11 @@ void provisional_write_mark_committed(struct provisional *p, const struct provis
     VEC_PUSH(&p->merged, p->alloc, e->id);
     note_arrival(p, e->id, (struct provisional_write_time){ p->now.clock_ms, false });
     /* Remember when this check update was accepted, so that it wins against older provisional
-     * updates. The store may lack that time, because an update that repeats the current status
+     * updates. The store may not show that time, because an update that repeats the current status
      * writes nothing.
      *
-     * Recording the time before the commit would be too early, because the merge could still have
-     * refused the update. Only the member that accepted the update records the time, because no
+     * The time is recorded only now, after the commit, because until then the merge could have
+     * refused the update. It is recorded only by the member that accepted the update, because no
      * other member knows it exactly. */
     if (e->op == CATALOG_CHECK_UPDATE && e->accepted_here)
         record_update_time(p, e);
@@ -378,14 +378,14 @@ static bool has_effect_of_write(struct provisional *p, const struct kv_version *
     return catalog_decode_maintenance(kv_value(v), &p->scratch, &reason) == b.write.on;
 }
 
-/* A write whose Raft proposal times out is then accepted provisionally, but the proposal may still
- * commit. If the committed key version `v` comes from such a proposal, this removes the provisional
- * copy. Later provisional writes to the key are marked as having seen `v`, so that they do not
- * conflict with it.
+/* If a write's Raft proposal times out, the write is accepted provisionally. The proposal may still
+ * commit later, and the provisional write is then a duplicate. This function removes that duplicate
+ * if the committed key version `v` comes from such a proposal. Later provisional writes to the key
+ * are marked as having seen `v`, so that they do not conflict with it.
  *
- * The copy is recognized because its proposal has the same timestamp as `v`. Another member's write
- * can have that timestamp too, so the content is also compared. If the content differs, the copy is
- * kept and ordered after `v`. */
+ * We recognize the duplicate because its proposal has the same timestamp as `v`. Another member's
+ * write can have that timestamp too, so the content is also compared. If the content differs, the
+ * provisional write is kept and ordered after `v`. */
 static void match_own_proposal(struct provisional *p, struct provisional_instance_writes *g,
                                const struct kv_version *v, struct provisional_write_time *a)
 {

@@ -123,9 +123,9 @@ uint64_t provisional_writes_encode_pending(const struct provisional *p, uint64_t
 enum err provisional_writes_decode_and_add_pending(struct provisional *p, struct span in,
                                                    int64_t since_ms, bool estimated)
 {
-    /* The time of a write that is copied from another member is uncertain, and this margin is added
-     * to that uncertainty. It allows for rounding. It also allows for the same write taking longer
-     * to reach other members than to reach us. */
+    /* If a write is copied from another member, we know only roughly when it was accepted. This
+     * margin is added to the possible error (uncertainty_ms). It covers rounding, and the case that
+     * other members receive their copies of the write later than we do. */
     enum { JITTER_MS = 20 };
     struct decoder t = { .rest = in };
     enum err e = ERR_OK;

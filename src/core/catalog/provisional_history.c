@@ -144,10 +144,12 @@ provisional_writes_find_committed_key_parts(struct provisional *p,
     return key_parts;
 }
 
-/* True if the record `before` was deleted by a deregistration, and not by automatic cleanup. A
- * deregistration cancels the provisional write `e`, whereas cleanup must not cancel unrelated
- * writes. Cleanup never deletes an instance. It deletes a host's own record when the host loses its
- * last check or leaves maintenance mode. */
+/* The committed record `before` was deleted. Returns true if a deregistration deleted it, which
+ * cancels the provisional write `e`.
+ *
+ * The record may instead have been deleted by automatic cleanup, which must not cancel unrelated
+ * writes. Cleanup deletes a host's own record when the host loses its last check or leaves
+ * maintenance mode. It never deletes an instance. */
 static bool is_deregistration(const struct provisional_entry *e, const struct catalog_key_parts *at,
                               const struct catalog_record *before)
 {
@@ -168,17 +170,20 @@ provisional_writes_read_committed_history(struct provisional *p, const struct pr
                               &(struct catalog_health){ .hidden = false });
     h.health_changed = health && health->mod_revision != e->seen;
     for (int n = 0; n < HISTORY_MAX && v && v->mod_revision > e->seen; n++, v = before) {
-        /* Find the version before `v`. If the instance has changed its service name, say from "web"
-         * to "api", its history is split over two keys, and `own` is the final tombstone under
-         * "web". The search crosses from "api" to "web" in two cases:
+        /* Find the version before `v`.
+         *
+         * If the instance has changed its service name, say from "web" to "api", its history is
+         * split over two keys. `own` is then the tombstone that the rename left under "web".
+         * Walking backwards, we cross from "api" to "web" in two cases:
          * - `v` was written at the same revision as `own`. Continue with the version before `own`.
          * - `v` is newer than `own`, and is the first version under "api". Continue with `own`. */
         before = previous_version(p, own && own->mod_revision == v->mod_revision ? own : v);
         if (!before && own && own->mod_revision < v->mod_revision)
             before = own;
-        /* If `e` is a provisional registration, stop at the newest committed write that changed
-         * more than health checks. `e` has already won its conflict with that write. So that write
-         * and all earlier ones count as older than `e`, whatever their timestamps. */
+        /* The search goes from newer to older committed writes. If `e` is a provisional
+         * registration, stop at the first write that changed more than health checks. `e` has
+         * already been compared with that write, and has won. So that write and all earlier ones
+         * count as older than `e`, whatever their timestamps. */
         if (e->op == CATALOG_REGISTER &&
             !instance_versions_differ_only_in_health_checks(p, before, v))
             break;

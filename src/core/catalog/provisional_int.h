@@ -31,9 +31,11 @@ struct provisional_entry {
     /* True if the client's request gave the service name as well as the instance ID (see struct
      * provisional_write). */
     bool names_service;
-    /* For a local probe result: consecutive failures that have not changed the status yet. */
+    /* For the result of a probe that this member ran: the number of consecutive failures that have
+     * not changed the check's status yet. */
     uint16_t failures;
-    /* True if an earlier batch of merges found that another member has committed this write. */
+    /* True if an earlier attempt to merge this write into the log found that another member has
+     * already committed it. */
     bool merged;
     int64_t uncertainty_ms; /* for a copy from another member, the possible error of accepted_ms */
     bool accepted_here;     /* false for a copy from another member or from the journal file */
@@ -175,7 +177,8 @@ bool provisional_health_check_write_is_superseded(const struct provisional *p,
                                                   const struct provisional_entry *e,
                                                   const struct provisional_write *b,
                                                   bool registered);
-/* True if a client defined the check after `e`, even if that changed nothing in the store. */
+/* True if a client's definition of `check` arrived after the provisional write `e` was accepted.
+ * The definition counts even if it changed nothing in the store. */
 bool provisional_write_predates_check_definition(const struct provisional *p,
                                                  const struct provisional_entry *e,
                                                  const struct catalog_key_parts *at,

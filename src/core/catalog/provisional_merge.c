@@ -24,8 +24,9 @@ static bool was_written_later(struct provisional *p, struct span key,
 }
 
 /* True if `e` is a provisional registration, and the only writes to `key` since `e` was accepted
- * were edits of health checks. Such an edit rewrites the stored registration, which then looks
- * newer than `e`. It must still not win a conflict against `e`. */
+ * were edits of health checks. Such an edit rewrites the stored registration, and so makes it look
+ * newer than `e`. But the registration itself is not newer, and must not win a conflict against
+ * `e`. */
 static bool has_only_later_check_edits(struct provisional *p, struct span key,
                                        const struct provisional_entry *e)
 {
@@ -99,8 +100,8 @@ static bool is_check_edit(const struct provisional_entry *e)
     return e->op == CATALOG_CHECK_ADD || e->op == CATALOG_CHECK_REMOVE;
 }
 
-/* True if the instance has a provisional write before `e` that defined something and lost its
- * conflict. A defining write is a registration or the addition of a check. */
+/* True if one of the instance's provisional writes before `e` is a registration or the addition of
+ * a check, and has lost its conflict. */
 static bool follows_lost_definition(const struct provisional_instance_writes *g,
                                     const struct provisional_entry *e)
 {
@@ -132,9 +133,10 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
     struct span id = e->op == CATALOG_CHECK_ADD ? b->write.check->id : b->write.check_id;
     if (is_check_edit(e))
         return h.deregistered || provisional_history_has_health_check_edit(&h, id);
-    /* Drop a provisional status update if its health check has since been removed or redefined. The
-     * stored check results cannot reveal this: redefining a check resets its status without
-     * rewriting them. So look at the history of the instance's registration instead. */
+    /* Drop a provisional status update if its health check has since been removed or redefined. To
+     * detect that, look at the history of the instance's registration. The stored check results
+     * would not show it, because redefining a check resets its status without writing those
+     * results. */
     bool removed = h.deregistered || provisional_history_has_health_check_removal(&h, id);
     if ((removed && !registered) ||
         (provisional_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
@@ -373,11 +375,12 @@ static bool is_final_removal(const struct provisional_instance_writes *g,
     return e->op == CATALOG_DEREGISTER;
 }
 
-/* Keeps the transaction `t` of the provisional write `e` from overwriting newer data. Conflict
- * resolution has checked only one key, but `t` can write several.
- * - If a write later than `e` has set the maintenance mode, removes the maintenance write from `t`.
- * - If a write later than `e` has used the same instance ID under another service name, returns
- *   false. The caller must then drop `e`. */
+/* Keeps the transaction `t` of the provisional write `e` from overwriting newer data. `e` has won
+ * the conflict on one key, but `t` can write other keys too.
+ * - If a write later than `e` has set the maintenance mode, this function removes the maintenance
+ *   write from `t`.
+ * - If a write later than `e` has used the same instance ID under another service name, this
+ *   function returns false. The caller must then drop `e`. */
 static bool keep_later_writes(struct provisional *p, const struct provisional_instance_writes *g,
                               const struct provisional_entry *e,
                               const struct catalog_key_parts *own, struct txn *t)
@@ -519,9 +522,10 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
         later.write.text = c->output;
         step.accepted_ms =
             e->accepted_ms + (c->since_ms - provisional_write_accepted_at_unix_ms(p, e));
-        /* The check's status is normally reapplied only if it began after `e`. Make an exception
-         * for a critical check that was just added back. Its since_ms is the time of its first
-         * failure, and it may have failed again after `e`. */
+        /* The check's status is normally applied again only if that status began after `e`. Make an
+         * exception for a critical check that we have just added back to the instance. Its since_ms
+         * is the time of its first failure, but it may have failed again after `e`. So date its
+         * status just after `e`. */
         if (restore && c->status == CATALOG_CRITICAL && step.accepted_ms <= e->accepted_ms)
             step.accepted_ms = e->accepted_ms + 1;
         if (step.accepted_ms > e->accepted_ms && !c->held)
@@ -530,9 +534,11 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
 }
 
 /* Preserves an instance's maintenance mode when the provisional write `e` changes the instance's
- * service name. If the mode was set after `e` was accepted, it is stored under the old name
- * (`committed`). Conflict resolution does not look there, so this function copies the mode to the
- * new name. */
+ * service name.
+ *
+ * Someone may have set the mode after `e` was accepted. It is then stored under the old service
+ * name (`committed`), where conflict resolution does not look. This function copies such a mode to
+ * the new name. */
 static void restore_later_maintenance(struct provisional *p, struct provisional_instance_writes *g,
                                       const struct provisional_entry *e, struct provisional_write b,
                                       const struct catalog_key_parts *committed)
@@ -547,9 +553,9 @@ static void restore_later_maintenance(struct provisional *p, struct provisional_
     apply(p, g, &step, &b, true);
 }
 
-/* A deregistration, or a registration with `replace`, also ends the instance's maintenance mode. If
- * the provisional write `e` is such a write and has lost its conflict, this function still applies
- * that one effect. Maintenance that began after `e` is kept. */
+/* Handles a provisional write `e` that has lost to a conflicting write. If `e` is a deregistration,
+ * or a registration with `replace`, it would also have ended the instance's maintenance mode. This
+ * function still ends the maintenance, unless it began after `e`. */
 static void end_earlier_maintenance(struct provisional *p, struct provisional_instance_writes *g,
                                     const struct provisional_entry *e, struct provisional_write b)
 {
@@ -680,8 +686,9 @@ static bool write_shadow(const struct provisional *p, const struct catalog_overl
 
 /* True if another member may still commit the provisional write `e`, which this member is dropping.
  *
- * For a check update, this is true in only one case. A member that has restarted drops the updates
- * that are at least an hour old, whereas the members that have not restarted may keep them. */
+ * A check update qualifies only if it is at least an hour old, and its age was estimated because of
+ * a restart. A member that has restarted drops such updates, but the other members may keep
+ * them. */
 static bool may_win_elsewhere(const struct provisional *p, const struct provisional_entry *e)
 {
     if (e->op == CATALOG_CHECK_UPDATE)
@@ -761,12 +768,13 @@ static void drop_refused_entry(struct provisional *p, struct provisional_instanc
 enum merge_step { MERGE_PLANNED, MERGE_POSTPONED, MERGE_DROPPED_ENTRY };
 
 /* Removes the instance's oldest provisional writes if another member has already committed them.
- * Merging them a second time would be unsafe: our timestamps for them are inexact, so some could
- * win their conflicts again while others lose.
+ * Merging them a second time would be unsafe. Conflicts are decided by timestamps, and ours for
+ * these writes are inexact. A second merge could therefore apply some of the writes again and
+ * reject others.
  *
  * The removal takes two calls. The first only marks the writes. The second, in the next merge
- * batch, removes them. By then we have applied the other member's commit, because that batch waits
- * for a read index. */
+ * batch, removes them. That batch waits for a read index, so by then we have applied the other
+ * member's commit. */
 static enum merge_step drop_merged_copies(struct provisional *p,
                                           struct provisional_instance_writes *g)
 {
@@ -803,9 +811,9 @@ static enum merge_step plan_batch_entries(struct provisional *p,
     if (g->postponed)
         return MERGE_POSTPONED;
     g->changed = false;
-    /* This transaction commits only the first `covered` writes, so hide the others while it is
-     * planned. The hidden writes still prove that the instance is alive. So first save the time of
-     * its last activity, computed from the full list. */
+    /* This transaction commits only the first `covered` writes, so hide the later ones while it is
+     * planned. The merge still needs the later writes as proof that the instance is alive. So
+     * before hiding them, save the time of the instance's last activity. */
     if (covered < all)
         g->alive_ms = last_activity_ms(g);
     g->entries.n = covered;

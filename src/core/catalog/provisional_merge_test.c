@@ -204,9 +204,10 @@ static enum err copy_journal(struct member *from, struct member *to, int64_t age
     return e;
 }
 
-/* Member b has a copy of member a's pending writes, and must not commit them again after member a
- * has done so. Two things make this harder. The times in b's copy are inexact. Member b may also
- * ask for the ages of conflicting writes before member a has merged. */
+/* Member b has a copy of member a's provisional writes. Once member a has committed them, b must
+ * not commit them again. The test makes this harder in two ways: the times in b's copy are inexact,
+ * and b sometimes starts its merge, by asking for the ages of conflicting writes, before member a
+ * has merged. */
 TEST(provisional_copy_is_not_merged_again)
 {
     for (uint64_t seed = 0; seed < SEEDS; seed++) {
@@ -229,9 +230,9 @@ TEST(provisional_copy_is_not_merged_again)
     }
 }
 
-/* Member b loads the pending writes, as after a restart, and merges them before member a does. It
- * drops the health status update, because no earlier write defines that check. Member a must not
- * commit its own copy of the update afterwards. */
+/* Member a has provisional writes, and member b loads a copy of them, as after a restart. Member b
+ * merges first. It drops the update of a check's status, because no earlier write defines that
+ * check. When member a merges afterwards, it must not commit that update either. */
 TEST(provisional_dropped_update_is_not_merged_from_a_copy)
 {
     struct member a, b;
@@ -385,7 +386,8 @@ TEST(provisional_write_follows_an_earlier_write_that_is_applied_later)
 {
     EXPECT(merge_with_delayed_commit(STEP_MS + 1) == 2);
     EXPECT(merge_with_delayed_commit(STEP_MS - 1) == 3);
-    /* The timestamp is so old that the proposer's clock is assumed to be wrong. */
+    /* The committed registration's timestamp is so old that the proposer's clock is assumed to be
+     * wrong. That registration then counts as the later one, and wins. */
     EXPECT(merge_with_delayed_commit(900) == 3);
 }
 
@@ -394,9 +396,9 @@ TEST(provisional_write_is_not_mistaken_for_another_with_the_same_timestamp)
     EXPECT(merge_with_delayed_commit(STEP_MS) == 2);
 }
 
-/* Like merge_with_delayed_commit, but a check is added before the merge, with a timestamp that is
- * `check_delay_ms` old. That timestamp can be older than the registration's, as happens when the
- * check comes from a merged provisional write. */
+/* Like merge_with_delayed_commit, but adds a check to the instance before the merge. The write that
+ * adds the check is backdated by `check_delay_ms`, and so can look older than the registration.
+ * That happens in practice when the check comes from a merged provisional write. */
 static int merge_after_check_edit(int64_t delay_ms, int64_t check_delay_ms)
 {
     struct member a, b;

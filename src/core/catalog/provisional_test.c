@@ -53,9 +53,9 @@ static enum err count_and_allow(void *context, const struct provisional_access *
     return ERR_OK;
 }
 
-/* A write that is accepted after the merge has obtained its read index must wait for the next
- * merge, because that index may not cover permission revocations that precede the write. The new
- * write must also not displace the earlier write from the current merge. */
+/* A merge checks permissions as of its read index. A write that is accepted later must wait for the
+ * next merge, because a permission may have been revoked between that index and the write. The
+ * later write must also not push the earlier write out of the current merge. */
 TEST(provisional_merge_omits_writes_after_its_read_index)
 {
     struct alloc heap;
@@ -118,7 +118,7 @@ TEST(provisional_write_follows_a_copy_that_arrived_while_it_waited)
     EXPECT(provisional_writes_add_write(
                p[0], &w, &(struct provisional_origin){ .accepted_ms = 100 }) == ERR_OK);
     provisional_writes_encode_pending(p[0], 0, SIZE_MAX, &copy);
-    /* The copy took 10 ms, which the receiver estimates as 5 ms. */
+    /* The write takes 10 ms to reach the second member, which estimates that delay as 5 ms. */
     provisional_writes_set_store_and_clocks(p[1],
                                             (struct provisional_context){ kv, 110, 110, 110 });
     EXPECT(provisional_writes_decode_and_add_pending(p[1], buf_all(&copy), 5, false) == ERR_OK);

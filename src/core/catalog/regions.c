@@ -126,9 +126,9 @@ static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uin
             if (i->record && !nodes) {
                 write_instance(i, &scratch, &pieces[at]);
             } else if (i->record && last[at] != i->agent) {
-                /* Each of the store keys in `pieces` also lists the nodes of its instances, each
-                 * node once. Instances are sorted by node, so comparing with the last node written
-                 * to this key is enough to avoid duplicates. */
+                /* Each piece (one published store key) also lists the nodes of its instances,
+                 * without duplicates. Instances are sorted by node, so a duplicate could only be
+                 * the node that was last written to this piece. */
                 write_node(i->agent, &scratch, &pieces[at]);
                 last[at] = i->agent;
             }
@@ -306,9 +306,9 @@ void catalog_mirror_apply_remote_region_change(struct catalog_mirror *m,
     const struct kv_change *changes;
     struct entry e;
     size_t n;
-    /* Our copy of the remote catalog has its own revision counter. If that is behind the main
-     * store's revision, advance it. This keeps the X-Consul-Index of queries on the copy at or
-     * above the revision at which the main store received this change. */
+    /* Our copy of the remote catalog is a separate store, with its own revision counter. Queries on
+     * the copy get their X-Consul-Index from that counter. The index must be at least `revision`,
+     * at which the main store received this change. So advance the counter if it is behind. */
     CHECK(behind <= 0 || kv_skip(m->kv, behind) == ERR_OK);
     int64_t old = kv_revision(m->kv);
     kv_begin(m->kv, 0, SPAN(""));

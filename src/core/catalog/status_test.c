@@ -89,8 +89,8 @@ TEST(catalog_judge_holds_until_a_second_look)
     EXPECT(heap.used == 0);
 }
 
-/* After the third failure in ten minutes the check must pass for 30 s, after the fourth for 60
- * s. */
+/* A flapping check recovers only after it has passed for a while. After its third failure in ten
+ * minutes that takes 30 s, and after the fourth, 60 s. */
 TEST(catalog_judge_damps_the_way_up)
 {
     struct fixture o = setup();

@@ -1,4 +1,5 @@
-/* Asks the request pipeline, through struct config_callbacks, what the caller may do. */
+/* Checks the caller's permissions. The checks go through struct config_callbacks, and the request
+ * pipeline makes the decision. */
 #include "core/config/config.h"
 
 enum err config_authorize(const struct config_callbacks *callbacks, struct request *r)

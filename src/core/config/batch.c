@@ -156,8 +156,9 @@ int64_t batch_find_concurrent_overlapping_batch_id(const struct change_set *c, c
     return 0;
 }
 
-/* True if the transaction at `revision` changed a key below one of the prefixes. It reads only
- * KV_OPS_MAX changes, which is the most that a transaction of an import or rollback can have. */
+/* True if the transaction at `revision` changed a key below one of the prefixes. Only the first
+ * KV_OPS_MAX changes of that revision are examined. That is enough for the transactions of imports
+ * and rollbacks, which cannot have more. */
 static bool revision_changes_prefixes(const struct kv *kv, int64_t revision,
                                       const struct span *prefixes, size_t n_prefixes)
 {
@@ -171,9 +172,11 @@ static bool revision_changes_prefixes(const struct kv *kv, int64_t revision,
 }
 
 /* True if another import or rollback may have written the same keys as `c` after `since_revision`.
- * We look in two places: the stored batches, and the history of the fence key, which even a
- * single-transaction import or rollback writes. Ordinary writes are ignored, because a client that
- * writes steadily would keep a large import from ever finishing. */
+ * Large ones are found among the stored batches. Those that took a single transaction are found in
+ * the history of the fence key, which they write too.
+ *
+ * Ordinary writes are ignored, because a client that writes steadily would keep a large import from
+ * ever finishing. */
 bool batch_overlaps_concurrent_bulk_write(const struct change_set *c, const struct kv *kv,
                                           int64_t since_revision, struct arena *arena)
 {
@@ -609,9 +612,10 @@ void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
     *q = (struct batch_quota_check){ .limits = limit_copy_prefixes(m->limit, arena->alloc),
                                      .revision = kv_revision(m->kv),
                                      .id = b->id };
-    /* Add the batch's metadata key and the fence key to the predicted usage, but do not check the
-     * quotas yet. The next check is for storing the batch's first step, which only adds to the
-     * usage. If these two keys exceed a quota, that check fails too. */
+    /* Add the batch's metadata key and the fence key to the predicted usage. The quotas need no
+     * check yet. They are checked next for the transaction that stores the batch's first step. That
+     * transaction only adds to the usage, so the check also fails if these two keys exceed a
+     * quota. */
     batch_build_txn_to_store_metadata(b, arena, &txn);
     if (m->level >= MACHINE_LEVEL_GUARDS)
         config_txn_force_concurrent_writes_to_retry(&txn, arena);

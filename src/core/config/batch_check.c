@@ -1,6 +1,9 @@
 /* Checks whether a stored batch can continue, given what other clients have written since it was
- * planned. A value can depend on several keys of a batch, and be invalid until all of them are
- * written. Each step is therefore validated against the batch's final state. */
+ * planned.
+ *
+ * Each step is validated against the state that the whole batch will produce, not the state after
+ * that step. The reason is that a value can depend on several keys of the batch, and be invalid
+ * until all of them are written. */
 #include "core/config/check_int.h"
 
 /* A batch step gets one compare for each key that its values refer to, so that it fails if that key
@@ -111,16 +114,18 @@ static void count_key(void *context, struct span key, bool deleted)
                     ? !now
                     : now && batch_key_value_is_same_as_at_revision(step->kv, key, step->revision);
     step->lost += !kept;
-    /* step->kept counts the keys which show that the batch step has not been undone. If the step
-     * wrote the value that a key already had, that key shows nothing either way, so it is not
-     * counted. */
+    /* step->kept counts the keys that are still as the batch step left them, as evidence that the
+     * step has not been undone. Do not count a key that already had that value before the step,
+     * because an undo would leave it the same. */
     step->kept +=
         kept && !batch_key_value_is_same_as_at_revision(step->kv, key, step->revision - 1);
 }
 
-/* True if a running batch is undoing `b`, or if the keys of `b` have been reverted. The keys must
- * be examined because a small undo is a single transaction, and leaves no batch record. Only the
- * keys of the first step are read, because every undo starts there. */
+/* True if a running batch is undoing `b`, or if the keys of `b` have been reverted.
+ *
+ * A small undo is a single transaction and leaves no batch record, so only the keys themselves
+ * reveal it. It is enough to read the keys of the first step of `b`, because every undo starts with
+ * those. */
 bool batch_was_undone(const struct batch *b, const struct kv *kv, struct arena *arena)
 {
     struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);

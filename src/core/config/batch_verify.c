@@ -98,9 +98,9 @@ static bool violates_schema(const struct reading *r)
     while (!violates && config_key_prefix_iterator_next(&walk)) {
         const struct kv_version *rule =
             config_find_schema_or_guard(v->kv, KEYS_SCHEMA, walk.name, v->arena);
-        /* Skip the schema if it could leak data. That is the case if the batch's author wrote the
-         * schema and cannot read some value that the config depends on. The author could then guess
-         * that value from whether the validation passes. */
+        /* Skip a schema that the batch's author wrote, if the config depends on a value that the
+         * author may not read. The author could otherwise guess that value from whether the
+         * validation passes. */
         if (!rule || (r->hidden && schema_could_leak_values_to_caller(&v->impact, rule)))
             continue;
         const struct schema *schema = schema_cache_get(v->impact.world->schemas, rule);
@@ -157,9 +157,9 @@ static struct span next_referrer(const struct verifier *v, struct span prefix, s
     return span_starts(key, prefix) ? key : SPAN_NONE;
 }
 
-/* True if a write to `key` may change how references between configs resolve. The result is false
- * only for a config that exists, contains no reference and is not referred to. A deleted config
- * gives true, because its deletion can expose an inherited config that has references. */
+/* True if a write to `key` may change how references between configs resolve. We can rule that out
+ * only for an existing config that neither contains a reference nor is the target of one. We cannot
+ * for a deleted config, because its deletion can expose an inherited config that has references. */
 static bool may_affect_references(struct verifier *v, struct span key)
 {
     const struct kv_version *now = kv_get(v->kv, key, 0);

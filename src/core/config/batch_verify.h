@@ -10,8 +10,9 @@ struct batch_verification {
     struct kv_cursor history;
     int64_t last_revision; /* the last revision that the scan of the history examines */
     struct buf heir; /* the environment whose inherited configs are being verified, or empty */
-    size_t level;    /* which ancestor of the environment `heir` is being scanned */
-    struct buf key;        /* the last config visited */
+    /* The ancestor that is being scanned, as an index into the inheritance chain of `heir`. */
+    size_t level;
+    struct buf key; /* the last config visited */
 };
 
 void batch_verification_open(struct batch_verification *at, struct alloc *alloc);

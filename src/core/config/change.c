@@ -170,9 +170,9 @@ void change_set_record_unchanged_key(struct change_set *c, struct span key)
         c->unchanged_key_rollout = r->id;
 }
 
-/* True if this rollback or import decides whether `key` exists. A rollback does so for the keys and
- * prefixes that it names. An import does so only in "replace" mode, for the keys under its prefix
- * that are not protected from deletion. */
+/* True if `key` is in the scope of this rollback or import, which then determines whether the key
+ * exists afterwards. A rollback covers the keys and prefixes that it names. An import covers keys
+ * only in "replace" mode: those under its prefix that are not protected from deletion. */
 static bool covers_key(const struct change_set *c, struct span key, struct arena *arena)
 {
     for (size_t i = 0; i < c->n_keys; i++)
@@ -190,8 +190,9 @@ static bool covers_key(const struct change_set *c, struct span key, struct arena
 
 int64_t change_set_find_rollout_on_unchanged_key(const struct change_set *c, struct arena *arena)
 {
-    /* Report no rollout for a dry run with now=true. The real write would end the rollouts of the
-     * keys that it changes. */
+    /* With now=true, a write ends the rollouts of the keys that it changes. A dry run leaves those
+     * rollouts active, so it would report a rollout that the real write would have ended. Report
+     * none in that case. */
     if (!c->world || !c->world->rollouts || (c->dry_run && c->n && c->consent->now))
         return 0;
     const struct rollout_set *active =
@@ -199,9 +200,8 @@ int64_t change_set_find_rollout_on_unchanged_key(const struct change_set *c, str
     for (size_t i = 0; i < active->n; i++) {
         const struct rollout *r = active->items[i];
         bool found = r->id == c->unchanged_key_rollout;
-        /* Planning notices a rollout only if it reads one of the rollout's keys
-         * (unchanged_key_rollout). So look here for rollouts on the two kinds of key that planning
-         * misses:
+        /* While the changes were being computed, a rollout was noted in c->unchanged_key_rollout if
+         * one of its keys was read. Two kinds of key are missed that way, so check them here:
          * - keys that the rollout creates, which are not stored yet;
          * - keys that a rollback leaves unchanged, if the rollback is proposed as a draft. */
         for (size_t k = 0; k < r->plan.n_changes && !found; k++)
@@ -219,9 +219,9 @@ enum rewrite {
     REWRITE_NEVER,
     REWRITE_FOR_ROLLOUTS, /* write an unchanged value if doing so ends the key's rollout */
     /* Also write a flag that is already off, if kill_switch_must_rewrite_already_off_flag requires
-     * it. Such a write makes a scheduled draft that would switch the flag on fail with a conflict.
-     * Imports do not use this mode, because a periodic import would make those drafts fail by
-     * accident. */
+     * it. A scheduled draft may be about to switch the flag on, and the write makes that draft fail
+     * with a conflict. Imports do not use this mode, because a periodic import would make such
+     * drafts fail by accident. */
     REWRITE_FOR_KILL_SWITCHES,
 };
 

@@ -326,10 +326,10 @@ static bool violates(struct validator *c, const struct schema *schema, enum impa
 
 /* True if the config `v` already violated the schema before the transaction.
  *
- * `v` may not have existed in its environment before, for example if the environment inherits it
- * from a new parent. The inherited config's old value is then tested instead. It is resolved twice:
- * in the environment that defines it, and in the new parent. Returns true if either result violates
- * the schema. */
+ * `v` may be new in its environment, for example if the environment inherits it from a new parent.
+ * The old value of the config that it inherits is then tested instead. That value's references are
+ * resolved in two ways: as seen from the environment that defines it, and as seen from the new
+ * parent. Returns true if either result violates the schema. */
 static bool was_invalid(struct validator *c, const struct impact_value *v,
                         const struct schema *schema)
 {
@@ -635,9 +635,11 @@ static void report_reach(struct validator *c)
 
 /* ---- transactions ---- */
 
-/* True if the transaction should get a compare that fails if a rollout starts concurrently. A
- * transaction that is already at the limit on compares gets none. Such a write succeeds even if a
- * rollout of its keys has just started, and the write then ends that rollout. */
+/* True if the transaction should get an extra compare, which fails if a rollout starts
+ * concurrently.
+ *
+ * Returns false if the transaction already has the maximum number of compares. It then commits even
+ * if a rollout of its keys has just started, and doing so ends that rollout. */
 static bool must_detect_rollout_start(const struct validator *c, size_t n_compares)
 {
     return c->callbacks->guards_11 && c->conflicts_with_rollouts && n_compares < KV_OPS_MAX;
@@ -744,9 +746,9 @@ static void check_environment(struct validator *c, struct span key, bool deletes
     /* These changes to an environment need no check:
      * - A batch step, because the whole batch was validated in advance.
      * - A forced deletion.
-     * - A deletion by a full rollback. The environment's children stay valid, because an
-     *   environment can be a parent without having a stored record. That may have been the state at
-     *   the revision that is being restored. */
+     * - A deletion by a full rollback. At the revision being restored, the environment may already
+     *   have had children but no stored record. That is valid, so deleting the record does not
+     *   break the children. */
     if (c->consent->batch_step || (deletes && (c->consent->forced || c->consent->restores_all)))
         return;
     enum err e = deletes ? environment_check_deletion_leaves_no_orphans(c->callbacks, c->kv, txn,
@@ -805,9 +807,9 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
     if (c->guards && guard_forbids_schema_change(c->callbacks, c->kv, key, c->arena, &f))
         add_error(c, ERR_PERMISSION_DENIED, &f);
     check_active_rollout(c, op, key);
-    /* check_prerequisites also checks the caller's permissions, so it must pass first. An error
-     * from check_variants quotes the shared rules, which a caller without permission must not
-     * see. */
+    /* Run check_variants only if check_prerequisites has passed. An error from check_variants
+     * quotes shared rules, and it is check_prerequisites that verifies that the caller may read
+     * them. */
     if (!deletes && check_prerequisites(c, &op->put))
         check_variants(c, &op->put);
     if (deletes || span_starts(key, keys_prefix(KEYS_FLAGSET)))

@@ -284,9 +284,10 @@ struct resolve_context {
     /* True to compute template_hash, the hash of the configs' unresolved texts, even if secrets are
      * not decrypted. */
     bool hashes_templates;
-    /* Optional replacement for the environment's chain of parents. A reference that names no
-     * environment is looked up in these environments. The list is used only if chain[0] has the
-     * same data pointer as the `environment` argument of resolve(). */
+    /* Optional list of the environments in which to look up a reference that names no environment.
+     * It replaces the usual list, which is the environment and its ancestors. It takes effect only
+     * if chain[0] is the very span (the same data pointer) that is passed to resolve() as
+     * `environment`. */
     const struct span *chain;
     size_t levels;
     /* Optional; called for each reference to a secret that is left unresolved. */
@@ -315,9 +316,10 @@ bool resolve_has_references(struct span value);
  * ERR_PERMISSION_DENIED, and those of reading a secret. */
 enum err resolve(struct resolve_context *r, struct span key, struct span environment,
                  struct span value, uint8_t type, struct span *out) MUST_CHECK;
-/* Completes r->template_hash after resolve() has failed on an unreadable secret. It resolves the
- * value again without reading secrets, which gives the same hash as a successful resolve(). Returns
- * false if some other reference is broken. */
+/* Call this after resolve() has failed on a secret that it could not read, which leaves
+ * r->template_hash incomplete. It resolves the value again without reading secrets, and so gets the
+ * hash that a successful resolve() would have given. Returns false if some other reference is
+ * broken. */
 bool resolve_complete_template_hash(struct resolve_context *r, struct span key,
                                     struct span environment, struct span value, uint8_t type);
 /* Resets the limits for the next config of a response. Returns the work done since the last call,
@@ -577,14 +579,15 @@ void config_txn_force_concurrent_writes_to_retry(struct kv_txn *txn, struct aren
  * Guards and schemas apply to every value that the write affects, also through inheritance or
  * references.
  *
- * Adds compares, up to KV_OPS_MAX in total, that fail if the state it read has changed. *compares
- * is set to the added compares, which live in the arena; if it is NULL, none are added. It may also
- * append a put of the key "confman/fence" (see fence.c).
+ * It adds compares to `txn` that fail if the state that the validation has read changes. The
+ * transaction gets at most KV_OPS_MAX compares in total. *compares is set to the added ones, which
+ * live in the arena. Pass NULL for `compares` to add none. It may also append a put of the key
+ * "confman/fence" (see fence.c).
  *
  * Errors: ERR_SCHEMA_VIOLATED, ERR_SCHEMA_STEPS, ERR_SCHEMA_INVALID, ERR_GUARD_INVALID,
  * ERR_RULES_TOO_MANY, ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE, ERR_GUARD_SIZE, ERR_GUARD_DELETES,
  * ERR_GUARD_APPROVALS, ERR_GUARD_ROLLOUT, ERR_REFERRED, and reference errors. The details are in
- * errors. */
+ * `errors`. */
 enum err config_validate_txn(const struct config_callbacks *cb,
                              const struct config_write_options *options, const struct kv *kv,
                              struct kv_txn *txn, struct arena *arena, struct kv_txn *compares,

@@ -138,9 +138,11 @@ struct read_set {
 };
 void read_set_add(struct read_set *s, struct span key, int64_t mod_revision);
 /* Builds compares that fail if a key of the set changes. Keys that the caller cannot read are
- * skipped. If there are too many keys, one range compare is used instead, which cannot detect
- * deletions. Returns false if that range compare cannot be used, for example because the caller is
- * not allowed to read the range. */
+ * skipped.
+ *
+ * If there are too many keys, builds a single range compare instead. Such a compare cannot detect
+ * deletions. Returns false if a range compare is needed but not possible, for example because the
+ * caller is not allowed to read the range. */
 bool read_set_build_compares(const struct read_set *s, const struct config_callbacks *world,
                              const struct kv *kv, struct kv_compare *out, size_t max_compares,
                              size_t *n);
@@ -351,9 +353,10 @@ enum err draft_check_permission_to_propose(const struct change_set *c,
  * either the "approve" permission, or both put and delete. */
 enum err draft_authorize_review_of_all_keys(const struct change_set *c,
                                             struct span as_user) MUST_CHECK;
-/* Checks that the caller may review the draft. The caller qualifies with review permission on all
- * keys that the draft changes. It also qualifies with read permission on those keys, plus review
- * permission on the guarded values that they affect. */
+/* Checks that the caller may review the draft. Either of these is enough:
+ * - Review permission on all keys that the draft changes.
+ * - Read permission on those keys, plus review permission on the guarded values that the changes
+ *   affect. */
 enum err draft_authorize_reviewer(const struct change_set *c, const struct kv *kv,
                                   struct arena *arena) MUST_CHECK;
 /* Checks that the caller can edit, delete or unschedule the draft: its author and reviewers can. */
@@ -411,8 +414,8 @@ bool batch_is_last_writer_of_key(struct pending_writes *index, struct span key);
 /* True if the key has the same value now as at `revision`, or is absent at both times. Returns
  * false if the history needed for this comparison has been compacted. */
 bool batch_key_value_is_same_as_at_revision(const struct kv *kv, struct span key, int64_t revision);
-/* True if the key may have been changed by another writer since the batch was planned. Returns
- * false if one of the batch's pending steps will overwrite the key anyway. */
+/* True if another writer may have changed the key since the batch was planned, except when one of
+ * the batch's pending steps will overwrite the key anyway. */
 bool batch_key_changed_since_batch_was_planned(struct pending_writes *index, struct span key);
 
 /* ---- check.c: incremental validation, a limited number of changes per step ---- */

@@ -89,10 +89,10 @@ bool draft_needs_state_update_after_rollout_end(const struct kv *kv, const struc
 {
     if (d->rollout == r->id)
         return true;
-    /* The draft no longer refers to this rollout, but its state may still be wrong. After a move of
-     * the home region, one home may have aborted the rollout and marked the draft as failed, while
-     * the other completed the rollout. Such a draft counts as published, unless it was edited after
-     * the rollout started. */
+    /* The draft no longer refers to this rollout, but its state may still be wrong. When the home
+     * region moves, two regions can end the same rollout differently: one aborts it and marks the
+     * draft as failed, while the other completes it. The draft must then be marked as published,
+     * unless it was edited after the rollout started. */
     const struct kv_version *plan =
         kv_get(kv, rollout_build_store_key(KEYS_ROLLOUT, r->id, "", arena), 0);
     return done && d->state == DRAFT_FAILED && plan && !draft_key_is_newer(d->record, plan);

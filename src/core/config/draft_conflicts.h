@@ -7,9 +7,11 @@ struct rollout;
 struct draft_conflicts {
     const char **why; /* for each change, the reason for its conflict, or NULL */
     /* A key range that covers the flag definitions which the draft replaces, or empty if there are
-     * none. An example is a flag of a parent environment that the draft overrides. Publishing fails
-     * if a key in the range changes. Otherwise, if someone switched one of these flags off
-     * concurrently, the draft could switch it on again. */
+     * none. For example, a draft that overrides an inherited flag replaces the parent environment's
+     * definition.
+     *
+     * Publishing fails if a key in the range changes. Without this check, the draft could switch on
+     * a flag that someone has just switched off. */
     struct span first_replaced, last_replaced;
 };
 
@@ -17,13 +19,14 @@ struct draft_conflicts {
  * original order. */
 struct draft_conflicts draft_find_conflicts(const struct change_set *c, const struct draft *d,
                                             const struct kv *kv, struct arena *arena);
-/* Sets d->rollout if the stored state is "rolling". If a direct write has ended that rollout, also
- * marks `d` as failed, as the leader is about to do in the store. */
+/* If the draft's stored state is "rolling", sets d->rollout. A direct write may have ended that
+ * rollout already. The leader will then soon store the draft as failed, so this function marks `d`
+ * as failed right away. */
 void draft_load_rollout(const struct kv *kv, struct draft *d, struct arena *arena);
 /* True if the result of the ended rollout `r` must still be recorded in the draft `d`.
  *
- * When a direct write ends a rollout, the result is recorded only later. Users may have changed the
- * draft in between, so that the result no longer applies to it. */
+ * If a direct write to its keys ends a rollout, the draft is not updated at once. Users may change
+ * the draft before the update, and the result may then no longer apply to it. */
 bool draft_needs_state_update_after_rollout_end(const struct kv *kv, const struct draft *d,
                                                 const struct rollout *r, bool done,
                                                 struct arena *arena);

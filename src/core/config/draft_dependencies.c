@@ -1,8 +1,10 @@
-/* Protects the new dependencies that a draft or a running rollout gives a guarded value.
+/* Protects the keys that a guarded value will depend on once a draft or a running rollout is
+ * published.
  *
- * A change can make a guarded value depend on another key. It does so by adding a reference,
- * prerequisite, shared rule or parent, or by deleting an override. The value's guards protect that
- * key only once the change is stored. Three rules protect it until then:
+ * A change can make a guarded value depend on another key, by adding a reference, prerequisite,
+ * shared rule or parent, or by deleting an override. For example, a draft makes the guarded config
+ * A refer to B. A's guards also protect B, but only once the draft is published. Until then, three
+ * rules protect B:
  * - An approval stores a digest of the new dependencies, and is valid only while the digest
  *   matches.
  * - The publishing transaction fails if a dependency is written concurrently.
@@ -99,12 +101,12 @@ static void on_reference(void *context, const struct reference *r)
     add_target(c, LINK_CONFIG, r->environment, r->key);
     if (!(reader->spring || c->current->uncovered) || r->environment.len)
         return;
-    /* For a Spring client, the reference may resolve in other environments, so depend on the
-     * referenced key there too:
-     * - If the referring config holds the properties of a whole application (such as "shop/"), add
-     *   the key in the client's environment.
-     * - If the client's environment has no parent, add the key in that environment and in
-     *   "default". */
+    /* For a Spring client, the reference may resolve in other environments. Add the referenced key
+     * in those environments as a dependency too:
+     * - in the client's environment, if the referring config holds the properties of a whole
+     *   application (such as "shop/");
+     * - in both the client's environment and "default", if the client's environment has no
+     *   parent. */
     bool alone = reader->environment->levels[c->side] == 1;
     if (alone || impact_key_holds_spring_app_properties(reader->name))
         add_target(c, LINK_CONFIG, reader->environment->name, r->key);
@@ -295,10 +297,12 @@ static uint64_t digest_of_new(const struct closure *before, const struct closure
     return digest;
 }
 
-/* Returns a copy of the change set from which to compute a digest of dependencies. Items that
- * change nothing are left out, because a rollout omits them and must get the same digest as its
- * draft. The copy has no callbacks for external sources such as Vault, so that this member's
- * settings cannot affect the digest. */
+/* Returns a copy of the change set, for computing a digest of its dependencies. The copy differs in
+ * two ways:
+ * - It omits the items that change nothing. A rollout omits them too, and a rollout and its draft
+ *   must get the same digest.
+ * - It has no callbacks for external sources such as Vault, so that this member's settings cannot
+ *   affect the digest. */
 static struct change_set effective_changes(const struct change_set *c, const struct kv *kv,
                                            struct arena *arena)
 {
@@ -564,8 +568,8 @@ struct staged_search {
     struct impact *write;
     struct map names; /* the names of all configs that the write may affect */
     struct map rules; /* the shared rules that the write changes, by environment and name */
-    /* The result of the search: true if one of a rollout's new values may depend on a config in
-     * `names` or on a shared rule in `rules`. */
+    /* The result of the search: true if the write may affect a value that a rollout is serving.
+     * That is, such a value may depend on a config in `names` or on a shared rule in `rules`. */
     bool named;
     staged_reader_callback *visit;
     void *context;
@@ -592,9 +596,11 @@ static void on_staged_reference(void *context, const struct reference *r)
     s->named = s->named || map_get(&s->names, hash_bytes(r->key, 0));
 }
 
-/* A quick test of whether a rollout's new values (`staged`) may depend on the write. A result of
- * false is certain. Only the values' direct references need to be checked, because s->names already
- * includes the configs that the write affects indirectly. */
+/* A quick test of whether a rollout's new values (`staged`) may depend on the write. If it returns
+ * false, they certainly do not.
+ *
+ * It does not follow chains of references, but checks only what the new values refer to directly.
+ * That is enough, because s->names also lists the configs that the write affects indirectly. */
 static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *staged,
                                 struct arena *arena)
 {
@@ -608,9 +614,11 @@ static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *st
         } else if (span_starts(op->put.key, keys_prefix(KEYS_FLAG))) {
             s->named = s->rules.n && flag_might_have_dependencies(op->put.value);
         } else {
-            /* A rollout's new value depends on the configs that it refers to. For Spring clients it
-             * also depends on the ancestors' configs of the same name, which supply any property
-             * that the new value lacks. Check whether the write affects a config of either kind. */
+            /* Check whether the write affects a config that the rollout's new value depends on. The
+             * value depends on:
+             * - the configs that it refers to;
+             * - the configs of the same name in ancestor environments, because Spring clients get
+             *   from them any property that the new value lacks. */
             rollout_parse_key_environment_and_name(op->put.key, &environment, &name);
             s->named = map_get(&s->names, hash_bytes(name, 0)) != NULL;
             config_for_each_reference(op->put.value, op->put.type, arena, on_staged_reference, s);

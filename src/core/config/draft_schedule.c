@@ -23,8 +23,8 @@ int64_t draft_scheduled_time_ms(const struct kv_version *due)
 /* Adds to `out` the key of the flag `name` in each ancestor of the environment. An empty `name`
  * adds the prefix of all flags.
  *
- * Flags that were written after the draft already conflict with it, so callers skip them. To let
- * callers recognize such flags, each item's `before` is set to the draft's record. */
+ * Each item's `before` is set to the draft's record, so that callers can tell whether a flag was
+ * written after the draft. They skip such a flag, because it already conflicts with the draft. */
 static void add_inherited_flags(const struct kv *kv, const struct draft *d, struct span environment,
                                 struct span name, struct arena *arena, struct change_set *out)
 {

@@ -1,4 +1,5 @@
-/* Recognizes the JSON configs that an import would mistake for binary values. */
+/* An export writes a binary value as {"$bytes": STRING}. This file recognizes JSON configs of the
+ * same shape, which an import would mistake for binary values. */
 #include "core/config/file_value.h"
 
 static const struct jdoc *only_field(const struct jdoc *v, struct span name)

@@ -1,8 +1,10 @@
-/* file_value: distinguishes binary values in exports from JSON configs that look like them. */
+/* file_value: an export writes a binary value as {"$bytes": STRING}. This module detects JSON
+ * configs that have the same form, so that they are not mistaken for binary values. */
 #pragma once
 #include "wire/jdoc/jdoc.h"
 
-/* True if a JSON config would be mistaken for a binary value in an export. That is the case if it
- * is {"$bytes": STRING}, possibly nested in {"$json": ...} wrappers. An export wraps such a config
- * in one more {"$json": ...}, and an import removes one wrapper. */
+/* True if a JSON config would be mistaken for a binary value, which an export writes as {"$bytes":
+ * STRING}. That is the case if the config has this form, possibly nested in {"$json": ...}
+ * wrappers. To mark such a config as JSON, an export adds one more {"$json": ...} wrapper, and an
+ * import removes one. */
 bool export_json_could_be_mistaken_for_binary(const struct jdoc *v);

@@ -254,8 +254,9 @@ static void undo_key(void *context, struct span key, bool deleted)
         add_conflict_error(g, key);
         return;
     }
-    /* Require the key's current version, unless the undo is forced. An undo that fits in one
-     * transaction then fails if the key is written between now and the commit. */
+    /* Unless the undo is forced, make the key's current version a precondition of the change. If
+     * the undo fits in one transaction, another client's write to the key before the commit then
+     * makes the undo fail. */
     struct change *x = add_change(g, key, was, now != NULL);
     x->has_version = !g->c->consent->forced;
     x->version = now ? kv_version_counted_across_deletes(now) : 0;
@@ -278,9 +279,9 @@ static void check_step_key(void *context, struct span key, bool deleted)
                    before == after;
 }
 
-/* True if replication between regions has rewritten `done`, the record of a completed batch step.
- * Normally the record's revision is the one at which the step wrote its keys. After such a rewrite
- * it is not. */
+/* True if replication between regions has rewritten `done`, the stored record of a completed batch
+ * step. Normally that record and the step's keys are written at the same revision. After such a
+ * rewrite, the record's revision no longer shows when the keys were written. */
 static bool step_was_copied(const struct kv *kv, const struct kv_version *done)
 {
     struct step_check s = { kv, done->mod_revision, true };

@@ -57,11 +57,12 @@ struct plan_list {
 
 /* The guards on one config or flag that require its changes to go through a rollout. */
 struct value_guards {
-    /* The rollout plans that the guards require, in two groups:
-     * - First, guards on other configs that clients read merged with this value, as in a document.
-     * - Second, guards on the value's own name or a prefix of it.
+    /* The rollout plans that the guards require, in this order:
+     * - The plans of guards that cover this value indirectly: they name other configs, which
+     *   clients read merged with this value, as in a document.
+     * - The plans of guards on the value's own name or a prefix of it.
      *
-     * Each group is sorted by the guard's prefix, longest first. */
+     * Within each group, the guard with the longest prefix comes first. */
     struct plan_list *plans;
     struct setting innermost; /* rollout plan of the guard with the longest matching prefix */
     /* One of the guards that require a rollout but prescribe no plan ("rollout": true), if there
@@ -84,9 +85,10 @@ struct merged_plan {
      * writes directly. */
     struct setting written;
     struct wave_list *lists; /* the wave lists prescribed for the values, without duplicates */
-    /* Two guards to name in error messages. Both have "rollout": true, so they require a rollout
-     * but prescribe no plan. `minimum` is any such guard. `unplanned` is such a guard on a value
-     * that gets no plan from its other guards either. */
+    /* Two guards to name in error messages. Both have "rollout": true, which requires a rollout but
+     * prescribes no plan.
+     * - `minimum` is any such guard.
+     * - `unplanned` is such a guard on a value for which no other guard prescribes a plan. */
     struct origin minimum, unplanned;
     struct jdoc gates; /* the merged "gates" array; its elements are in `items` */
     struct jdoc items[ROLLOUT_GATES_MAX + 1];
@@ -201,8 +203,9 @@ static bool selects_by_label(const struct jdoc *waves)
  * - `b` updates all clients at once.
  * - `a` is at least as gradual as `b`, and neither selects clients by label.
  *
- * A wave that selects by label only looks gradual. If the label matches none of the guarded value's
- * clients, they all change at once, in the last wave. */
+ * The last case excludes labels because waves that select by label may not be gradual at all. If
+ * the label matches none of the guarded value's clients, they all change at once, in the last
+ * wave. */
 static bool can_replace(const struct jdoc *a, struct setting b)
 {
     return is_equal(a, b.json) || (b.json && covers_all(b.json->items)) ||
@@ -410,10 +413,12 @@ bool guard_rollout_wave_qualifies_as_canary(const struct rollout_wave *w)
            (w->where || w->each.len || w->share <= ROLLOUT_SHARE_SCALE / 2);
 }
 
-/* Handles values that need a rollout, but for which no guard prescribes a plan. Normally the user
- * would choose their rollout settings. But if a guard prescribes a plan for any other value, the
- * user cannot choose, so the default settings are merged into `all` instead. The default bake time
- * is left out, because a minimum bake time is enforced separately. */
+/* Merges the default rollout settings into `all`, on behalf of the values that need a rollout but
+ * have no plan prescribed by a guard.
+ *
+ * Normally the user would choose the settings for such values. That is not possible here, because a
+ * guard prescribes a plan for some other value in the rollout. The default bake time is left out,
+ * because a minimum bake time is enforced separately. */
 static const char *merge_unplanned(struct merged_plan *all)
 {
     const char *why = NULL;
@@ -440,10 +445,10 @@ static const char *apply_minimum(const struct merged_plan *all, struct rollout_p
         p->n_waves = 0;
     /* Find the canary wave, which must be small. Normally it is the first wave.
      *
-     * The exception is when some value needs a rollout, but no guard prescribes a plan for it
-     * (all->unplanned). That value follows the plan of the other values, whose waves may select
-     * labels that its clients lack. So the canary wave is then the first wave that does not select
-     * by label. */
+     * But a guard may require a rollout for some value without prescribing a plan (all->unplanned).
+     * That value then follows the plan of the other values. A wave of that plan that selects by
+     * label may reach none of this value's clients. In that case, the canary wave is therefore the
+     * first wave that does not select by label. */
     while (all->unplanned.value && first < p->n_waves && p->waves[first].where)
         first++;
     if (!p->n_waves ||

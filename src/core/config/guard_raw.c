@@ -124,12 +124,15 @@ bool guards_must_check_raw_kv_write(const struct links *references, const struct
 }
 
 /* Combines the writes from all branches of an etcd transaction into one sorted list, with one
- * operation per key. Sets w->over (too complex to analyze) if one list cannot represent all
- * outcomes:
+ * operation per key. In two cases, one list cannot represent all outcomes, and this sets w->over
+ * (too complex to analyze):
  * - An environment's record or shared rules are written twice.
- * - A transaction with branches writes an environment's record and another key. For example, one
- *   branch sets a new parent, and the other overrides one of that parent's values. The combined
- *   list would hide the parent's value from guards, although the second branch may never run. */
+ * - A transaction with branches writes an environment's record and another key.
+ *
+ * As an example of the second case, one branch gives an environment a new parent, and the other
+ * branch overrides a value of that parent. In the combined list, the environment never inherits the
+ * value, so guards would not check it. But it does inherit the value if only the first branch
+ * runs. */
 static struct kv_txn flatten(struct raw_write *w)
 {
     const struct change_set *c = w->changes;
@@ -144,9 +147,9 @@ static struct kv_txn flatten(struct raw_write *w)
         else if (span_starts(key, keys_prefix(KEYS_ENV)) ||
                  span_starts(key, keys_prefix(KEYS_FLAGSET)))
             w->over = true;
-        /* If a config or flag is both put and deleted, check the put and ignore the deletion. If
-         * the key does not exist yet, the deletion would look like no change at all, and the put
-         * would escape the guards. */
+        /* If a config or flag is both put and deleted, check the put and ignore the deletion.
+         * Checking the deletion instead would be unsafe: deleting a key that does not exist yet
+         * changes nothing, so the put would escape the guards. */
         else if (!c->items[i].deletes)
             (void)change_append_kv_ops(c, &c->items[i], w->arena, &ops[n - 1]);
     }
@@ -216,9 +219,10 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
         return may_override(callbacks, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE))
                    ? GUARD_RAW_OVERRIDDEN
                    : GUARD_RAW_REFUSED;
-    /* The analysis above can miss affected values for two reasons. It does not model lease expiry,
-     * and it sees only one branch's value for each key. To be safe, make the write conflict with
-     * concurrent writes (fence.c) if it deletes keys, attaches a lease or has several branches. */
+    /* The analysis above can miss affected values. It does not model lease expiry. And if several
+     * branches of the transaction write a key, it sees only one of the values. To be safe, make the
+     * write conflict with concurrent writes (fence.c) if it deletes keys, attaches a lease or has
+     * several branches. */
     m.structural |= w.deletes || w.branches;
     if (fence)
         impact_build_preconditions_for_raw_write(&m, w.deleted, w.deleted_end, fence, arena);

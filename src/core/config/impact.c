@@ -367,9 +367,9 @@ static bool on_referrer(void *context, struct span key)
     return !m->over;
 }
 
-/* Visits the values that refer to `v`. The reference index shows the state before the transaction,
- * so it lacks new references. Nothing is missed: a value gains a reference only by being written or
- * newly inherited, and such values have already been visited. */
+/* Visits the values that refer to `v`. They are found in the reference index, which does not yet
+ * have the references that the transaction adds. That does no harm: a value gains a reference only
+ * by being written or newly inherited, and such values have already been visited. */
 static void follow(struct impact *m, struct impact_value *v)
 {
     const struct links *links = m->world->links;
@@ -443,8 +443,9 @@ static void visit_staged(struct impact *m, struct impact_environment *e,
     }
 }
 
-/* Handles a change of e's ancestor environments. Examines every config, flag and shared rule of the
- * ancestors that `e` gains or loses, because `e` may now inherit different values. */
+/* Handles a transaction that changes which environments `e` inherits from. `e` may then inherit
+ * different values. So this examines every config, flag and shared rule in the ancestors that `e`
+ * gains or loses. */
 static void visit_new_chain(struct impact *m, struct impact_environment *e, struct span cause)
 {
     size_t same = 0;
@@ -466,9 +467,9 @@ static void visit_written(struct impact *m, struct impact_value *v, struct span 
 {
     if (!v)
         return;
-    /* After this deletion, Spring clients may fall back to the config of the same name in
-     * "default", which a concurrent write could change. Set `structural`, so that the later of the
-     * two writes is validated again (fence.c). */
+    /* Once this config is deleted, Spring clients may get the config of the same name in the
+     * environment "default" instead. A concurrent write could change that config. Setting
+     * `structural` ensures that the later of the two writes is validated again (fence.c). */
     m->structural |= deletes && v->environment->spring_view_of;
     if (direct) {
         v->direct = true;
@@ -501,9 +502,9 @@ static void visit_op(struct impact *m, const struct kv_op *op, struct span key)
     struct span environment, name = SPAN_NONE;
     bool record = !link_parse_store_key(key, &kind, &environment, &name);
     if (record && deletes && !kv_get(m->kv, key, 0))
-        /* Deleting an environment record that does not exist affects no value. This is safe even if
-         * a concurrent write creates the record. That write also puts the key "confman/fence",
-         * which makes this transaction's compare fail (fence.c). */
+        /* The environment's record does not exist, so deleting it affects no value. A concurrent
+         * write could create the record before we commit. But that write also puts the key
+         * "confman/fence", which makes this transaction's compare fail (fence.c). */
         return;
     struct impact_environment *owner =
         environment_of(m, record ? span_from(key, keys_prefix(KEYS_ENV).len) : environment);

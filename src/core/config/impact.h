@@ -73,11 +73,12 @@ struct impact_value {
     /* The value before and after the transaction, with its references unresolved. */
     struct typed_value stored[2];
     struct span cause; /* a key written by the transaction that affects this value */
-    /* The changed values that this value referred to before the transaction. */
+    /* The values that this value referred to before the transaction, and that the transaction
+     * changes. */
     const struct impact_dependency *dependencies;
-    /* Used if this config overrides a config of an ancestor environment. Lists the changed values
-     * that the overridden config refers to. They still matter, because Spring clients receive the
-     * overridden config too. */
+    /* If this config overrides a config of an ancestor environment, Spring clients receive both.
+     * They thus also depend on the values that the overridden config refers to. This lists those of
+     * the values that have changed. */
     const struct impact_dependency *hidden_dependencies;
     enum impact_change change;
     bool direct;    /* the transaction writes this key in this environment */
@@ -104,10 +105,10 @@ struct impact {
      * transactions, where it is not known which branch will run.
      */
     bool ignore_values;
-    /* The running rollouts, or NULL. Used only with `ignore_values`, for a write that gives an
-     * environment a new ancestor. The environment will inherit the keys that are being rolled out
-     * in that ancestor. So those keys count as changed in the environment, even if they are not
-     * stored yet. */
+    /* The running rollouts, or NULL. They are used only with `ignore_values`, and matter if the
+     * write gives an environment a new ancestor. If a rollout is changing keys of that ancestor,
+     * the environment will inherit them. So those keys count as changed in the environment, even if
+     * they are not stored yet. */
     const struct rollout_set *rollouts;
     const struct guard *new_guard; /* a guard that is about to be stored, or NULL */
 
@@ -126,8 +127,10 @@ struct impact {
 
     struct impact_value *last, *queue;
     struct map by_name, environments_by_name;
-    struct map compared_flags; /* by the addresses of the old and the new definition */
-    struct value_memo memo;    /* allocated in `arena` */
+    /* Caches the result of comparing a flag's old and new definition. The key is a hash of the two
+     * definitions' memory addresses. */
+    struct map compared_flags;
+    struct value_memo memo; /* allocated in `arena` */
     struct arena scratch;
     /* A cache of parsed guards. It is NULL until the guards of some value are first looked up. */
     struct guard_cache *guard_cache;
@@ -163,8 +166,10 @@ void impact_analysis_consume_cpu_budget(struct impact *m, size_t work);
 struct impact *impact_compute_for_change_set(const struct change_set *c, const struct kv *kv,
                                              struct arena *arena);
 /* Sets change_affects_value[i] if item i of the change set affects `v`, directly or through v's
- * dependencies. Values that an earlier call has visited are skipped. So all calls for the same
- * impact analysis must pass the same array. */
+ * dependencies.
+ *
+ * Pass the same array in all calls for one impact analysis. A call skips the values that an earlier
+ * call has visited, and relies on the array to hold their results already. */
 void impact_find_changes_that_affect_value(struct impact_value *v, const struct change_set *c,
                                            bool *change_affects_value);
 /* Resolves a config regardless of the caller's permissions. Secrets stay unresolved. */
@@ -210,8 +215,9 @@ void impact_add_values_affected_for_spring_clients(struct impact *m);
  * properties for a whole application. A Spring client gets it from every ancestor environment, not
  * only the nearest, with the references resolved in the client's environment. */
 bool impact_key_holds_spring_app_properties(struct span name);
-/* Resolves a config's references as for a Spring client, without checking permissions. An
- * environment that has no record falls back to the configs of "default". */
+/* Resolves a config's references as for a Spring client, without checking permissions. If the
+ * environment `reader` has not been declared (it has no record in the store), it falls back to the
+ * configs of the environment "default". */
 bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side side,
                                              struct span source,
                                              const struct impact_environment *reader,
@@ -277,8 +283,8 @@ struct guard_iterator {
     struct impact *impact;
     const struct impact_value *value;
     struct arena *arena;
-    /* If set, the walk returns the guards that are waived because the change only switches a flag
-     * off, instead of the guards that apply. */
+    /* Selects which guards the iterator returns. If false, it returns the guards that apply. If
+     * true, it returns those that are waived because the change only switches a flag off. */
     bool waived;
     const struct parsed_guard *at;
     struct span name;
@@ -312,13 +318,14 @@ struct guard_requirements {
     int64_t approvals;
     bool author_too;
     bool over; /* a limit was exceeded, so some guards' requirements may be missing */
-    /* True if the guard of some affected value requires what `demand` names, such as approvals. */
+    /* True if some affected value has a guard with the kind of requirement that was asked about,
+     * such as approvals. That kind is the argument `demand` of guard_find_demands. */
     bool guarded;
     bool indirect; /* true if the requirement applies to an indirectly affected value */
-    /* The store keys on which an approver needs permission. For a guarded value, this is its key in
-     * the environment that reads it. For example, if "prod" inherits a changed config, the list has
-     * the config's key in "prod". If a written key affects no guarded value, the list has that key
-     * itself. */
+    /* The store keys on which an approver needs permission. The list has:
+     * - For each guarded value, its key in the environment that reads it. For example, if "prod"
+     *   inherits a changed config, this is the config's key in "prod".
+     * - Each written key that affects no guarded value. */
     struct change_set keys;
 };
 struct guard_requirements guard_find_demands(const struct change_set *c, const struct kv *kv,
@@ -349,14 +356,15 @@ const char *draft_explain_missing_admin_permission(const struct change_set *c,
 /* ---- draft_dependencies.c ---- */
 
 /* Writes two JSON fields of an approval:
- * - "dependencies" is a hash of the values that guarded configs and flags would start to depend on
- *   after the changes, for example the target of a new reference. The approval is valid only while
- *   the hash stays the same.
- * - "reached" is an array of the environments that the changes affect, followed by an object that
+ * - "dependencies": the changes can make a guarded config or flag depend on further values, such as
+ *   the target of a new reference. This field is a hash of those values. The approval is valid only
+ *   while the hash stays the same.
+ * - "reached": an array of the environments that the changes affect, followed by an object that
  *   identifies the affected values.
  *
- * Returns false if a limit was exceeded, except when there are no guards. In that case "reached" is
- * just left incomplete. That is safe: at worst the approval is later treated as outdated. */
+ * If the analysis exceeds a limit and there are guards, returns false. If there are no guards, it
+ * succeeds with an incomplete "reached". That is safe: at worst the approval is later treated as
+ * outdated. */
 bool draft_write_impact_json_for_approval(struct jsonw *w, const struct change_set *c,
                                           const struct kv *kv, struct arena *arena);
 /* True if the stored JSON value is an array that contains the name. `list` may be NULL. */
@@ -368,16 +376,16 @@ bool draft_json_array_contains(const struct jdoc *list, struct span name);
  * - The draft now affects only some of the guarded values that were approved together. */
 bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *kv,
                                    const struct draft *d, struct arena *arena);
-/* Adds store keys to m->seen, the set of keys that validation has read. It visits each affected
- * config or flag whose guard requires approvals, and adds the keys that this value will depend on
- * after the transaction. */
+/* Finds the store keys that guarded values will depend on after the transaction, and adds them to
+ * m->seen (the set of keys that validation has read). This covers each config or flag that the
+ * transaction affects and whose guard requires approvals. */
 void impact_collect_guarded_config_dependencies(struct impact *m);
 /* A callback that receives one value `v` which the rollout `r` affects. `staged` is the impact
  * analysis of that rollout. `v` and `staged` are valid only during the call. */
 typedef void staged_reader_callback(void *context, const struct rollout *r, struct impact *staged,
                                     const struct impact_value *v);
-/* Calls `visit` for each guarded value that a write changes, but only as seen by the clients of a
- * running rollout. For example, the rollout's new value of config A refers to config B, and the
+/* Finds the guarded values that a write changes for the clients of a running rollout, and calls
+ * `visit` for each. For example, the rollout's new value of config A refers to config B, and the
  * write changes B. A then changes only for the clients that have the new value. A value may be
  * visited twice.
  *
@@ -416,12 +424,12 @@ bool impact_txn_makes_value_depend_on_leased_key(struct impact *m, const struct 
 const struct rollout *impact_find_rollout_of_newly_added_dependency(struct impact *m,
                                                                     const struct impact_value *v,
                                                                     struct arena *arena);
-/* Returns a running rollout that conflicts with the write on the value `v`, or NULL. They conflict
- * if one would hide the other's change. For example, the rollout changes a parent's config, and the
- * write overrides it in a child environment with the old value. Switching a flag off is never a
- * conflict.
+/* Returns a running rollout that conflicts with the write's effect on the value `v`, or NULL. A
+ * rollout and a write conflict if one would hide the other's change. For example, a rollout changes
+ * a config in a parent environment, and the write sets that config to its old value in a child
+ * environment. Switching a flag off is never a conflict.
  *
- * This needs two analyses of the write:
+ * Pass two impact analyses of the write:
  * - `write` is the normal one.
  * - `worst_case` treats every written key as changed, and contains `v`. Compute it with
  *   `ignore_values` and `rollouts` set. */

@@ -1,6 +1,5 @@
-/* A write can make a value depend on new keys. This file finds those of the new keys that could
- * later change without a guard check: keys with a lease, and keys that a running rollout
- * changes. */
+/* Finds the keys that a write adds to a value's dependencies, and that could later change without a
+ * guard check. These are keys with a lease, and keys that a running rollout changes. */
 #include "base/check.h"
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"
@@ -45,8 +44,8 @@ static void read_flag(struct search *s, struct span name, struct read_set *names
 }
 
 /* Adds the config `key`, and the keys that it refers to, to the set of keys read (s->read). Use
- * this for a config that only Spring clients receive. For other clients, such a config is either
- * overridden, or in an environment that they do not inherit from. */
+ * this for a config that only Spring clients receive. Other clients do not receive it, because
+ * another config overrides it, or because they do not inherit from its environment. */
 static void read_spring_source(struct search *s, struct span key, struct arena *arena)
 {
     struct typed_value value;
@@ -175,11 +174,13 @@ static const struct rollout *find_dropped_rollout(struct impact *m, const struct
     return NULL;
 }
 
-/* True if the normal guard checks of `write` already cover the value `v`. They do if `write`
- * changes `v`. They also do if `v` is a config and `write` writes its key directly, even without a
- * change.
+/* True if the ordinary guard checks of `write` already cover the value `v`. That is so in two
+ * cases:
+ * - `write` changes `v`.
+ * - `v` is a config whose key `write` writes directly, even if the value stays the same.
  *
- * `v` comes from another impact analysis, so it is looked up by environment and name. */
+ * `v` belongs to a different impact analysis than `write`, so it is matched by environment and
+ * name. */
 static bool changes_stored_value(struct impact *write, const struct impact_value *v)
 {
     impact_analysis_consume_cpu_budget(write, write->n);
@@ -191,11 +192,11 @@ static bool changes_stored_value(struct impact *write, const struct impact_value
     return false;
 }
 
-/* True if a running rollout would hide the effect of `write` from the rollout's clients.
+/* True if a running rollout would hide the effect of `write` from the rollout's clients. The
+ * rollout creates the config `key` with the value `copy`.
  *
- * The rollout creates the config `key` with the value `copy`. Suppose that the environment
- * currently inherits that same value from a parent. If `write` changes or removes the parent's
- * value, the rollout's clients do not notice, because `key` overrides it with the old value. */
+ * For example, "prod" inherits x = 1 from its parent, and the rollout sets x = 1 in "prod" itself.
+ * If `write` now changes or removes the parent's x, the rollout's clients still get 1. */
 static bool replaces_copied_value(struct impact *write, struct span key, struct span copy)
 {
     struct span owner, name;
@@ -213,17 +214,20 @@ static bool replaces_copied_value(struct impact *write, struct span key, struct 
     return false;
 }
 
-/* Returns a running rollout that would hide the write's effect on `v` from its clients, or NULL if
- * there is none.
+/* Returns a running rollout that would hide the write's effect on `v` from the rollout's clients,
+ * or NULL if there is none.
  *
  * For example, "prod" inherits x = 1 from its parent, and a rollout sets x = 1 in "prod" itself.
- * That leaves the effective value unchanged, so no guard required a review of the rollout. If the
- * write now sets x = 2 in the parent, the rollout's clients still get 1. */
+ * The effective value stays the same, so no guard required a review of that rollout. If the write
+ * now sets x = 2 in the parent, the rollout's clients keep getting 1, although nobody has reviewed
+ * that override. */
 static const struct rollout *find_pinning_rollout(struct impact *write, struct impact *all,
                                                   const struct impact_value *v, struct arena *arena)
 {
     if (v->kind != LINK_CONFIG)
-        return NULL; /* a rollout can add an override for an inherited config, but not for a flag */
+        /* The case above cannot occur for a flag: a rollout cannot add an override for an inherited
+         * flag. */
+        return NULL;
     struct read_set after = keys_of(all, v, IMPACT_AFTER, arena);
     /* Ignore a rollout that writes `v` itself, because the guards of `v` were enforced when that
      * rollout started. */

@@ -144,19 +144,21 @@ static bool has_reference(const struct jdoc *a)
  * is one property, like a scalar. `a` must not be an object with fields. */
 static bool hides(const struct jdoc *override, const struct jdoc *a)
 {
-    /* An `override` that is an object hides `a` only if it is empty. Take a config named "db": {}
-     * sets the property "db" itself, but {"port": 1} sets only "db.port".
+    /* An `override` that is an object hides `a` only if it is empty. For example, in a config named
+     * "db", the value {} sets the property "db" itself and so hides `a`. The value {"port": 1} sets
+     * only "db.port".
      *
-     * If `a` contains a reference, treat it as not hidden even by {}. The reference could resolve
-     * to an object with fields, and {} does not override those. */
+     * If `a` contains a reference, assume that even {} does not hide it. The reference could
+     * resolve to an object with fields, and {} does not override those. */
     if (jdoc_is(override, JDOC_OBJECT))
         return !override->n && !has_reference(a);
     return override && (override->type != JDOC_ARRAY || !override->n || a->type == JDOC_ARRAY);
 }
 
-/* Compares two versions, `a` and `b`, of an overridden JSON config. Returns true if a Spring client
- * would notice the difference: some property of `a` is missing or different in `b`, and `override`
- * does not replace that property. A list is replaced as a whole. `b` and `override` may be NULL. */
+/* `a` and `b` are two versions of a JSON config, and `override` is a config that Spring merges on
+ * top of it. Returns true if a Spring client would notice the difference between them. It would if
+ * some property of `a` is missing or different in `b`, and `override` does not replace that
+ * property. A list is replaced as a whole. `b` and `override` may be NULL. */
 static bool exposes_difference(const struct jdoc *a, const struct jdoc *b,
                                const struct jdoc *override)
 {
@@ -214,8 +216,9 @@ static const struct jdoc *parse(struct impact *m, const struct impact_value *v,
     return parse_value(m, read_value(m, v, side, reader, &m->scratch), &m->scratch);
 }
 
-/* `v` is a config that the environment `reader` overrides. The server may still send such a config
- * to the Spring clients of `reader`. Returns the parsed value if it does, and otherwise NULL.
+/* `v` is a config of an ancestor environment, and the environment `reader` overrides it. Returns
+ * its parsed value if the server still sends `v` to the Spring clients of `reader`, and otherwise
+ * NULL.
  *
  * A config in "default" is always sent, because clients request that environment separately. For
  * other ancestors, the tests below must match is_left_out in api/rest/config/spring.c. */
@@ -329,11 +332,13 @@ static void visit_hidden_referrer(struct impact *m, const struct impact_value *v
     const struct impact_dependency *d = v->hidden_dependencies;
     for (; d && !m->over && !exposes_reference(object, override, d->value->name); d = d->next)
         impact_analysis_consume_cpu_budget(m, hidden.stored[IMPACT_AFTER].value.len);
-    /* `own` overrides the config `hidden`, which refers to a changed value. If `d` is NULL, `own`
-     * sets every field that has such a reference, so the change seems to be invisible. But a
-     * reference can resolve to an object, and Spring merges objects field by field, so part of that
-     * object may still reach clients. To find out, compare the two configs with their references
-     * resolved. */
+    /* The config `own` overrides the config `hidden`, and `hidden` refers to a changed value. If
+     * `d` is NULL, `own` overrides every field of `hidden` that has such a reference, so clients
+     * seem not to see the change.
+     *
+     * But a reference can resolve to an object, and Spring merges objects field by field. The
+     * fields of that object that `own` does not set would still reach clients. To detect this,
+     * compare the two configs with their references resolved. */
     if (!d && (m->ignore_values || !shows_through(m, &hidden, own, v->environment)))
         return;
     hidden.dependencies = d ? d : v->hidden_dependencies;
@@ -351,10 +356,11 @@ static void load_own_value(struct impact *m, struct impact_value *v, enum impact
         v->source[side] = arena_copy(m->arena, key);
 }
 
-/* True if the transaction adds, removes or reorders an ancestor of the environment `e`. The
- * ancestor is e->chain[side][i]. One of `side` and `other` is IMPACT_BEFORE, and the other
- * IMPACT_AFTER. The ancestor counts as reordered if it has swapped places with a nearer one: that
- * one precedes it in e->chain[side], but follows it in e->chain[other]. */
+/* True if the transaction adds, removes or reorders the ancestor e->chain[side][i] of the
+ * environment `e`. One of `side` and `other` is IMPACT_BEFORE, and the other IMPACT_AFTER.
+ *
+ * The ancestor is reordered if it has swapped places with a nearer one. For example, B is reordered
+ * if e->chain[side] lists A before B, and e->chain[other] lists B before A. */
 static bool ancestor_moves(const struct impact_environment *e, enum impact_side side,
                            enum impact_side other, size_t i)
 {
@@ -402,8 +408,9 @@ static void visit_overridden(struct impact *m, const struct impact_value *v, enu
     }
 }
 
-/* True if the write removes a property from the config `v`, or removes `v` itself. Spring clients
- * then fall back to that property in any config that `v` overrides. */
+/* True if the write removes a property from the config `v`, or removes `v` itself. For Spring
+ * clients, that can uncover a value: they now get the property from a config that `v` used to
+ * override. */
 static bool hides_less(struct impact *m, const struct impact_value *v, struct arena *arena)
 {
     if (!v->source[IMPACT_AFTER].len)
@@ -487,7 +494,8 @@ void impact_add_values_affected_for_spring_clients(struct impact *m)
             visit_overrides(m, v);
     }
     remove_views(m);
-    /* Forget which guards this analysis has visited. Otherwise the caller's guard iterator would
-     * mark them as `repeated`, and the caller would treat them as duplicates. */
+    /* Forget which guards this analysis has visited. The caller iterates over the guards next, and
+     * would otherwise take its first visit of such a guard for a duplicate (the iterator would set
+     * `repeated`). */
     m->guard_cache = NULL;
 }

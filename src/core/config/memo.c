@@ -1,4 +1,5 @@
-/* Remembers the results of tests on large values. */
+/* Caches the results of tests on large values, such as "does this value contain references?", so
+ * that each value is scanned only once. */
 #include "core/config/memo.h"
 #include "core/config/config_int.h"
 

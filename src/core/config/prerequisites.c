@@ -20,12 +20,14 @@ struct level {
     struct span chain[2][ENVIRONMENT_LEVELS_MAX];
     size_t n_chain[2];
     bool flags_readable, rules_readable;
-    /* True if the write changes environment inheritance so that this environment gains an ancestor
-     * or descendant whose flags the caller may not read. */
+    /* True if the write gives this environment a new ancestor or descendant, and the caller may not
+     * read the flags of that other environment. */
     bool linked;
     struct fval rules;
     const struct shared_rules *index; /* NULL until the rules are parsed */
-    uint64_t *seen_in; /* for each rule, the number of the last search that visited it */
+    /* For each shared rule, the value of prerequisite_checker.scopes when the rule was last
+     * visited. It keeps one check from visiting a rule twice. */
+    uint64_t *seen_in;
     struct level *next, *next_in_scope;
 };
 
@@ -40,10 +42,12 @@ struct prerequisite_checker {
     bool all_loaded; /* true once `levels` holds every environment that has a record */
     uint64_t scopes;
     size_t work;
-    /* True if an environment whose flags the caller may not read gains an ancestor or descendant
-     * through this write. */
+    /* True if this write changes the inheritance between environments, and gives a new ancestor or
+     * descendant to an environment whose flags the caller may not read. */
     bool links_unreadable;
-    /* The kind of the unreadable dependency; NULL if the work budget ran out. */
+    /* If a write is denied because it uses something that the caller may not read, this says what
+     * kind of thing, such as "shared rule". NULL if it was denied because the work budget ran
+     * out. */
     const char *denied_kind;
     struct span denied_name, denied_in;
 };
@@ -288,9 +292,12 @@ static bool prerequisite_is_denied(struct prerequisite_checker *c, struct span n
     return false;
 }
 
-/* True if the new flag definition adds a dependency that the caller is not allowed to read. The
- * flag may keep such dependencies if it already has them, so that its owner can still edit it and
- * switch it off. But the unreadable prerequisites must stay in the same order. */
+/* True if the new flag definition adds a dependency (a prerequisite or shared rule) that the caller
+ * is not allowed to read.
+ *
+ * Unreadable dependencies that the old definition already had are allowed, so that the flag's owner
+ * can still edit it and switch it off. However, changing the order of the unreadable prerequisites
+ * counts as adding one. */
 static bool flag_is_denied(struct prerequisite_checker *c, struct span text, struct span old_text,
                            const struct level *own)
 {
@@ -368,7 +375,8 @@ static bool source_is_denied(struct prerequisite_checker *c, const struct level 
         !span_equal(environment, l->name) || !flag_might_have_dependencies(text))
         return false;
     if (!l->flags_readable && !may_read(c, key, SPAN_NONE))
-        /* The caller cannot read this flag, so cannot use it to leak its dependencies. */
+        /* Skip a definition that the caller may not read. The caller could not use it to learn
+         * anything about its dependencies. */
         return false;
     if (exceeds_budget(c, IMPACT_COMPILE_COST * text.len))
         return true;
@@ -500,10 +508,10 @@ size_t flag_prerequisite_acl_checker_build_compares(const struct prerequisite_ch
         out[n++] =
             config_build_no_puts_in_range_precondition(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
-    /* So far, the range of out[0] covers all flags and, after them, the shared rules. The flags now
-     * have their own compares from the loop above, so narrow out[0] to start after the last flag.
-     * Its start key must still begin with the flag prefix. Otherwise the caller would need read
-     * permission for this compare (see is_fence_compare). */
+    /* Narrow the compare out[0]. So far it covers all flags and the shared rules, whose keys sort
+     * after the flags. The loop above has added separate compares for the flags, so out[0] can
+     * start after the last flag. Its start key must still begin with the flag prefix, or the caller
+     * would need read permission for this compare (see is_fence_compare). */
     out[0].key = ARENA_JOIN(arena, flags, SPAN("\xff"));
     return n;
 }

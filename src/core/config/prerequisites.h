@@ -13,14 +13,14 @@ flag_prerequisite_acl_checker_open(const struct config_callbacks *callbacks, con
 bool flag_put_uses_unauthorized_prerequisite(struct prerequisite_checker *c,
                                              const struct kv_put *put, struct arena *arena,
                                              struct config_error *out);
-/* True if the write changes an environment's parent, and thereby links flags to an environment that
- * the caller cannot read, as their new ancestor or descendant. The transaction must then put the
- * fence key, so that concurrent writes are validated again (fence.c). `c` may be NULL. */
+/* True if the transaction must put the fence key, so that concurrent writes are validated again
+ * (fence.c). That is needed if the write changes an environment's parent, and an environment whose
+ * flags the caller may not read thereby gains an ancestor or a descendant. `c` may be NULL. */
 bool flag_acl_write_needs_fence_key(const struct prerequisite_checker *c);
 enum { PARENT_COMPARES_MAX = 32 };
-/* The permission check on a flag's prerequisites can become invalid if a flag write races with a
- * change of an environment's parent. This function builds the transaction compares that detect such
- * a race, stores them in `out`, and returns their number. `c` may be NULL.
+/* Builds transaction compares that keep the permission check on a flag's prerequisites valid. That
+ * check depends on each environment's parent. The compares therefore detect a race between a flag
+ * write and a change of a parent. Stores them in `out`, and returns their number. `c` may be NULL.
  *
  * `used` is the number of compares that the transaction already has. If there is no room for one
  * compare per environment, a single compare covers all flags. */

@@ -18,8 +18,8 @@ struct filter_target {
 
 /* Names with the same hash share an entry, which can only cause false positives. */
 struct filter_name {
-    /* The references to this name: one item for each environment in which the reference index lists
-     * the name as a target. */
+    /* A linked list of the configs with this name that other values refer to. It has one item for
+     * each environment in which the reference index lists the name as a target. */
     struct filter_target *targets;
     bool passes;
 };
@@ -196,7 +196,8 @@ bool reference_filter_environments_may_be_affected(const struct reference_filter
     if (!f->built || f->origins.n > n_configs)
         return true;
     arena_open(&scratch, f->arena.alloc);
-    /* References are looked up in all ancestors, even if the reader lists only its own configs. */
+    /* Load all ancestors of the reader's environment. A reference can resolve to an ancestor's
+     * config, even if the reader does not list inherited configs. */
     size_t n =
         environment_ancestry_after_txn_cached(f->links, f->kv, NULL, levels[0], 0, &scratch, chain);
     for (size_t i = 0; i < f->origins.n && !passes; i++)

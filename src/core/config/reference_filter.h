@@ -25,13 +25,13 @@ struct reference_filter {
     struct map names; /* struct filter_name, by the hash of a config's name */
     VEC(struct filter_name *) queue;
     /* The store keys of three kinds of config:
-     * - those that are changed
-     * - those that refer to a changed secret
-     * - those that may depend on a change through a reference that specifies an environment
+     * - configs that are changed
+     * - configs that refer to a changed secret
+     * - configs that may depend on a change through a reference that names an environment
      *
-     * A change can affect a reader only if the reader's environment has or inherits one of these
-     * configs. This is because every chain of references from the reader to a change passes through
-     * one that it has or inherits. */
+     * An environment that neither has nor inherits any of these configs cannot be affected. The
+     * reason is that every chain of references from an environment to a change passes through a
+     * listed config that the environment has or inherits. */
     VEC(struct span) origins;
 };
 
@@ -52,10 +52,12 @@ void reference_filter_build(struct reference_filter *f);
 /* True if the config with this store key may depend on one of the changed configs or secrets. False
  * means that it certainly does not. */
 bool reference_filter_config_may_be_affected(const struct reference_filter *f, struct span key);
-/* Like reference_filter_config_may_be_affected, for all configs of the environments in `levels`, as
- * read in levels[0]. False means that none of them depends on a change; true means that some might.
- * Returns true without checking if it is cheaper for the caller to examine its `n_configs` configs
- * one by one. */
+/* Like reference_filter_config_may_be_affected, but for all configs that a reader in the
+ * environment levels[0] gets from the environments in `levels`. False means that none of them
+ * depends on a change; true means that some might.
+ *
+ * `n_configs` is the number of configs that the caller would otherwise check one by one. If that
+ * would be cheaper, this function skips its own check and returns true. */
 bool reference_filter_environments_may_be_affected(const struct reference_filter *f,
                                                    const struct span *levels, size_t n_levels,
                                                    size_t n_configs);

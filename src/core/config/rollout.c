@@ -9,7 +9,8 @@
 
 _Static_assert((int)ROLLOUT_CHANGES_MAX == (int)CHANGES_MAX, "a rollout ends as one transaction");
 enum { PRUNE_MAX = 32, REFERRERS_SCAN_MAX = 10000 };
-/* Limit on the flags and shared rules that one check compiles, summed over all environments. */
+/* Before a rollout starts, its flags and the shared rules are compiled in each environment, to
+ * check that they are valid there. This limits the total bytes compiled. */
 enum { MIX_CHECK_BYTES_MAX = 8 << 20 };
 
 static struct kv_op put_op(struct span key, struct span value, uint8_t type)
@@ -214,9 +215,10 @@ static bool refuse(struct change_outcome *out, enum err e, const char *why)
 }
 
 /* True if a new rollout of the draft must wait. That is the case if a direct write has ended the
- * draft's previous rollout, but the leader has not yet stored that outcome. When a leader of an
- * older release stores the outcome, it marks the draft as failed, even if a new rollout is running
- * by then. */
+ * draft's previous rollout, but the leader has not yet stored that outcome.
+ *
+ * The wait is needed for leaders of an older release. When such a leader stores the outcome, it
+ * also marks the draft as failed, even if a new rollout is running by then. */
 static bool awaits_previous_rollout(const struct rollout_start *s)
 {
     const struct rollout_set *active = rollout_get_active_rollouts(s->set->world->rollouts);
@@ -325,10 +327,10 @@ static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
         (flags_from < p->n_waves && !guard_rollout_wave_qualifies_as_canary(&p->waves[flags_from])))
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
-    /* If the plan lists "reporters", only those users' clients count towards a wave's size. A wave
-     * can then look small and still reach nearly all clients of other users. Newer cluster versions
-     * prevent that by capping the clients per wave (`wave_limits`). At an older cluster version,
-     * require instead that the first wave selects clients by label. */
+    /* If the plan lists "reporters", a wave's size counts only those users' clients. A wave that
+     * looks small could then reach nearly all clients of other users. Newer cluster versions
+     * prevent that with a cap on the clients per wave (`wave_limits`). Without that cap, require
+     * that the first wave selects clients by label. */
     if (!wave_limits && p->reporters && rollout_plan_changes_any_key_of_kind(p, false) &&
         !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
         return "a guard requires a rollout in stages: until all members are upgraded, a rollout "
@@ -440,15 +442,16 @@ void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv
 /* Returns an error message if a rollout changes a guarded flag's prerequisites, or NULL. Removing
  * all of them is allowed.
  *
- * A flag's guard also protects the prerequisites that the flag's stored definition names. But a
- * rollout can serve the new definition before it is stored, even with a single wave. During that
- * time, no guard would protect a newly added prerequisite. */
+ * A flag's guard also protects the flag's prerequisites, but it finds them in the flag's stored
+ * definition. Any rollout, even one with a single wave, can serve the new definition before storing
+ * it. A newly added prerequisite would be unprotected during that time. */
 static const char *check_prerequisites(const struct rollout_start *s, const struct kv *kv,
                                        struct arena *arena)
 {
     const struct rollout_plan *p = &s->rollout.plan;
-    /* Treat the rollout as guarded if a guard requires a rollout or requires approvals. It is not
-     * enough that the draft has approvals, because an unguarded draft can be approved too. */
+    /* Treat the rollout as guarded if a guard requires a rollout or requires approvals.
+     * p->approvals alone does not show that a guard requires them, because users can also approve a
+     * draft that no guard covers. */
     bool guarded =
         p->guarded || (p->approvals && draft_required_approvals(s->set, kv, arena).approvals);
     for (size_t i = 0; i < p->n_changes && guarded; i++) {
@@ -503,8 +506,9 @@ static size_t shared_rules_bytes(const struct kv *kv, struct span environment, s
     return bytes;
 }
 
-/* Checks that the merged flag definitions in `mixes` compile in one environment. Returns an error
- * message, or NULL. Increases *bytes by the size of the flags and rules that were compiled. */
+/* During a rollout, each flag's old and new definitions are served as one merged definition. Checks
+ * that these merged definitions (`mixes`) compile in one environment. Returns an error message, or
+ * NULL. Increases *bytes by the size of the flags and rules that were compiled. */
 static const char *check_mixes_in(const struct rollout_plan *p, const struct span *mixes,
                                   struct span environment, const struct kv *kv, size_t *bytes,
                                   struct arena *arena)
@@ -548,9 +552,10 @@ static const char *check_mixes_in(const struct rollout_plan *p, const struct spa
     return error;
 }
 
-/* A rollout serves a flag as one definition that merges the old and the new one. All users get the
- * merged definition, not only those in a wave. So this checks that it compiles in every environment
- * in which the old definition compiles. `mixes` has one merged definition per change. */
+/* Checks that a rollout's flags will compile while the rollout runs. During that time each flag is
+ * served as one definition that merges the old and the new one. All users get this merged
+ * definition, not only those in a wave. So it must compile in every environment in which the old
+ * definition compiles. `mixes` has one merged definition per change. */
 static const char *check_shared_rules(const struct rollout_plan *p, const struct span *mixes,
                                       const struct kv *kv, struct arena *arena)
 {
@@ -610,8 +615,8 @@ static const char *check_mixes(const struct rollout_start *s, const struct kv *k
 /* Adds a compare for each of the rollout's keys to the transaction that starts the rollout. If
  * another write changes one of the keys first, the transaction fails and is planned again.
  *
- * Keys beyond the limit on compares get no compare. That is safe: if such a key is changed, the
- * rollout starts but is ended by that change. */
+ * A transaction can have only KV_OPS_MAX compares, so some keys may get none. That is safe: if
+ * another write changes such a key, the rollout starts, but is then ended because of that write. */
 static void compare_keys(const struct rollout_plan *p, const struct kv *kv, struct arena *arena,
                          struct kv_txn *txn)
 {
@@ -946,7 +951,8 @@ static bool environment_refers_to_plan(const struct rollout_plan *p,
     size_t work = 0;
     range.range_end = kv_prefix_end(range.key, arena);
     CHECK(kv_range(kv, &range, arena, &found) == ERR_OK);
-    /* If there are too many configs to search, true is the safe answer. */
+    /* If there are too many configs to search, assume that one of them refers to a key of the
+     * rollout. That is the safe answer. */
     bool does = found.more && !reader->exact && !reader->flags;
     arena_open(&scratch, arena->alloc);
     bool filtered = reader->filter->built;
@@ -974,9 +980,10 @@ bool rollout_affects_client(const struct rollout_plan *p, const struct rollout_r
     for (size_t i = 0; i < reader->n_levels && reader->resolves && !does; i++) {
         bool filtered = reader->filter->built;
         does = environment_refers_to_plan(p, reader, i, kv, arena);
-        /* A search that builds the reference filter stops at that point, so run it again from the
-         * start, now with the filter. Starting over makes the search's limits the same for every
-         * reader, whether it is examined before or after the filter is built. */
+        /* If the search above has built the reference filter, it stopped early at that point. Run
+         * it again with the filter. Start over instead of continuing, so that the search's limits
+         * are the same for this reader as for the readers that are examined after the filter was
+         * built. */
         if (filtered != reader->filter->built)
             does = environment_refers_to_plan(p, reader, i, kv, arena);
     }

@@ -92,7 +92,9 @@ struct rollout_reader {
     struct span text;
     bool exact, flags;
     bool resolves; /* true if the client also reads the targets of references */
-    /* Shared by all readers of one search. The configs of the plan must have been added to it. */
+    /* Lets the search for affected clients skip configs that cannot refer to the plan's configs.
+     * Those configs of the plan must have been added to the filter. All readers that one search
+     * examines share the filter. */
     struct reference_filter *filter;
 };
 /* True if the plan changes anything that the reader receives. */

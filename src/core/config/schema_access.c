@@ -33,8 +33,8 @@ bool schema_validation_would_leak_value(struct impact *m, const struct impact_va
                                              .links = m->world->links,
                                              .context = m->world->context };
     if (!v->source[IMPACT_BEFORE].len && !resolve_has_references(v->stored[IMPACT_AFTER].value))
-        /* The environment did not have this config before. A newly inherited value is accepted even
-         * if it violates the schema, so validation reveals nothing about it. */
+        /* The environment is only now inheriting this config. Such a value is accepted even if it
+         * violates the schema, so the outcome of validation reveals nothing about the value. */
         return false;
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
         struct resolve_context r = { .world = &unrestricted,

@@ -75,9 +75,11 @@ static enum err read_config(struct search *s, const struct impact_value *v, enum
     return ERR_NOT_FOUND;
 }
 
-/* Visits the config `v` once for each combination of rollouts that can affect its value, by
- * recursion. `in` and `decided` are bit sets of rollouts. `in` has the rollouts whose new values
- * the client gets. `decided` has those that the recursion has already included or excluded. */
+/* A client can get the new values of some rollouts but not of others. This function recursively
+ * visits the config `v` once for each such combination that can affect its value.
+ *
+ * `in` and `decided` are bit sets of rollouts. `in` has the rollouts whose new values the client
+ * gets. `decided` has those that the recursion has already included or excluded. */
 static void visit_subsets(struct search *s, const struct impact_value *v, uint64_t in,
                           uint64_t decided)
 {
@@ -89,9 +91,10 @@ static void visit_subsets(struct search *s, const struct impact_value *v, uint64
     if (in) {
         x.rollout = s->rollouts->items[__builtin_ctzll(in)];
         x.err[IMPACT_BEFORE] = read_config(s, v, IMPACT_BEFORE, in, &x.read[IMPACT_BEFORE]);
-        /* This validation has read other keys to resolve the config's references. Mark the write as
-         * structural: its transaction then also writes "confman/fence", which makes concurrent
-         * config writes fail their compare and be validated again (fence.c). */
+        /* To resolve the config's references, this validation has read other keys, and a concurrent
+         * write could change them. Setting `structural` makes our transaction also write
+         * "confman/fence". Concurrent config writes then fail their compare on that key, and are
+         * validated again (fence.c). */
         s->write->structural = true;
         x.hidden = s->unreadable && (s->written || s->write->scanned);
         s->visit(s->context, &x);
@@ -223,9 +226,9 @@ static bool compiles(struct flag_scope *s, struct span definition)
 }
 
 /* During a rollout, the old and new definitions of the flag `key` are served as one merged
- * definition, `mix`. Returns true if, in this environment, the stored definition compiles but `mix`
- * does not. Returns false if the environment overrides the flag, because it then does not use
- * `mix`. */
+ * definition, `mix`. Returns true if the merge breaks the flag in the environment s->environment:
+ * the stored definition compiles there, but `mix` does not. An environment that overrides the flag
+ * does not use `mix`, so the result for it is false. */
 static bool mix_breaks_flag(struct flag_scope *s, struct span key, struct span mix)
 {
     const struct kv_txn *txn = s->side == IMPACT_AFTER ? s->impact->txn : NULL;
@@ -246,9 +249,9 @@ static bool mix_breaks_flag(struct flag_scope *s, struct span key, struct span m
 /* Returns a rollout whose flag would no longer compile in the environment `e` after the write, or
  * NULL.
  *
- * During a rollout, clients get a single definition that combines the flag's old and new
- * definitions. It needs its own check, because it uses a shared rule twice if both definitions use
- * that rule. */
+ * During a rollout, clients get one combined definition that contains the flag's old and new
+ * definitions. The combined definition can fail to compile even if the stored one compiles. That is
+ * because a shared rule that both definitions use appears in it twice. */
 static const struct rollout *find_broken_mix(struct impact *all, const struct impact_environment *e,
                                              struct arena *arena)
 {

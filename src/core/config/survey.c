@@ -50,8 +50,9 @@ static bool find_violation(struct surveyor *s, struct typed_value value, struct 
     report->steps = s->steps;
     enum err e = schema_validate(s->schema, tree, report);
     s->over = e == ERR_SCHEMA_STEPS;
-    /* The step budget ran out during validation. Earlier values had already used part of that
-     * budget, so this value may well be valid. Count it as unchecked instead of invalid. */
+    /* Validation of this value was cut short, because the step budget ran out. Earlier values had
+     * used part of that budget, so this value may well be valid. Count it as unchecked instead of
+     * invalid. */
     if (s->over && s->steps && !report->n) {
         s->out->looked--;
         return false;

@@ -19,7 +19,9 @@ struct rule_scope {
         struct fval rules;
         struct span key;
         const struct shared_rules *index;
-        uint64_t *seen_in; /* for each rule, the last search that visited it */
+        /* For each shared rule, the number of the last search for undefined variants that visited
+         * it (variant_checker.searches). This keeps a search from visiting a rule twice. */
+        uint64_t *seen_in;
     } levels[ENVIRONMENT_LEVELS_MAX];
 };
 
@@ -84,10 +86,13 @@ static void scope_load(struct variant_checker *c, struct rule_scope *s, struct s
 
 /* ---- the results of a rule ---- */
 
-/* Returns true, and sets s->missing, if the rule can return a literal that is not one of the flag's
- * variants. The other search_* functions report their result in the same way. If `truthy` is set,
- * literals that count as false are ignored. Set it for each operand of "or" except the last,
- * because "or" skips such an operand if it is false. */
+/* Checks whether a targeting rule can return a literal that is not one of the flag's variants. If
+ * so, sets s->missing and returns true. The other search_* functions report their result in the
+ * same way.
+ *
+ * If `truthy` is set, literals that count as false are ignored. Set it for each operand of "or"
+ * except the last, because "or" does not return such an operand if it is false, but goes on to the
+ * next. */
 static bool search_rule(struct search *s, const struct fval *rule, bool truthy, int depth);
 
 static bool search_shared(struct search *s, struct span name, bool truthy, int depth)

@@ -1,16 +1,19 @@
 /* coordinate: Consul's key-value store with flags, locks and sessions, on which its clients build
- * leader elections, locks and semaphores.
+ * leader elections, locks and semaphores. It uses these store keys:
  *
- * "confman/kv/K" holds the plain value of key K. "confman/kv-about/K" holds its flags and lock
- * state, if it has any. Every change to that metadata also writes K in the same transaction, so K's
- * revisions cover both. "confman/session/ID" is a session, attached to its own lease. When the
- * lease expires the session is deleted, and a lock whose session is gone counts as released.
- * "confman/kv-lock/ID/K" is attached to the same lease and names a lock to release at that point.
+ * - "confman/kv/K" holds the plain value of key K.
+ * - "confman/kv-about/K" holds K's flags and lock state, if it has any. Every change to this
+ *   metadata also writes K in the same transaction, so K's revisions cover both.
+ * - "confman/session/ID" is a session, attached to its own lease. When the lease expires, the
+ *   session is deleted. A lock whose session is gone counts as released.
+ * - "confman/kv-lock/ID/K" records that session ID holds the lock on K. It is attached to the
+ *   session's lease, so its deletion shows which lock to release.
+ *
  * With the session behavior "delete", K itself is attached to the lease and is deleted with the
  * session.
  *
- * consul_kv_plan_txn turns a list of operations into one guarded transaction. If a compare fails,
- * the caller must plan again. This module does no I/O. */
+ * consul_kv_plan_txn turns a list of operations into one transaction with compares. If a compare
+ * fails, the caller must plan again. This module does no I/O. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -139,8 +142,9 @@ struct consul_kv_plan {
     size_t n_results;
     size_t result_bytes; /* estimated size of the results, as charged to the memory budget */
     const struct coordinate_error *errors;
-    /* The number of failed operations. If it is not 0, the transaction has failed. `ops` then holds
-     * only the writes that release locks whose session is gone. */
+    /* The number of failed operations. If it is not 0, the transaction has failed, and none of the
+     * client's writes are made. `ops` then holds only cleanup writes, which release the locks of
+     * sessions that no longer exist. */
     size_t n_errors;
 };
 

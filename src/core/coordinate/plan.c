@@ -4,8 +4,9 @@
 #include "base/format.h"
 #include "core/coordinate/coordinate_int.h"
 
-/* A lock delay shorter than this is not preserved when its key is deleted, because it would end
- * before another client could lock the key. */
+/* A Consul lock delay normally still applies after the locked key has been deleted. A delay shorter
+ * than this is dropped with the key, because it would be over before another client could lock the
+ * key anyway. */
 enum { DELAY_MS_MIN = 100 };
 
 enum {
@@ -18,10 +19,10 @@ enum {
     NESTED_OPS_MAX = 32,
     /* These two limits keep a transaction's compares and nested operations within KV_OPS_MAX.
      *
-     * BLIND_SLOTS_MAX concerns blind writes, which write a key without reading it. Such a key
-     * normally gets three compares, which still succeed if another client changes only its value.
-     * If the transaction has more than BLIND_SLOTS_MAX keys, each key gets a single compare
-     * instead, which fails on any change.
+     * A blind write sets a key without reading it, so it should succeed even if another client has
+     * just changed the key's value. Allowing that takes three compares for the key. If the
+     * transaction has more than BLIND_SLOTS_MAX keys, each key gets a single compare instead, which
+     * fails on any change.
      *
      * SESSION_GUARDS_MAX is the maximum number of compares that check that a session still
      * exists. */
@@ -193,8 +194,8 @@ static void release_stale_lock(struct plan *p, struct slot *s)
         return;
     if (a->delay_ms > 0)
         a->free_ms = p->now_ms + a->delay_ms;
-    /* The session has ended. If that deleted the key too, keep only the lock delay of its
-     * metadata. */
+    /* The session that held the lock has ended. If the key was deleted with the session, clear the
+     * key's flags and lock index. Only the lock delay remains in its metadata. */
     if (!s->there)
         a->flags = a->lock_index = 0;
     a->session = SPAN_NONE;
@@ -611,9 +612,9 @@ static bool write_meta(struct plan *p, const struct slot *s)
     return put(p, place, value, s->outlives ? 0 : s->lease);
 }
 
-/* Builds the transaction's writes, with a key's deletion always before its put. This matches the
- * order of the client's operations. A key is put only if it exists after the last operation, so if
- * it was also deleted, the client must have set it again afterwards. */
+/* Builds the store transaction's writes. If a key is both deleted and put, the deletion comes
+ * first. That is also the order in which the client did it: we put a key only if it exists after
+ * the client's last operation, so the client must have set it again after deleting it. */
 static bool write_all(struct plan *p)
 {
     for (size_t i = 0; i < p->n_trees; i++) {
@@ -664,8 +665,9 @@ static void plan_open(struct plan *p, const struct kv *kv, int64_t now_ms, size_
 /* Call after an operation of a Consul KV transaction has failed. Drops all planned writes, except
  * those that release a lock whose session has ended.
  *
- * The releases must be stored despite the failure. Consul's lock delay starts when the server first
- * notices that a session has ended, and this transaction has just noticed it. */
+ * Those releases must be stored despite the failure, because they start Consul's lock delay. The
+ * delay has to run from the moment the server first notices that the session has ended, which is
+ * now. */
 static void keep_only_releases(struct plan *p)
 {
     struct span keys[COORDINATE_OPS_MAX];

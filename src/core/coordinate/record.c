@@ -168,14 +168,15 @@ bool consul_kv_key_has_orphaned_metadata(const struct kv *kv, struct span key, s
     consul_kv_meta_get(kv, key, arena, &about);
     if (consul_kv_meta_is_empty(&about) || kv_get(kv, consul_kv_build_store_key(key, arena), 0))
         return false;
-    /* The key was deleted while a session had it locked, and there are two cases. If the session
-     * still exists, the metadata is orphaned. If the session has ended, the metadata is still
-     * needed to start the lock delay. */
+    /* The key was deleted while a session had it locked. If that session still exists, the metadata
+     * is orphaned. If the session has ended, the metadata is still needed to start the lock
+     * delay. */
     if (about.session.len)
         return kv_get(kv, consul_session_store_key(about.session, arena), 0) != NULL;
-    /* The key is gone, so metadata that has flags or a lock index is orphaned. Otherwise the
-     * metadata holds only a lock delay, and its lease normally deletes it when the delay ends. It
-     * is then orphaned only if it has no lease. */
+    /* The key is gone, and no session holds its lock. The metadata is orphaned in two cases:
+     * - It still has the key's flags or lock index.
+     * - It holds only a lock delay, but lacks the lease that would delete it when the delay
+     *   ends. */
     struct span place = consul_kv_build_prefixed_store_key(COORDINATE_ABOUT, key, SPAN_NONE, arena);
     return about.flags || about.lock_index || !kv_lease(kv_get(kv, place, 0));
 }

@@ -179,9 +179,11 @@ bool flagset_change_only_switches_off(struct span before, struct span after, str
         return false;
     if (only_switches_off(before, after, arena))
         return true;
-    /* A JSON object may repeat a field name. A switch-off may also remove such duplicates, but must
-     * not add any. Clients receive the text unchanged, and some JSON parsers use the first of the
-     * duplicates, so an added one could change the flag for those clients. */
+    /* The old definition may repeat a JSON field name, and the write may have dropped the
+     * duplicates. That still counts as only switching the flag off, so compare again without them.
+     *
+     * Adding a duplicate does not count. Clients receive the text unchanged, and some JSON parsers
+     * use the first of the duplicates, so an added one could change the flag for those clients. */
     struct span plain = flagset_drop_repeated_fields(before, arena);
     return plain.len != before.len && only_switches_off(plain, after, arena);
 }
@@ -306,10 +308,10 @@ static bool may_leave_variants(const struct fval *rule, const struct fval *varia
     return false;
 }
 
-/* `s` and `other` are a flag's old and new definitions, in either order. If the targeting rule of
- * `s` computes a variant that only `other` defines, the evaluation must fail. In the merged flag it
- * would succeed, because that flag has the variants of both. So this wraps the rule to make it fail
- * for those variants. */
+/* `s` and `other` are a flag's old and new definitions, in either order. During a rollout they are
+ * merged into one flag, which has the variants of both. The targeting rule of `s` may compute a
+ * variant that only `other` defines. That is an error in `s`, but would succeed in the merged flag.
+ * So this function wraps the rule to make it fail for those variants. */
 static void exclude_foreign_variants(struct side *s, const struct side *other, struct arena *arena)
 {
     const struct fval *rule = fval_find(&s->plain, SPAN("targeting"));
@@ -338,9 +340,9 @@ static void exclude_foreign_variants(struct side *s, const struct side *other, s
  * If `s` has a different default variant, the rule must supply that default itself. It is then
  * written as {"or": [rule, default]}.
  *
- * That form fails if the flag has a variant named "false". The rule can select that variant by
- * returning the boolean false, and "or" would replace the false with the default. So for such a
- * flag, the default is used only if the rule returns null. */
+ * That form would be wrong for a flag with a variant named "false". A rule can select that variant
+ * by returning the boolean false, which "or" would replace with the default. For such a flag, an
+ * "if" is written instead, which uses the default only if the rule returns null. */
 static void side_write(const struct side *s, struct span common, struct buf *out)
 {
     int rule_len = (int)s->rule.len, first_len = (int)s->first.len;

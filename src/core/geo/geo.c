@@ -56,9 +56,11 @@ struct geo {
     bool needs_database;
     uint32_t learn_line; /* line of the "learn" directive, or 0 */
     struct trie by_rule;
-    /* The trie used for lookups. It is built from `by_rule` by merging siblings with equal region
-     * lists, and each node consumes four address bits. An IPv4 lookup skips the top of the trie by
-     * indexing `jumps` with the first 16 bits of the address. */
+    /* The trie used for lookups, in which each node consumes four address bits. It is built from
+     * `by_rule`, and sibling nodes that map to the same list of regions are merged.
+     *
+     * `jumps` is a shortcut for IPv4. Indexed by the first 16 bits of the address, it gives the
+     * node at which the lookup starts. */
     VEC(struct stride) strides;
     uint32_t root, jumps[1 << JUMP_BITS];
     /* jump_bits[i] is the number of address bits that an IPv4 lookup skips when it starts at
@@ -250,8 +252,8 @@ static const struct list *intern(struct geo *g, const struct span *names, size_t
     return l;
 }
 
-/* Adds a rule for one line of the geo map. Regions of the "default" line that this line omits are
- * appended to its list. */
+/* Adds a rule for one line of the geo map. The rule lists the line's regions, followed by the
+ * remaining regions of the "default" line. */
 static void push_rule(struct geo *g, struct span names[GEO_REGIONS_MAX], size_t n, uint32_t line)
 {
     const struct list *rest = g->rules.n ? g->rules.items[0].list : NULL;

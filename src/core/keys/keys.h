@@ -1,6 +1,6 @@
 /* keys: the key prefixes that confman reserves for itself, and the rules for each. The table is in
- * keys.def. The headers of secrets, accounts, tokens, flags and services repeat their prefixes as
- * literals, which must match the table. This module does no I/O. */
+ * keys.def. The header files for secrets, accounts, tokens, flags and services also define their
+ * own prefixes as string literals, which must match the table. This module does no I/O. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -51,7 +51,7 @@ static inline struct span keys_prefix(enum keys_prefix_id name)
     return keys_rows[name].prefix;
 }
 
-/* names of deleted Vault policies, which stay reserved */
+/* The prefix of the keys that reserve the names of deleted Vault policies. */
 #define KEYS_DELETED_POLICIES "confman/vault/deleted-policy/"
 /* In a region, a transaction that disables a Vault mount writes the mount's storage name to this
  * key. Replication detects from that write that the mount was disabled (core/region/parent.h). */

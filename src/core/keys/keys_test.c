@@ -39,7 +39,8 @@ TEST(keys_raw_protection_of_ranges)
            KEYS_RAW_HIDDEN);
 }
 
-/* The table must be sorted, or the scan would miss a prefix. */
+/* Walks the reserved prefixes whose history is retained. The walk would miss a prefix if the table
+ * in keys.def were not sorted. */
 TEST(keys_walk_with_history)
 {
     struct span at = SPAN_NONE, last = SPAN_NONE;

@@ -56,8 +56,8 @@ void kv_free_creation_time_and_author(struct kv *kv)
     map_close(m);
 }
 
-/* Returns the key's version at the create revision of v, or NULL if that version was dropped. If
- * the key was deleted and created again, this is the creation that led to v. */
+/* Returns the version that created the key, or NULL if that version was dropped. If the key was
+ * deleted and created several times, this is the creation at v's create revision. */
 static const struct kv_version *first_of(const struct kv_key *key, const struct kv_version *v)
 {
     /* Most keys were created only once, so try the oldest version before searching. */

@@ -1,9 +1,10 @@
 /* Keeps the history of some keys (see core/keys) beyond compaction, so that rollback can read it.
  *
- * These histories have their own limits on count and age. The age limit acts as a second compact
- * revision, called the floor: the newest revision before a given day. History below the floor is
- * gone. From the floor on, only versions that the count limit dropped are missing. Such a gap is
- * detectable, because the key's oldest version is then not the one that created it.
+ * Two limits apply to these histories:
+ * - The age limit acts as a second compact revision, called the floor. The floor is the newest
+ *   revision before a given day, and history below it is gone.
+ * - The count limit drops a key's oldest versions, even above the floor. A reader can detect that,
+ *   because the oldest remaining version is then not the one that created the key.
  *
  * Version numbers continue across deletions, so that a key never has the same number twice. When a
  * key's whole history is dropped, its last number is forgotten too. To keep that number from being
@@ -176,9 +177,9 @@ static int64_t newest_day(const struct kv *kv)
 /* Starts keeping key histories beyond compaction. Versions that were already compacted stay gone.
  *
  * When a deleted key is created again, its version numbers normally continue from the number in its
- * tombstone. All members must assign the same numbers, but some may already have freed the
- * tombstones at the compact revision. So this function clears the version number in those
- * tombstones, on the members that still have them. */
+ * tombstone. But a tombstone at the compact revision may be freed on some members and still exist
+ * on others. The members would then assign different numbers. To prevent that, this function clears
+ * the version number in each such tombstone that still exists. */
 void kv_enable_history_retention(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;

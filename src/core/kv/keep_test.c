@@ -216,8 +216,10 @@ static const struct event *first(const struct model *w, int key)
 }
 
 /* True if reading the key at a past revision agrees with the model. The read may fail with
- * ERR_COMPACTED only if the retention limits have dropped the version. A read before the key's
- * first version must find nothing. If that first version was dropped, such a read may also fail. */
+ * ERR_COMPACTED only if the retention limits have dropped the version.
+ *
+ * A read at a revision before the key was first written must find nothing. It may fail with
+ * ERR_COMPACTED instead if the key's first version has been dropped. */
 static bool past_agrees(struct model *w, const struct kv *kv, int key, int64_t revision)
 {
     const struct kv_version *v;
@@ -280,9 +282,9 @@ static void save(struct kv *kv, struct buf *out)
     kv_save_close(s);
 }
 
-/* Saves both stores, and returns true if the saved bytes are equal. They must be equal even if the
- * stores have freed different versions. Also replaces the second store with one that is loaded from
- * those bytes. */
+/* Saves both stores, and returns true if the saved bytes are equal. The stores may have freed
+ * different old versions from memory, and that must not affect what they save. Afterwards, replaces
+ * the second store with one loaded from the saved bytes. */
 static bool save_once(struct model *w)
 {
     struct buf bytes[2];

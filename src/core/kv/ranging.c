@@ -94,9 +94,9 @@ static void walk(struct kv_ranging *x, size_t *budget)
     }
 }
 
-/* Scans or sorts about `budget` keys, and returns true if work remains. A call that scans does not
- * also sort. The keys that it has just found are therefore still at the end of the result when it
- * returns. */
+/* Scans or sorts about `budget` keys, and returns true if work remains. One call does either
+ * scanning or sorting, but not both. So after a call that scans, the caller finds the newly scanned
+ * keys at the end of the result. */
 bool kv_range_cursor_step(struct kv_ranging *x, size_t budget)
 {
     if (x->next) {

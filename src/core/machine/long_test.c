@@ -268,7 +268,9 @@ static bool same_reply(const struct reply *a, const struct reply *b)
     return same && (a->err || a->type != REQUEST_DELETE || same_deleted(&a->del, &b->del));
 }
 
-/* True if the separate lists of changes (`puts`, `own` and `runs`) agree with the full list. */
+/* True if the helper lists in `d` agree with its full list of changes. `puts` has the changes that
+ * are not deletions, `own` those of reserved keys, and `runs` the positions where a run of
+ * ascending keys starts. */
 static bool lists_agree(const struct machine_done *d)
 {
     size_t puts = 0, own = 0, runs = 0;
@@ -400,7 +402,8 @@ TEST(machine_ends_at_work)
     }
 }
 
-/* Nested transactions may have more operations in total than a single transaction may have. */
+/* Tests nested transactions whose deletions together exceed KV_OPS_MAX, the limit for a single
+ * transaction. */
 TEST(machine_bounds_many_nested_deletions)
 {
     enum { EACH = KV_OPS_MAX / 2 };

@@ -5,8 +5,8 @@
  * filters reads. So a raw request for a protected key needs more: a permission on all of
  * "confman/". The column "raw" of keys.def says which keys are protected.
  *
- * Raw writes are checked before they are proposed, because the log does not record which writes
- * were raw. */
+ * Raw writes are checked before they are proposed. The state machine could not check them later,
+ * because the log does not record which writes were raw. */
 #include "core/keys/keys.h"
 #include "core/machine/machine.h"
 

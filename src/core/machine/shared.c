@@ -37,10 +37,9 @@ void machine_open_region_replication_state(struct machine *m)
 void machine_prepare_for_first_region_command(struct machine *m)
 {
     machine_open_region_replication_state(m);
-    /* Run the cluster's first region command without the features of cluster versions 22 and later,
-     * even if the cluster has such a version. Every existing release behaves this way, and all
-     * members must compute the same state. So this behavior can be changed only with a new cluster
-     * version. */
+    /* The cluster's first region command must run with the features of cluster version 21 at most,
+     * even if the cluster's version is higher. Every existing release does this, and all members
+     * must compute the same state. Changing it would therefore need a new cluster version. */
     unsigned level = m->level < MACHINE_LEVEL_CONFLICTS ? m->level : MACHINE_LEVEL_CONFLICTS;
     region_set_cluster_version_features(m->region, features_of(level));
 }

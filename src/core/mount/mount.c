@@ -144,8 +144,9 @@ static bool is_in_the_way(const struct mount *m, const struct mount *r)
         return has_path && strcmp(m->path, r->path) != 0;
     if (has_path && overlaps(m->path, r->path))
         return true;
-    /* An active built-in mount has no stored record. It conflicts with the new mount `r` if both
-     * have the same storage name, because storing `r` would hide the built-in mount. */
+    /* `r` is the new mount, and `m` an existing one. If `m` is an active built-in mount, it has no
+     * stored record. A record for `r` with the same storage name would hide `m`, so that is a
+     * conflict. */
     return (same_store && has_path && !m->recorded) ||
            mount_auth_methods_would_share_storage_keys(m, r->type, r->store);
 }
@@ -210,9 +211,11 @@ static void mark_duplicate(const struct mount_table *t, struct mount *m)
             m->state = MOUNT_DUPLICATE;
 }
 
-/* If m conflicts with another mount, marks the one that loses as displaced (inactive). The loser
- * stays displaced even if the winner is in turn displaced by a third mount. Otherwise, removing the
- * third mount would revive the winner, and so deactivate a mount that was in use. */
+/* If m conflicts with another mount, marks the one that loses as displaced (inactive).
+ *
+ * Suppose that mount A displaces B, and C displaces A. B then stays displaced, although A is
+ * inactive too. If B were allowed to become active, removing C would revive A, and A would then
+ * displace B while it is in use. */
 static void mark_displaced(const struct mount_table *t, struct mount *m)
 {
     for (const char *slash = m->path; (slash = strchr(slash, '/')); slash++) {
@@ -253,9 +256,11 @@ struct mount_table mount_table_read_stored_mounts(const struct kv *kv, struct ar
 
 /* ---- mounts without a record ---- */
 
-/* Adds a mount that has data but no record, unless the table already has it. `path` is the default
- * path if the mount could be a built-in one, and otherwise NULL. A mount without a path is listed
- * as inactive. */
+/* Adds a mount to the table that has data in the store but no mount record. Does nothing if the
+ * table already has the mount.
+ *
+ * If the mount could be a built-in one, pass that one's default path as `path`. Otherwise pass
+ * NULL, and the mount is listed as inactive. */
 static void add_unrecorded(struct reader *r, const char *type, const char *store, const char *path,
                            const char *uuid)
 {
@@ -305,8 +310,8 @@ static bool is_auth_store(const struct mount_table *t, const char *store)
     return strncmp(store, "auth:", 5) == 0 || (m && mount_is_auth_path(m->path));
 }
 
-/* Adds a secrets engine for each storage name that has data, that is, for each distinct key segment
- * after the prefix. */
+/* Adds a secrets engine for each storage name that has data under `prefix`. The data's keys have
+ * the form PREFIX + NAME + "/...", so the storage names are found by scanning those keys. */
 static void add_engines(struct reader *r, const char *type, const char *prefix)
 {
     r->prefix = span_text(prefix);

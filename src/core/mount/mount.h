@@ -1,16 +1,16 @@
-/* mount: derives the Vault mount table from the stored keys.
+/* mount: derives the Vault mount table from the stored keys. This module does no I/O.
  *
- * A mount is identified by its type and its storage name ("store"), which locate its data. Its
- * record is the key MOUNT_RECORDS "PATH/". Regions merge keys one by one, so after two homes have
- * written, the records can contradict each other. For any set of keys, the derived table has these
- * invariants:
+ * A mount is identified by its type and its storage name ("store"), which locate its data. A
+ * mount's record assigns it a path, and is stored under the key MOUNT_RECORDS "PATH/".
+ *
+ * If two regions have both acted as the home region, their records can contradict each other,
+ * because regions merge keys one by one. The record that the newer home wrote then wins
+ * (core/region/era.h). Whatever keys are stored, the derived table has these invariants:
  *
  * 1. A mount has at most one path. Its other records are duplicates, which have no effect.
  * 2. No live record's path is below that of another. Live auth methods do not share roles.
  * 3. A mount that has a record, data or an accessor is either live or displaced. A displaced mount
- *    serves no requests, and keeps its data until an operator moves or disables it.
- *
- * Of two records, the one that the newer home wrote wins (core/region/era.h). Pure. */
+ *    serves no requests, and keeps its data until an operator moves or disables it. */
 #pragma once
 #include "base/arena.h"
 #include "core/kv/kv.h"
@@ -18,8 +18,9 @@
 #define MOUNT_RECORDS "confman/mount/"
 /* The key MOUNT_STORES + NAME records that a mount has used NAME as its storage name. */
 #define MOUNT_STORES "confman/vault/store/"
-/* Saving a mount rewrites this key. Saving or removing a mount requires the key to be unchanged, so
- * neither can commit if another mount was saved in the meantime. */
+/* This key detects concurrent changes to the mount table. Every transaction that saves a mount
+ * rewrites it. A transaction that saves or removes a mount fails if the key has changed in the
+ * meantime. */
 #define MOUNT_TABLE_VERSION "confman/vault/mounts"
 /* A mount that loses a conflict with another mount becomes inactive, and is listed with this prefix
  * in its name. */

@@ -146,8 +146,9 @@ static enum expansion expand_template(struct policy_match *m, const char *text, 
     return unknown ? EXPANSION_UNKNOWN : wildcard ? EXPANSION_WILDCARD : EXPANSION_PLAIN;
 }
 
-/* Matches a pattern in which a template variable had no value. That value could be any text,
- * including slashes, so every wildcard is treated as matching any text. */
+/* Matches a pattern that had a template variable without a value. The missing value could be any
+ * text, including slashes. So every wildcard matches any text here, even "+", which normally
+ * matches one path segment. */
 static enum path_match match_any_value(const struct policy_match *m, struct span pattern)
 {
     char *glob = arena_text(m->arena, pattern);
@@ -200,9 +201,10 @@ void policy_find_matching_rules(struct policy_match *m, json_t *policy)
         m->below = m->below || (capabilities && !(capabilities & POLICY_DENY));
         if (how == MATCH_BELOW || m->denied)
             continue;
-        /* If a template variable in a deny rule was unknown or contained a wildcard, deny access
-         * outright. Comparing patterns would be unsafe: the wildcard makes the deny rule less
-         * specific, so it could lose to a rule that grants access. */
+        /* A deny rule's path may have a template variable whose value is unknown or contains a
+         * wildcard. If such a rule matches, deny access outright instead of letting the most
+         * specific pattern win. The wildcard makes the deny rule's pattern less specific, so it
+         * could lose to a rule that grants access. */
         m->denied = kind != EXPANSION_PLAIN;
         int order = m->denied || !m->rules ? 1 : compare(pattern, m->pattern);
         if (order >= 0)

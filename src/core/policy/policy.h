@@ -50,7 +50,8 @@ struct policy_match {
      * case before they are matched. */
     bool ignores_case;
 
-    bool skipped;        /* true if setting `literal` would change how some rule matches */
+    /* Output: true if the policy has a rule that would match differently with `literal` set. */
+    bool skipped;
     struct span pattern; /* the most specific matching pattern so far */
     unsigned capabilities;
     struct policy_rule *rules; /* all rules with that pattern; NULL if none matches */
@@ -89,7 +90,8 @@ void policy_generate_password(json_t *policy, const uint64_t random[2 * POLICY_P
  * POLICY_COMPARISONS_MAX. */
 bool policy_parameters_are_within_comparison_limit(const struct policy_match *m,
                                                    json_t *parameters);
-/* Checks a policy that is about to be written. In the block `path "a/b" { ... }`, "a/b" is the
- * label. The JSON form can list many blocks under one label, and parsing copies the label for each
- * block. Returns false if these copies total more than POLICY_BYTES_MAX bytes. */
+/* Checks that a policy that is about to be written does not grow too large when it is parsed. A
+ * block's label is its name, such as "a/b" in `path "a/b" { ... }`. In JSON, many blocks can share
+ * one label, but parsing gives each block its own copy. Returns false if these copies total more
+ * than POLICY_BYTES_MAX bytes. */
 bool policy_check_size_after_label_expansion(struct span text, char *why);

@@ -18,7 +18,8 @@ enum {
     PREPARED_QUERIES_MAX = 4096, /* maximum queries in one region */
     PREPARED_BYTES_MAX = 8192,   /* maximum size of a query's definition */
     PREPARED_NAME_MAX = 253,
-    PREPARED_ITEMS_MAX = 32, /* maximum tags, datacenters, or metadata pairs of each kind */
+    /* Limit on each of a query's lists: tags, datacenters, node metadata and service metadata. */
+    PREPARED_ITEMS_MAX = 32,
 };
 
 struct prepared_texts {

@@ -156,9 +156,9 @@ bool sync_peer_chain_hash_differs_from_local(const struct region_sync *sync, uin
            chain != tail.chain;
 }
 
-/* True if we cannot verify that a peer has the same record `number` of the writer `origin` as we
- * do, because we no longer have the chain hash up to that record. A record that all regions have
- * confirmed always counts as verified. */
+/* True if we cannot verify that a peer's copy of a record equals ours, because we no longer have
+ * the chain hash up to that record. The record is number `number` of the writer `origin`. A record
+ * that all regions have confirmed always counts as verified. */
 static bool record_is_unverified(const struct region_sync *y, uint32_t group, uint64_t origin,
                                  uint64_t number)
 {
@@ -169,10 +169,10 @@ static bool record_is_unverified(const struct region_sync *y, uint32_t group, ui
 }
 
 /* True if a peer's records of the writer `origin` may differ from our copies. `tail` holds the
- * sequence number and chain hash of the peer's last record. The hash is compared with ours for the
- * same number.
+ * sequence number and chain hash of the peer's last record. That hash is compared with our hash for
+ * the same sequence number.
  *
- * If this region is the writer and no longer has its hash for that number, the result is true as a
+ * We may no longer have that hash. If the writer is this region, the result is then true as a
  * precaution. Our disk may have been rolled back, and no other region could detect that (see
  * BRANCH_UNKNOWN in renew.c). */
 static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_t origin,
@@ -401,11 +401,11 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
 /* ---- the stable vector: records that every region has ---- */
 
 /* True if we cannot verify that a peer's records are identical to ours. `theirs` is the peer's
- * version vector. Verification fails if the peer is behind us on some writer, and we no longer have
- * the chain hash for the peer's last record of that writer.
+ * version vector. For each writer on which the peer is behind us, we need our chain hash at the
+ * peer's last record, and we may have dropped that hash.
  *
- * The stable vector must not advance to such a record, because anti-entropy assumes that stable
- * records are identical in all regions. */
+ * The stable vector must not advance to an unverified record, because anti-entropy assumes that
+ * stable records are identical in all regions. */
 static bool has_unverified_position(const struct region_sync *y, uint32_t group,
                                     const struct version_vector *theirs)
 {
@@ -479,13 +479,13 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
         all = all && g->counted_epoch == t->epoch;
         lower_to(v, y->alloc, &g->counted);
     }
-    /* After a forced move of the home region, do not let `v` pass any revocation that the home
-     * region has yet to enforce. `v` becomes the stable vector, and revocation markers that it
-     * covers can be dropped. We would still need the unenforced markers if this region became the
-     * home.
+    /* `v` will become the stable vector, and the revocation markers that it covers can then be
+     * dropped. After a forced move of the home region, we must keep the markers that the home has
+     * not enforced yet, in case this region becomes the home. So lower `v` to y->enforced, which
+     * covers the enforced ones.
      *
-     * Skip this if all markers are already enforced. y->enforced advances only while there is a
-     * home region, so `v` could otherwise stay low forever. */
+     * Do not lower it if all markers are already enforced. y->enforced advances only while there is
+     * a home region, so `v` could otherwise stay low forever. */
     if (group == AUTH_GROUP && !revocation_is_enforced_by_local_region(*y->state) &&
         regions_get_key_version_range_index((*y->state)->table, REGION_OWN_RULE) &&
         !version_vector_dominates(&(*y->state)->groups[group].stable, v) &&

@@ -44,9 +44,9 @@ void region_sync_allow_catch_up_from_lagging_peer(struct region_sync *sync, stru
         sync->peers.items[i]->trusted = span_equal(region, name_of(&sync->peers.items[i]->name));
 }
 
-/* True if we lack some records of a retired writer id, such as a removed region's. If a peer's
- * version vector `v` is given, true only if that peer has all of that writer's records. `v` may be
- * NULL. */
+/* True if we lack some records of a retired writer ID, such as that of a removed region. If `v`, a
+ * peer's version vector, is not NULL, consider only the retired writers whose records that peer has
+ * in full. */
 static bool lacks_final_records(const struct region_state *s, uint32_t group,
                                 const struct version_vector *v)
 {
@@ -65,9 +65,9 @@ static bool is_usable_source(const struct region_sync *y, const struct sync_peer
     return sync_peer_has_same_region_table(y, p, group) && (g->source || p->trusted) && !g->forked;
 }
 
-/* True if a third region has newer data than `source`, because both `source` and this region were
- * restored from backups. The evidence is a record that neither of the two has, although a recent
- * heartbeat says that every region once had it. */
+/* True if `source` is outdated: it was restored from a backup, as this region was, and a third
+ * region has newer data. This is detected from a recent heartbeat, which says that every region
+ * once had a certain record, although neither `source` nor this region has that record now. */
 static bool is_outdated_source(const struct region_sync *y, const struct peer_group *source,
                                uint32_t group)
 {
@@ -111,17 +111,17 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
         bool outdated = is_outdated_source(y, g, group);
         if (outdated && y->now_ms - y->needy_ms[group] < NEWER_SOURCE_WAIT_MS)
             return 0;
-        /* Some writes in this replication group may have been discarded (`voids`). In that case,
-         * wait a while for a source region that is not lagging. If we copied from a lagging region,
-         * every deletion among our discarded writes would have to be saved as a conflict (see
-         * keep_discarded_deletion). */
+        /* If some writes in this replication group may have been discarded (`voids`), wait a while
+         * for a source region that is not lagging. A lagging source may lack a write that will
+         * later recreate a key that we had deleted. So each of our discarded deletions would have
+         * to be saved as a conflict (see keep_discarded_deletion). */
         if (!waited && s->groups[group].voids &&
             !sync_vector_covers_writes_before_table_change(y, group, &g->heads.applied))
             return 0;
         /* Prefer to copy from a region that has every replicated write that we have. This matters
-         * if we have discarded some writes (`voids`), because we must then get back the values that
-         * they overwrote. We do not know which earlier writes set those values, so the source needs
-         * all of them. */
+         * if we have discarded some writes (`voids`), because the source must then supply the
+         * values that those writes overwrote. Any of our earlier writes could have set such a
+         * value, so the source should have them all. */
         bool covers = version_vector_dominates(&g->heads.applied, &s->groups[group].applied);
         return covers || waited || !s->groups[group].voids
                    ? 1 + 4 * covers + 2 * !outdated + !g->comparing

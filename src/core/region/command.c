@@ -88,11 +88,12 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
                                                                              : ERR_OK;
 }
 
-/* Keeps the change `c` from adding a region to a replication group that a prefix is moving out of.
- * It does so by setting c->force, which makes `c` use a different group.
+/* While a prefix moves to a new replication group, the regions of its old group still serve reads
+ * of the prefix. A region that joined the old group now would serve those reads without having the
+ * prefix's keys.
  *
- * During such a move, the regions of the old group still serve reads of the prefix. A region that
- * joined the group now would serve those reads without having the prefix's keys. */
+ * If the change `c` would add a region to such an old group, this sets c->force, which makes `c`
+ * use a different group. */
 static void protect_previous_groups(const struct region_state *s, struct region_change *c)
 {
     if (region_has_copy_recovery(s) &&
@@ -118,9 +119,10 @@ static enum err apply_table_change(struct execution *x, const struct regions_cal
         return ERR_REGION_PENDING; /* the region table changed after the proposal */
     if (c.kind == REGION_CHANGE_FOUND)
         c.prefix = REGION_OWN_RULE;
-    /* REGION_CHANGE_RENEW gives this region a new writer id, for example after a restore, so its
-     * data may be outdated. The region may still have to send a prefix's keys to the other regions
-     * after a change of the prefix's rule. Setting `force` hands that job to another region. */
+    /* After a prefix's rule changes, one region sends the prefix's keys to the others. If this
+     * region has not finished doing so, setting `force` hands that job to another region. Our own
+     * data may be outdated, because REGION_CHANGE_RENEW (which gives this region a new writer id)
+     * follows events such as a restore. */
     if (c.kind == REGION_CHANGE_RENEW)
         c.force = region_has_copy_recovery(x->s);
     protect_previous_groups(x->s, &c);
@@ -153,19 +155,21 @@ static enum err do_table(struct execution *x)
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
         region_reconfigure_replication_for_new_table(
             s, s->features.data_loss_recovery ? before : (struct state_before_table_change){ 0 });
-    /* In a restored cluster, make sure that writes are paused with the reason "restored". If the
-     * backup is older than our current writer id or our last rejoin, applying the new table may
-     * have set the reason "forked" instead. That reason is wrong, because the cluster has written
-     * nothing since the restore. */
+    /* A cluster that was restored from a backup must pause its writes with the reason "restored".
+     * Applying the new table may have paused them with the reason "forked" instead. That happens if
+     * the backup was made before this region got its current writer id, or before it last rejoined.
+     * "Forked" is wrong here, because the cluster has written nothing since the restore. */
     if (s->table->restore_rules && (new_cluster || before.restored) &&
         s->table->renewing != REGION_END_RESTORED &&
         region_self_is_in_replication_group(s, AUTH_GROUP))
         region_pause_writes_to_replicated_keys(s->table, REGION_END_RESTORED, around.now_ms);
     if (cut != state_table(s)->cut) {
-        /* A prefix rule has changed. Every region must confirm such a change first, so if we do not
-         * remember confirming it, our disk was rolled back. Skip this check for a change that took
-         * effect as soon as we proposed it (REGION_DO_CHANGE). That happens only if we are the only
-         * region, and then no confirmation takes place. */
+        /* A prefix rule has changed, so check for a disk rollback. Every region must confirm such a
+         * change before it takes effect. If we do not remember confirming it, our disk was rolled
+         * back.
+         *
+         * Skip the check if the change took effect as soon as we proposed it (REGION_DO_CHANGE).
+         * That happens only if we are the only region, and then nobody confirms anything. */
         if (x->c->kind != REGION_DO_CHANGE)
             region_pause_writes_if_disk_rolled_back(s, confirmed, x->now_ms);
         region_move_crdts_to_new_replication_group(s);
@@ -188,8 +192,8 @@ static enum err do_move(struct execution *x)
     enum err err = regions_build_op_to_change_home_region(s->table, &m, &home, &group, &s->scratch);
     if (err)
         return err;
-    /* Do not take over as the home region while catching up. Anti-entropy can deliver the handover
-     * before it delivers the old home region's last writes. */
+    /* Do not take over as the home region while catching up. Anti-entropy can deliver the old
+     * home's handover ahead of its last writes, so we could start writing without having them. */
     if (m.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))
         return ERR_REGION_JOINING;
     const struct region_prefix_rule *rule = region_get_prefix_rule(state_table(s), m.prefix);

@@ -66,9 +66,12 @@ enum region_command_kind {
      * If `flag` is set, the command changes nothing. It only requests that the leader run a repair
      * against the region named in `bytes`. */
     REGION_DO_REPAIR,
-    /* Reports that a peer region's replication records from the writer `origin` in `group` differ
-     * from ours. `number` is the sequence number of the peer's last record from that writer. `flag`
-     * is true if the peer's chain hash of those records differs from ours. */
+    /* Reports that a peer region's copy of the replication records from the writer `origin` in
+     * `group` does not match ours.
+     * - If `origin` is our own writer id, `number` is the sequence number of the last such record
+     *   that the peer has. `flag` is true if the peer's chain hash differs from ours, and false if
+     *   we merely lack some of the records.
+     * - If `origin` is a retired writer id, `chain` is our chain hash of its records. */
     REGION_DO_FORKED,
     /* Switches this region to a new writer id, for example after a restore.
      * - `number`: the region table's change counter when the command was built.

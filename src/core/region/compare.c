@@ -73,11 +73,12 @@ static uint64_t key_hash(const struct region_sync *y, const struct region_entry 
     return siphash((struct siphash_key){ y->exchange.id, e->space }, e->key, SPAN_NONE);
 }
 
-/* Proposes an anti-entropy command. `replaced` is an entry for the key that the command replaces or
- * removes, or NULL.
+/* Proposes an anti-entropy command. If the command replaces or removes a key, `replaced` is an
+ * entry for that key; otherwise it is NULL.
  *
- * Once a command has been refused, no further ones are proposed. The refused command may have been
- * meant to save a value that the next command would overwrite. */
+ * Once a command has been refused, no further ones are proposed, because they could lose data. For
+ * example, the refused command was to save a value, and the next command would overwrite that
+ * value. */
 static void propose_for(struct region_sync *y, const struct region_entry *replaced, uint8_t kind,
                         uint64_t number, struct span bytes)
 {
@@ -348,12 +349,12 @@ static bool needs_command(const struct region_state *s, const struct comparison 
                       : !entry_is_in_vector(e, &s->groups[c->group].applied);
 }
 
-/* Handles a key whose local entry was discarded. That entry may have overwritten an earlier value.
- * If the earlier value is newer than `theirs`, the source region's entry, this function proposes to
+/* Our write to a key may have been discarded, and may have overwritten an earlier value. If that
+ * earlier value is newer than the source region's entry, `theirs`, this function proposes to
  * restore it.
  *
- * Call this before merging `theirs`. After such a restore, the merge stores `theirs` as a conflict,
- * unless this region had already seen it. */
+ * Call this before merging `theirs`. If the earlier value is restored, `theirs` loses to it. The
+ * merge then stores `theirs` as a conflict, unless this region had already seen it. */
 static void restore_hidden_winner(struct region_sync *y, const struct region_entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -386,13 +387,13 @@ static void keep_unverified_entry(struct region_sync *y, const struct region_ent
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
-/* Handles a key that this region deleted in a write that was later discarded. If the key could come
- * back unnoticed, saves the deletion as a conflict. Call this before the source region's entry
- * `theirs` replaces our tombstone.
+/* Call this before `theirs`, the source region's entry, replaces our tombstone for a key. It
+ * handles a tombstone that this region wrote in a record that was later discarded.
  *
  * If the source has no value for the key either, the key normally stays deleted and no conflict is
- * needed. But a lagging source may simply not have received a third region's earlier write yet.
- * That write would recreate the key when it arrives. */
+ * needed. But the source may be lagging, and may not yet have received an earlier write of the key
+ * from a third region. That write would silently recreate the key when it arrives. So if the source
+ * may be lagging, this saves our deletion as a conflict. */
 static void keep_discarded_deletion(struct region_sync *y, const struct region_entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -410,9 +411,9 @@ static void keep_discarded_deletion(struct region_sync *y, const struct region_e
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
-/* True if the region that anti-entropy copies from has an outdated entry, `theirs`. That region has
- * applied the record that wrote our entry for the key, so its entry should be at least as new as
- * ours. If it is older, it is outdated. */
+/* True if `theirs`, an entry that anti-entropy received from the source region, is outdated. That
+ * can be detected if the source has already applied the record that wrote our entry for the same
+ * key. The source's entry should then be at least as new as ours, so an older one is outdated. */
 static bool source_is_outdated(const struct region_state *s, const struct comparison *c,
                                const struct region_entry *theirs)
 {
@@ -491,9 +492,9 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
         return buried;
     struct region_entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
     /* The source region lacks our entry. If the entry is older than the last change to its prefix
-     * rule, we know that the source had the entry earlier. So the source must have deleted it.
-     * Store a tombstone in that case, so that no conflict is recorded. reshare.c removes the
-     * tombstone later. */
+     * rule, the source must have had it once, because every region had it when the rule changed. So
+     * the source has deleted it since. In that case, replace the entry with a tombstone, so that no
+     * conflict is recorded. reshare.c removes the tombstone later. */
     if (region_entry_predates_prefix_rule_change(*y->state, &here) && c->theirs.n &&
         !region_prefix_data_may_be_from_backup(*y->state,
                                                region_entry_find_prefix_rule(*y->state, &here))) {
@@ -623,10 +624,11 @@ static void finish(struct region_sync *y, struct comparison *c)
         return;
     }
     y->status.comparisons++;
-    /* Schedule a repair if this anti-entropy run may have left wrong values behind:
-     * - We had to undo discarded writes (`voids`), and the source region may have lacked the keys'
-     *   previous values.
-     * - We could not verify that the source's records are identical to ours. */
+    /* Schedule a repair if this anti-entropy run may have left wrong values behind. That can happen
+     * in either of two cases:
+     * - The run had to undo discarded writes (`voids`). The source region may have lacked the
+     *   values that those writes had overwritten.
+     * - We could not verify that the source's replication records are identical to ours. */
     if (c->voids || c->verification.unverified.n)
         region_sync_schedule_repair(y, SPAN_NONE);
     y->needy_ms[c->group] = 0;

@@ -192,8 +192,9 @@ static void erase_from_conflict(struct region_state *s, const struct kv_version 
 }
 
 /* If the losing write `lost` destroyed versions of a secret, erases those versions from the
- * conflicts that were stored earlier for that secret. They must be erased now. Later the
- * destruction may no longer be known, because its revocation marker is eventually dropped. */
+ * conflicts that were stored earlier for that secret. This cannot wait: the revocation marker that
+ * records the destruction is eventually dropped, and we would then no longer know which versions to
+ * erase. */
 static void erase_from_earlier_conflicts(struct region_state *s, const struct region_entry *lost)
 {
     enum { PAGE = 1000, HASH_DIGITS = 16 };

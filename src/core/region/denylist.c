@@ -3,9 +3,10 @@
  *
  * Each revoked token or certificate has a key in a denylist, which every region may write. The
  * key's value is "EXPIRY", the time at which the key is no longer needed. For a scheduled
- * revocation it is "EXPIRY START", where START is when the revocation takes effect. Anti-entropy
- * does not remove a denylist key whose record was discarded. Instead, this region writes the key
- * again when anti-entropy ends. */
+ * revocation it is "EXPIRY START", where START is when the revocation takes effect.
+ *
+ * Anti-entropy normally undoes the writes of a discarded record. It leaves a denylist key in place,
+ * however, and this region writes the key again when anti-entropy ends. */
 #include "base/number.h"
 #include "base/text.h"
 #include "core/region/state_int.h"

@@ -154,10 +154,10 @@ int region_entry_compare_write_order(const struct region_state *s, const struct 
                            a->number };
     const uint64_t y[] = { region_count_home_moves_as_of_entry(s, b), b->hlc, b->origin,
                            b->number };
-    /* Writes are normally ordered first by element 0, the count of home region moves at the time of
-     * the write. Revocation markers skip that element, so the later timestamp wins. The reason is
-     * that a removed region resends its markers after it has stopped being the home. Ordered by
-     * home moves, those resent markers could lose to older ones. */
+    /* Writes are normally ordered first by element 0: how often the home region had moved when the
+     * write was made. For revocation markers, skip that element, so that the later timestamp wins.
+     * A removed region resends its markers after it has stopped being the home. If the count of
+     * moves decided, such a resent marker could lose to an older one. */
     for (size_t i = s->features.rejoin_after_failover && entry_is_marker(a) ? 1 : 0; i < 4; i++)
         if (x[i] != y[i])
             return x[i] < y[i] ? -1 : 1;
@@ -206,8 +206,8 @@ static void store_part(struct region_state *s, const struct region_entry *e)
     crdt_store_merged_value_before_next_key(s, crdt_get_owning_key_of_part(e->key));
 }
 
-/* When the record that carried a revocation marker is discarded, we must send the marker again.
- * Returns true if storing `e` would erase a marker that is still waiting to be sent. There are two
+/* True if storing `e` would erase a revocation marker that is waiting to be replicated again. A
+ * marker waits for that after the record that carried it was discarded. `e` would erase it in two
  * cases:
  * - `e` is empty, because the other regions lack the marker.
  * - `e` is an older version of the marker, because we revoked the same access twice. */

@@ -10,19 +10,20 @@
 enum {
     ERA_RANKS = REGIONS_MAX,
     /* Each forced move of a prefix's home region makes the prefix's key versions jump to a higher
-     * range of numbers (era.h). A home region can also skip a range that is already used, by
-     * recording a forced move that did not really happen. One command records at most this many
-     * such moves. */
+     * range of numbers (era.h). If stored keys already use that range, the home region records
+     * extra forced moves, without really moving, until it reaches an unused range. This is the
+     * limit on such moves in one command. */
     ERA_TAKEOVERS_MAX = 1000,
     /* Limit on the number of version ranges. It keeps key versions below 2^53, so that they are
      * exact in JavaScript. */
     ERA_MAX = 90000000,
 };
 
-/* Returns the name under which the forced moves of a prefix's home are counted: `prefix` followed
- * by a NUL byte. A prefix of the maximum length has no space for the NUL, so it is returned
- * unchanged. Its forced and ordinary moves then share one count, so every move is treated as
- * forced. */
+/* Returns the dummy prefix under which the forced moves of a prefix's home are counted: `prefix`
+ * followed by a NUL byte. Ordinary moves are counted under `prefix` itself.
+ *
+ * A prefix of the maximum length has no space for the NUL, so it is returned unchanged. Both kinds
+ * of move then share one count, and each of its moves is treated as forced. */
 static struct span marker_name(struct span prefix, uint8_t bytes[REGION_PREFIX_MAX])
 {
     if (prefix.len >= REGION_PREFIX_MAX)
@@ -79,9 +80,9 @@ static uint64_t rank_of(const struct region_table *t, struct span name)
     return rank % ERA_RANKS;
 }
 
-/* After a forced failover, the version numbers of some keys jump to a new range (era.h). Returns
- * the prefix rule of `key` if it is such a key, and otherwise NULL. A key qualifies if only its
- * home region may write it, provided that all regions support this feature. */
+/* Returns the prefix rule of `key` if the key's version numbers jump to a new range after a forced
+ * failover (era.h), and otherwise NULL. They do so for a key that only its home region may write,
+ * once all regions support this feature. */
 static const struct region_prefix_rule *rule_with_eras(const struct regions *r, struct span key)
 {
     const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, key);
@@ -120,10 +121,10 @@ static void write_takeover(struct region_state *s, uint32_t group, struct region
         s, &op, region_write_replication_record(s, group, region_next_hlc(s), &op, 1, &about));
 }
 
-/* Makes each home region of the prefix take key versions from its own range, so that two homes
- * never assign the same number (era.h). Such ranges are used only after the prefix's home has been
- * moved by force. If that has never happened, this records a forced move that leaves the home where
- * it is. */
+/* Turns on separate ranges of key versions for the prefix's home regions, so that two homes never
+ * assign the same number (era.h). The ranges come into use with the first forced move of the home.
+ * So if there has been none, this function records a forced move that leaves the home where it
+ * is. */
 static void start_eras(struct region_state *s, const struct region_prefix_rule *rule,
                        int64_t now_ms)
 {
@@ -148,9 +149,9 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
 /* If the prefix's home region may have lost writes, moves the prefix's key versions to an unused
  * range (era.h), so that the lost version numbers are not reused.
  *
- * There is no need to pick the range here; enabling version ranges for the prefix is enough. The
- * range is derived from the region table's version. Retiring the writer id that lost the writes has
- * already raised that version, so the range is new. */
+ * The function only has to enable version ranges for the prefix, because the range itself is
+ * derived from the region table's version. That version was raised when the writer ID that lost the
+ * writes was retired. So the derived range is a new one. */
 void key_version_range_advance_if_writes_may_be_lost(struct region_state *s,
                                                      const struct region_prefix_rule *rule,
                                                      struct span earlier_home, int64_t now_ms)
@@ -221,9 +222,9 @@ struct saved_failover_epoch key_version_range_save_before_rule_change(const stru
 /* Keeps a prefix's key versions rising after its prefix rule changes.
  *
  * The range of version numbers depends on how often the home region has moved (era.h), and a rule
- * change resets that count to 0. The region that shares the prefix restores the count before its
- * first write, by recording `saved.takeovers` dummy moves. These look like real moves, so older
- * releases apply them too. */
+ * change resets that count to 0. So before its first write, the region that sends the prefix's
+ * existing keys restores the count. It records `saved.takeovers` moves that do not really happen.
+ * They look like real moves, so older releases apply them too. */
 void key_version_range_restore_after_rule_change(struct region_state *s,
                                                  struct saved_failover_epoch saved, int64_t now_ms)
 {
@@ -290,22 +291,22 @@ void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, in
             regions_get_key_version_range_index(r, rule->prefix) ||
             !span_equal(regions_get_home_region_status(r, rule).region, regions_local_name(r)))
             continue;
-        /* `heir` equals `founder` if the region that was sending the prefix's keys has failed, and
-         * we have taken over that job. The failed region may still be accepting writes. Switch to
-         * our own range of key versions, so that the two regions never assign the same version
-         * number. */
+        /* We are sending the prefix's existing keys to the other regions. If `heir` equals
+         * `founder`, we have taken over that job from a region that failed. That region may still
+         * be accepting writes. Switch to our own range of key versions, so that the two regions
+         * never assign the same version number. */
         if (span_equal(rule->heir, rule->founder))
             start_eras(s, rule, now_ms);
         key_version_range_advance_to_unused(s, rule, now_ms);
     }
 }
 
-/* True if the operator's latest forced move made `rival` the home, and `rival` would have won but
- * for an automatic tie-break by this region.
+/* True if the operator's latest forced move made `rival` the home, and only an automatic tie-break
+ * by this region has kept `rival` from winning.
  *
  * Of two competing homes, the one with the higher count of home moves wins. A region breaks a tie
- * by recording a dummy move to itself, which raises its count. That raised count can equal the
- * count of `rival`, so that the two are tied. */
+ * by recording a dummy move to itself, which adds one to its count. After an earlier tie-break, our
+ * count can therefore equal that of `rival`, although it would otherwise be lower. */
 static bool has_overtaken_forced_move(const struct regions *r, struct home_generation rival)
 {
     uint8_t bytes[REGION_PREFIX_MAX];

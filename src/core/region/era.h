@@ -5,10 +5,12 @@
  * that range is the era. A key's first write in an era jumps to the start of the range, and later
  * writes count up from there. Without a forced move the era is 0, and versions never jump.
  *
- * A single home region that has lost data could also reuse version numbers. To get a new range, it
- * records a forced move although the home stays the same. If it wrote after a disk rollback, it
- * records the move when it replicates those writes again. If it may have lost its last writes, as
- * after a restore, it records the move before its next write. */
+ * Even a single home region could reuse version numbers, if it has lost data. It gets a new range
+ * by recording a forced move to itself. The time of that move depends on the loss:
+ * - If the region accepted writes after a disk rollback, it records the move when it replicates
+ *   those writes again.
+ * - If it may have lost its last writes, as after a restore, it records the move before its next
+ *   write. */
 #pragma once
 #include <stdint.h>
 #include "base/span.h"

@@ -1,11 +1,12 @@
 /* Holds the entries that are not in the key-value store: tombstones, users, roles and CRDT parts.
  * Compaction drops deletions from the store, so tombstones are kept here until every region has
- * them. A removed entry stays in its list while a pinned snapshot may still visit it.
+ * them. A removed entry stays in its list while an open snapshot may still need to read it.
  *
  * After a region is removed from the federation, tombstones are kept longer. The removed region may
- * still be running, as the other side of a split brain. If our side later rejoins that side, our
- * replication records since the split are discarded. The tombstones are then needed to report our
- * deletions as conflicts and to enforce our revocations. */
+ * still be running, so that the federation is split into two sides. If this region later rejoins
+ * the other side, the replication records that our side wrote since the split are discarded. The
+ * tombstones are then needed to report our deletions as conflicts and to enforce our
+ * revocations. */
 #include "core/region/state_int.h"
 
 enum {
@@ -219,10 +220,10 @@ struct collection {
 
 /* Drops the tombstones in `list` that all regions have received.
  *
- * If a removed region may still rejoin (c->holds), the newest HOLD_MAX tombstones are kept for that
- * region. To find them, the scan then runs from newest to oldest. Tombstones that record revoked
- * access are counted separately, also up to HOLD_MAX, so that ordinary deletions cannot displace
- * them. */
+ * If c->holds is set, a removed region may still rejoin, so the newest tombstones are kept for it.
+ * The scan then runs from newest to oldest. It keeps up to HOLD_MAX revocation markers and up to
+ * HOLD_MAX ordinary tombstones. The two limits are separate, so that ordinary deletions cannot
+ * displace the markers. */
 static void collect_tombstones(struct region_state *s, const struct group *list,
                                struct collection *c)
 {

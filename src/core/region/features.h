@@ -65,10 +65,10 @@ struct region_features {
     bool failover;
     /* Enables the rules of cluster version 20.
      *
-     * - A home region's range of version numbers (era.h) survives every change of the prefix rule,
-     *   so that no number is used twice.
-     * - A lowered TTL of a Vault mount applies even if a second home region has moved the mount to
-     *   another path (mount_marker.h). */
+     * - After a forced move, a home region numbers key versions from its own range (era.h). It
+     *   keeps that range through every change of the prefix rule, so that no number is used twice.
+     * - Two regions may both act as the home region. If one lowers the TTL of a Vault mount while
+     *   the other moves the mount to another path, the lower TTL still applies (mount_marker.h). */
     bool unique_key_versions;
     /* Enables the rules of cluster version 21.
      *
@@ -115,23 +115,22 @@ struct region_features {
      * Also, if a region revokes the same access twice, its later revocation marker always wins, so
      * that the second revocation is not lost (entry.c). */
     bool rejoin_after_failover;
-    /* Enables the tiebreak for two regions that became the home of a prefix concurrently. The
-     * region that remains the home records one more takeover, so that its further writes win
-     * over those of the other region. */
+    /* Enables a tiebreak for the case that two regions became the home of a prefix concurrently.
+     * The region that remains the home records one more move of the home, as if it had taken over
+     * again. Its further writes then win over those of the other region. */
     bool breaks_home_ties;
-    /* Enables a rule for anti-entropy on a key that we have deleted. The source region may send an
-     * old deletion from the key's history, and then a newer value. The old deletion does not
-     * replace our tombstone. If the newer value wins, the tombstone is needed to save our deletion
-     * as a conflict. */
+    /* Makes anti-entropy keep our tombstone when the source region sends an old deletion from the
+     * same key's history. A newer value of the key may follow that old deletion, and win against
+     * our deletion. Our tombstone is then needed to save our deletion as a conflict. */
     bool skips_past_deletions;
     /* Makes a home region enforce pending revocations when its clock correction (restamp.c) is
      * canceled. The region cannot enforce them during the correction, because its writes are
      * paused. A correction that completes needs no such step, because it is followed by an
      * anti-entropy run, which enforces them. */
     bool revokes_after_cancel;
-    /* Enables saving of entries that lose during anti-entropy. A received entry can lose a conflict
-     * against an entry that an unfinished anti-entropy run has copied. The loser is then saved, so
-     * that it can be restored if the copied entry is later discarded (hidden.c). */
+    /* Enables a backup of certain losing writes. An unfinished anti-entropy run may have copied an
+     * entry that is later discarded. If a received entry loses a conflict against such a copied
+     * entry, the loser is saved, so that it can be restored in that case (hidden.c). */
     bool saves_anti_entropy_losers;
     /* Enables a rule for the time after a prefix's list of regions changes: a put of a CRDT key is
      * refused until anti-entropy has finished copying the prefix. */

@@ -1,7 +1,9 @@
-/* Lists and removes grants, the separately revocable items in a replicated value, such as a user's
- * password or one of its roles (grant.h). Each kind of value has one function for both tasks. It
- * calls keeps() for every grant, and encodes the value again without those for which keeps()
- * returned false. */
+/* Lists and removes grants. A grant is one revocable item in a replicated value, such as a user's
+ * password or one of its roles (grant.h).
+ *
+ * Each kind of value, such as a user, has one function that does both the listing and the removal.
+ * That function calls keeps() for every grant in the value. It then encodes the value again, and
+ * leaves out the grants for which keeps() returned false. */
 #include "core/region/grant.h"
 #include "base/siphash.h"
 #include "core/account/account.h"
@@ -142,9 +144,10 @@ static void walk_account(struct walk *w, struct span value)
         return;
     a.disabled = a.disabled || !keeps(w, grant_id(ENABLED, SPAN_NONE, SPAN_NONE));
     for (size_t i = 0; i < a.n; i++) {
-        /* Compute an API key's grant id from both its hash and its expiry time. When a rotation
-         * moves the old key's expiry earlier, that key gets a new grant id. The account thus loses
-         * the previous id, which makes the rotation replicate as a revocation. */
+        /* An API key's grant id depends on its expiry time as well as its hash. This makes a key
+         * rotation replicate as a revocation. The rotation moves the old key's expiry earlier,
+         * which changes that key's grant id. The account thereby loses the previous id, and a lost
+         * grant counts as revoked. */
         const struct account_key *k = &a.keys[i];
         struct siphash_key kind = { ACCOUNT_KEY, (uint64_t)k->expires_ms };
         if (keeps(w, siphash(kind, span_of(k->hash, ACCOUNT_HASH), SPAN_NONE)))
@@ -458,9 +461,9 @@ bool region_conflict_is_for_deleted_secret(const struct region_state *s,
     if (!winning_secret_was_removed(s, c, revision))
         return false;
     find_removal(s->kv, c->key, removal);
-    /* Check whether the secret was deleted before the conflict was recorded. If the time of the
-     * deletion is unknown (0), use the flag c->after_removal instead. The time is unknown if
-     * anti-entropy learned of the deletion from a region that had already dropped the tombstone. */
+    /* Check whether the secret was deleted before the conflict was recorded. The time of the
+     * deletion is 0 (unknown) if anti-entropy learned of the deletion from a region that had
+     * already dropped the tombstone. In that case rely on c->after_removal. */
     int64_t removed_ms = removal[0] ? kv_updated_ms(removal[0]) : 0;
     return removed_ms ? removed_ms < c->recorded_ms : c->after_removal;
 }
@@ -506,9 +509,9 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
 
 /* True if restoring the write that lost conflict `c` could give back access that was revoked.
  *
- * For a credential or a policy, this is always assumed, because we cannot tell whether access was
- * revoked later. The tombstone of a deletion may be gone, and a policy's text does not show whether
- * an edit reduced access. */
+ * For a credential or a policy, we assume that it could, because a later revocation may have left
+ * no trace. The tombstone of a deletion may be gone by now, and a policy's text does not show
+ * whether an edit reduced access. */
 bool region_conflict_restore_may_undo_revocation(const struct region_conflict *c)
 {
     int row = row_of(c->space, c->key);

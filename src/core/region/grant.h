@@ -46,8 +46,8 @@ bool region_entry_contains_access_grant(const struct region_entry *e, uint64_t g
  * destroyed. */
 bool region_entry_grants_any_access(const struct region_entry *e, struct arena *arena);
 
-/* Reports each grant that a write has revoked or added. `replacement` is the new hash if the grant
- * is a revoked password. */
+/* The callback of grants_for_each_added_or_revoked, called for each grant that a write has added or
+ * revoked. If the grant is a revoked password, `replacement` is the hash of the new password. */
 typedef void grant_change(void *context, uint64_t id, bool revoked, struct span replacement);
 void grants_for_each_added_or_revoked(const struct region_entry *before,
                                       const struct region_entry *after, bool track_soft_deletes,
@@ -60,8 +60,9 @@ bool grants_remove_revoked_from_entry(struct region_entry *e, const struct map *
                                       bool track_soft_deletes, struct arena *arena);
 
 /* Raises the update time of the secret `e` to e->time_ms. Call it after a revocation has
- * soft-deleted some of the secret's versions. The new update time makes them count as deleted even
- * on a member whose clock is behind (see secret_deleted). */
+ * soft-deleted some of the secret's versions. A version counts as deleted once either the member's
+ * clock or the secret's update time has reached its deletion time (secret_deleted). So with the new
+ * update time, the deletion takes effect even on a member whose clock is behind. */
 void secret_entry_advance_updated_timestamp(struct region_entry *e, struct arena *arena);
 
 /* Compares two concurrent writes of a secret. True if `kept` has the same settings as `loser`, and

@@ -9,10 +9,11 @@
  * has that timestamp. Once the key is written again, the item is ignored and can be dropped at any
  * time.
  *
- * Replication never delivers a record again once our version vector covers it. So we must restore
- * the newest entry that the vector covers. The vector advances only if the run finishes, and we do
- * not know in advance whether it will. An item can therefore hold two entries: first the one that
- * the vector covers now, then a newer one that the vector will cover if the run finishes. */
+ * The entry to restore is the newest one that our version vector covers. Replication does not
+ * deliver covered records again, so we could not get that entry back in any other way. But the
+ * vector advances if the run finishes, and we do not know in advance whether it will. An item can
+ * therefore hold two entries: first the one that the vector covers now, then a newer one that the
+ * vector will cover if the run finishes. */
 #include "core/region/state_int.h"
 
 static struct non_kv_item *find_item(const struct region_state *s, const struct region_entry *e)
@@ -60,9 +61,9 @@ void anti_entropy_back_up_losing_copied_entry(struct region_state *s, uint32_t g
         entry_is_in_vector(winner, &g->applied) || entry_is_in_vector(winner, &g->theirs) ||
         entry_is_in_vector(loser, &g->applied) || !entry_is_in_vector(loser, &g->theirs))
         return;
-    /* Keep the existing backup if it is at least as new as `loser`. Entries can arrive out of
-     * order, because the source region sends its current entries before its backups of overwritten
-     * ones. */
+    /* Keep the existing backup if it is at least as new as `loser`. An older entry can arrive after
+     * a newer one, because the source region first sends its current entries, and then its backups
+     * of overwritten entries. */
     if (region_decode_newest_overwritten_entry(hidden_by(s, winner), &g->theirs, &kept) &&
         region_entry_compare_write_order(s, loser, &kept) <= 0)
         return;

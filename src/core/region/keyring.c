@@ -44,9 +44,10 @@ static struct entry_list entries_below(struct region_state *s, struct span prefi
 /* True if a deletion marker lists any version of the transit key in `value`. Such a version is
  * unusable even if it is archived.
  *
- * If another region deletes and recreates the key, the marker always arrives before the new key.
- * That is because replication records arrive in write order, and anti-entropy copies in key order,
- * in which markers sort first. */
+ * If another region deletes and recreates the key, its marker always arrives here before the new
+ * key does:
+ * - Replication records arrive in the order in which they were written.
+ * - Anti-entropy copies in key order, and markers sort before transit keys. */
 static bool has_deleted_version(struct region_state *s, struct span ring_key, struct span value)
 {
     struct secret_keys keys;
@@ -71,12 +72,12 @@ static void save_if_hidden(struct region_state *s, const struct region_entry *ar
         region_store_write_conflict(s, AUTH_GROUP, archived, marker, "revoked");
 }
 
-/* Saves archived copies of a deleted Vault transit key as conflict records. The deletion leaves a
- * deletion marker, which makes the archived copies of the key's versions unusable.
+/* Deleting a Vault transit key leaves a deletion marker, which makes the archived copies of the
+ * key's versions unusable. This function saves those copies as conflict records.
  *
- * `key` is the store key of either an archived copy or a marker, and the function looks up the
- * matching markers or copies. A marker's store key consists of KEYRING_DELETED, the transit key's
- * name, two slashes and a hash. */
+ * `key` is the store key of an archived copy or of a marker. For a copy, the function looks up the
+ * matching markers, and for a marker the matching copies. A marker's store key consists of
+ * KEYRING_DELETED, the transit key's name, two slashes and a hash. */
 void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct span key)
 {
     enum { HASH_DIGITS = 16 };
@@ -117,9 +118,9 @@ bool keyring_archive_keys_of_conflict_loser(struct region_state *s,
         !regions_all_confirmed_min_cluster_version(s->table))
         return false;
     if (span_starts(loser->key, SPAN(KEYRING_KEPT))) {
-        /* The losing write had archived an encryption key. If there is a `winner`, another region
-         * archived the same key, and nothing is lost. Otherwise the write was discarded without a
-         * replacement, so archive the key again. */
+        /* The losing write was one that stored an encryption key in the key archive. If there is a
+         * `winner`, another region has archived the same key, and nothing is lost. If there is
+         * none, the write was discarded and nothing replaced it, so archive the key again. */
         struct span rest = span_from(loser->key, strlen(KEYRING_KEPT));
         struct keyring_entry again = { ARENA_JOIN(&s->out, SPAN(KEYRING_NEW), rest), loser->value };
         if (winner->there != THERE_NOTHING)
@@ -145,9 +146,11 @@ bool keyring_archive_keys_of_conflict_loser(struct region_state *s,
     return loss.only_keys;
 }
 
-/* True if `e` holds archived versions of a Vault transit key. Callers store a conflict when such an
- * entry is deleted, which older releases do not do. All members must compute the same state, so the
- * result is always false below cluster version 24. */
+/* True if `e` holds archived versions of a Vault transit key. When such an entry is deleted, the
+ * caller saves it as a conflict.
+ *
+ * Always false below cluster version 24. Members of older releases save no such conflict, and all
+ * members must compute the same state. */
 bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
                                                const struct region_entry *e)
 {

@@ -1,10 +1,11 @@
 /* Executes the log commands of an anti-entropy comparison, which merge another region's entries
  * into this region.
  *
- * No replication records of the group are applied during a comparison. When the comparison ends,
- * all records that the other region had count as applied here too. So if a record recreated a
- * deleted key in the meantime, the later record that deletes the key would be skipped, and the key
- * would stay. */
+ * When the comparison ends, all replication records that the other region had count as applied
+ * here, and are skipped if they arrive. For that reason, no records of the group may be applied
+ * during the comparison. Suppose that record 1 creates a key, record 2 deletes it, and the other
+ * region has both. If we applied record 1 during the comparison and then skipped record 2, the
+ * deleted key would stay. */
 #include "core/region/reshare.h"
 
 /* ---- encoding how far a region has applied each writer's records (its "heads") ---- */
@@ -82,10 +83,10 @@ static bool heads_acceptable(const struct region_state *s, uint32_t group,
 
 /* ---- beginning and ending a comparison ---- */
 
-/* True if writes may still have to be undone in one of this region's replication groups. That is
- * the case while anti-entropy is copying data from another region, or while keys hold writes that
- * replication has discarded. Undoing a write needs the key's old versions in the store
- * (anti_entropy_find_value_before_discarded_write). */
+/* True if this region may still have to undo writes in one of its replication groups. That is the
+ * case while anti-entropy is copying data from another region, or while keys hold writes that
+ * replication has discarded. Compaction must then keep the old versions of keys, because undoing a
+ * write needs them (anti_entropy_find_value_before_discarded_write). */
 static bool has_unsettled_group(const struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
@@ -165,9 +166,9 @@ enum err anti_entropy_finish_merging_remote_entries(struct region_state *s,
         row->chain = h->applied.chain;
         version_vector_copy(&row->seen, s->alloc, &h->seen);
     }
-    /* Adopt the source region's stable vector, which lists the replication records that all regions
-     * have. The source has already dropped the tombstones that those records created, so the data
-     * that we copied from it lacks them too. */
+    /* A region drops a tombstone once its stable vector shows that all regions have the record that
+     * wrote it. The data that we copied lacks the tombstones that the source region has dropped. So
+     * adopt the source's stable vector too, to match that data. */
     region_advance_stable_version_vector(s, c->group, &heads.stable);
     anti_entropy_abort_merging_remote_entries(s, c->group);
     regions_mark_local_region_joined(s->table, c->group);
@@ -213,8 +214,8 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
  * version. So the history is used only if its newest version has the time and author of
  * `discarded_write`.
  *
- * The history does not show whether an earlier deletion was discarded too, so such deletions are
- * assumed to be valid. */
+ * The earlier version found in the history may be a deletion. The history does not show whether
+ * that deletion was discarded too, so it is assumed to be valid. */
 bool anti_entropy_find_value_before_discarded_write(const struct region_state *s,
                                                     const struct region_entry *discarded_write,
                                                     struct region_entry *overwritten_out)
@@ -251,10 +252,10 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
         keyring_back_up_keys_destroyed_in_split_brain(s, here, theirs);
 }
 
-/* True if we have deleted the key, and the source region's entry `theirs` is also a deletion, but
- * one that the source has since overwritten. We must then keep our own tombstone. The source sends
- * its newer value next. If that value wins, our deletion is saved as a conflict, and that requires
- * our tombstone. */
+/* True if anti-entropy must ignore the source region's entry `theirs`, and keep our tombstone
+ * `here`. This applies if both regions have deleted the key, but the source has since written it
+ * again. `theirs` is then the source's old deletion, and its newer value arrives next. If that
+ * value wins, our deletion is saved as a conflict, and we need our own tombstone for that. */
 static bool is_redundant_past_deletion(const struct region_state *s,
                                        const struct region_entry *here,
                                        const struct region_entry *theirs)
@@ -283,10 +284,11 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
     } else if (here.fate) {
         replace(s, group, &here, theirs, false);
     } else if (!here.there) {
-        /* We have neither a value nor a tombstone for the key. If we have never applied the
-         * source's write, store it. If we did apply it, a later write must have deleted the key, so
-         * normally the key stays deleted. But if that deletion may have been discarded (`gave_up`),
-         * store the source's write again. */
+        /* We have neither a value nor a tombstone for the key.
+         * - If we have never applied the source's write, store it.
+         * - If we did apply it, a later write must have deleted the key, so the key normally stays
+         *   deleted. But that deletion may itself have been discarded since (`gave_up`). In that
+         *   case, store the source's write again. */
         bool gave_up =
             g->voids && !theirs->past && version_vector_dominates(&g->theirs, &g->applied);
         if (!known_here || gave_up)
@@ -347,12 +349,12 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
 
 /* ---- repair ---- */
 
-/* True if a repair should replace our copy of a key with another region's copy, `remote`. The
- * copies are compared only if we have applied the record that wrote `remote`. Our copy is wrong in
+/* True if a repair should replace our copy of a key with another region's copy, `remote`. Returns
+ * false until we have applied the record that wrote `remote`. After that, our copy is wrong in
  * these cases:
  * - It is older than `remote`.
- * - It is missing. If the key had been deleted later, we would have its tombstone, because we have
- *   dropped no tombstones since the other region took its snapshot.
+ * - It is missing, and has no tombstone. A later deletion cannot be the reason: it would have left
+ *   a tombstone, and we have dropped none since the other region took its snapshot.
  * - It has the same timestamp but a smaller value. The greater value wins in all regions, and the
  *   smaller one is saved as a conflict. */
 bool anti_entropy_entry_needs_repair(const struct region_state *s,

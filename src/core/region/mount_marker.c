@@ -1,12 +1,15 @@
-/* Maps between a Vault mount's record, which is stored by path, and the UUID-based key under which
- * restrictions of the mount are replicated (mount_marker.h). */
+/* A Vault mount's record is stored under the mount's path. Restrictions of the mount, such as a
+ * lowered TTL, are also replicated under a key made from its UUID, so that they survive a remount
+ * (mount_marker.h). This file maps between the two keys. */
 #include "core/region/mount_marker.h"
 #include "base/format.h"
 #include "core/mount/mount.h"
 
-/* The built-in auth methods, which must match node/vault/mount.c. The UUID is the start of the
- * SHA-256 of "auth/TYPE". The built-in secrets engines are omitted: they issue no leases, so their
- * TTLs restrict nothing. */
+/* The built-in auth methods, which must match node/vault/mount.c. Each UUID is the start of the
+ * SHA-256 of "auth/TYPE".
+ *
+ * The table serves to enforce a lowered TTL of a mount. It omits the built-in secrets engines,
+ * because they issue no leases, so their TTLs restrict nothing. */
 static const struct {
     const char *type, *uuid, *description;
 } built_in[] = {

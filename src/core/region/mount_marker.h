@@ -22,8 +22,9 @@ bool mount_entry_was_created_by_vault_remount(const struct region_entry *before,
  * of the mounts that may have that UUID. */
 void mount_list_store_keys_by_uuid(const struct region_state *s, struct span marker_key,
                                    struct arena *arena, struct revocation_children *out);
-/* If the marker key names a built-in auth method that is active but has no stored record, returns
- * that method's default mount record. Otherwise returns an empty entry. */
+/* `marker_key` is a key under which revocations for a Vault mount are recorded. If that mount is a
+ * built-in auth method that is active but has no stored record, returns its default mount record.
+ * Otherwise returns an empty entry. */
 struct region_entry mount_default_record_for_builtin_auth(const struct region_state *s,
                                                           struct span marker_key,
                                                           struct arena *arena);

@@ -10,9 +10,10 @@
  * the table lists the regions that must discard records. */
 #include "core/region/state_int.h"
 
-/* Discards the replication records after position `to` that were written under the writer id
- * `origin`. The keys, users and roles that they wrote stay stored, but are marked with `fate`. This
- * region must then catch up with the others by anti-entropy. */
+/* Discards the replication records that the writer `origin` wrote after position `to`. The keys,
+ * users and roles that those records wrote stay stored for now. They are marked with `fate`, which
+ * says what is to happen to them. This region must then catch up with the others by
+ * anti-entropy. */
 static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
                       struct history_position to, enum fate fate)
 {
@@ -54,10 +55,10 @@ static bool wrote_unaware(const struct region_state *s, const struct region_reti
     return e->origin == before.origin && e->origin != s->table->origin && !before.restored;
 }
 
-/* Detects a rollback of our disk: other regions have more records of our former writer id
- * (e->origin) than we do. In that case, discards our own records, except those that all regions
- * have confirmed. They are unsafe to keep, because records written after the rollback may have
- * reused the numbers of the lost ones. */
+/* Handles a rollback of our disk, which shows when other regions have more records of our former
+ * writer id (e->origin) than we do. Records that we wrote after the rollback may have reused the
+ * numbers of the lost ones. So this function discards our records of that id, except those that all
+ * regions have confirmed. */
 static void rewind_own_if_rolled_back(struct region_state *s, const struct region_retired_writer *e,
                                       uint64_t applied, struct state_before_table_change before)
 {
@@ -156,9 +157,9 @@ void region_reconfigure_replication_for_new_table(struct region_state *s,
     for (size_t i = 0, n = s->rows.n; i < n; i++)
         if (!s->rows.items[i].fate)
             reconcile_row_with_table(s, s->rows.items[i], before);
-    /* FATE_REISSUE marks discarded writes that this region planned to replicate again. That plan is
-     * canceled if the new region table retires our writer id. The writes that remain are then saved
-     * as conflicts for an operator to review (FATE_REVIEW). */
+    /* FATE_REISSUE marks discarded writes that this region planned to replicate again. If the new
+     * region table retires our writer id, they will not be replicated after all. Those that still
+     * have the mark are then saved as conflicts for an operator to review (FATE_REVIEW). */
     for (struct writer_state *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->fate == FATE_REISSUE && !s->table->reissuing) {
             row->fate = FATE_REVIEW;
@@ -182,8 +183,8 @@ void region_handle_diverged_replication_log(struct region_state *s, const struct
         return;
     }
     /* The writer id c->origin is retired, and the regions have agreed on which of its records to
-     * keep. The records that we have under that id differ from those, which nobody noticed when the
-     * id was retired. Discard all of them now. */
+     * keep. But our copy of its records differs from the agreed one, and this went unnoticed when
+     * the id was retired. So discard all records that we have under that id. */
     if (region_find_retired_writer_id(state_table(s), c->group, c->origin) &&
         c->chain == region_get_chain_hash_of_applied_records(s, c->group, c->origin) &&
         s->rows.n < ROWS_MAX / 2)

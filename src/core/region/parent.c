@@ -149,9 +149,9 @@ void revocation_find_keys_under_mount_or_approle(const struct region_state *s,
 
 /* True if the write `e` disabled a Vault mount. *out then identifies the mount.
  *
- * Disabling a mount writes the key KEYS_DISABLED_STORE, but so does a tool that copies or restores
- * all keys. If such a restore were mistaken for disabling, the mount's keys would be deleted. The
- * write therefore counts only if none of the mount's keys remain. */
+ * Disabling a mount writes the key KEYS_DISABLED_STORE. But a tool that copies or restores all keys
+ * writes that key too, and mistaking its write for a disabling would delete the mount's keys. So
+ * the result is true only if none of the mount's keys remain. */
 bool revocation_find_vault_mount_disabled_by_write(const struct region_state *s,
                                                    const struct region_entry *e,
                                                    struct arena *arena,

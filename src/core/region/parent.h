@@ -11,8 +11,9 @@
 #pragma once
 #include "core/region/state_int.h"
 
-/* Identifies a deleted Vault mount or AppRole in the revocation marker that replicates the
- * deletion. The marker also revokes all keys that belong to the mount or AppRole. */
+/* Identifies a deleted Vault mount or AppRole. Other regions learn of the deletion from a
+ * revocation marker with this key and grant. That one marker also revokes all keys that belong to
+ * the mount or AppRole. */
 struct revocation_parent {
     struct span key;
     uint64_t grant;

@@ -1,4 +1,5 @@
-/* Iterates over a pinned snapshot of all entries of a group. */
+/* Iterates over a snapshot of all entries of a replication group. The iteration takes many steps,
+ * and does not see writes made after the snapshot was opened. */
 #include "core/region/state_int.h"
 
 /* Limits on one step of the scan, which must stay short even with large entries. Long steps would

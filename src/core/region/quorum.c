@@ -248,9 +248,9 @@ static struct tally tally(struct global_quorum_state *q, int64_t now_ms)
 
 /* ---- before the request runs ---- */
 
-/* True if the version vector `v` of some region does not include the replication record in which
- * this region became the home of a prefix. Until a region has that record, it may still accept or
- * confirm writes from the old home region. */
+/* This region may have taken over as the home of a prefix. `v` is the version vector of some
+ * region. Returns true if that region lacks the replication record of such a takeover. Until it has
+ * the record, it may still accept or confirm writes from the old home region. */
 static bool lacks_takeover(const struct region_state *s, uint32_t group,
                            const struct version_vector *v)
 {
@@ -286,8 +286,8 @@ bool region_is_caught_up_after_failover(struct region_sync *sync, uint32_t group
                      !lacks_takeover(s, group, &p->groups[group].heads.applied) &&
                      region_has_applied_version_vector(s, group, &p->groups[group].heads.applied);
     }
-    /* Exactly half of the regions is enough. Any majority must then include at least one region
-     * that has confirmed. */
+    /* Exactly half of the regions is enough, because every majority overlaps with that half. So
+     * each majority includes at least one region that has confirmed. */
     return 2 * confirmed >= all;
 }
 
@@ -364,10 +364,10 @@ static void begin_confirm_round(struct global_quorum_state *q, int64_t now_ms)
 /* Call once a GLOBAL_QUORUM request has run locally. This starts the confirmation round, which
  * waits until a majority of regions have the records that the request depends on.
  *
- * If the request skipped the catch-up round (q->early), that round normally runs now, before the
- * confirmation round. It is not needed if the request made a replicated write. A member confirms
- * such a write only after applying everything that its own region committed earlier, which gives
- * the same guarantee as catching up. */
+ * A request may have run without first catching up with the other regions (q->early). It then
+ * catches up now, before the confirmation round, except if it made a replicated write. For such a
+ * write, the confirmation gives the same guarantee as catching up: a member of another region
+ * confirms the write only after applying everything that its own region committed earlier. */
 void region_global_quorum_on_request_executed(struct global_quorum_state *q, bool whole,
                                               int64_t now_ms)
 {

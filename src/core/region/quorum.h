@@ -9,19 +9,23 @@
  * A write in the home region of its keys skips the catch-up round while a majority is reachable. No
  * other region writes those keys unless the home has moved, which the confirmation round detects.
  *
- * Before cluster version 12, an unconditional put also skipped the catch-up round if its member
- * lagged a majority of regions by at most REGION_FRESH_MS. While some region may still be below
- * that version, a request completes only when all regions have voted, or REGION_FRESH_MS after a
- * majority has voted. In both cases, every member applies the request's records before it runs a
- * later put. */
+ * Regions below cluster version 12 take another shortcut. There, an unconditional put skips the
+ * catch-up round if its member lags a majority of regions by at most REGION_FRESH_MS. Such a put
+ * must not overtake a request that has already completed. So while some region may be below version
+ * 12, a request waits longer before it completes: until all regions have voted, or for
+ * REGION_FRESH_MS after a majority has voted. Either way, every member applies the request's
+ * records before it runs a later put. */
 #pragma once
 #include "core/kv/kv.h"
 #include "core/region/sync.h"
 
 enum {
-    REGION_QUORUM_MS = 5000, /* timeout for catching up, and again for the confirmation */
+    /* Timeout for each of a request's two rounds of votes: the catch-up round and the confirmation
+     * round. */
+    REGION_QUORUM_MS = 5000,
     /* A GLOBAL_QUORUM write normally waits until this member has caught up with the other regions.
-     * It may skip that wait only if this member lags a majority of regions by at most this long. */
+     * It may skip that wait only if this member is nearly current: it must have the writes that a
+     * majority of regions had this many milliseconds ago. */
     REGION_FRESH_MS = 1500,
 };
 
@@ -62,9 +66,10 @@ enum global_quorum_step {
     REGION_QUORUM_UNKNOWN,     /* failed after the request ran; do not return its response */
 };
 
-/* The state of one GLOBAL_QUORUM request, created by region_global_quorum_request_open. Its
- * argument `request_id` is the 16-byte id of a write, or NULL. It keeps its own copies of that id
- * and of requirement.key. */
+/* The state of one GLOBAL_QUORUM request.
+ *
+ * region_global_quorum_request_open creates the state. Pass it the 16-byte id of a write as
+ * `request_id`, or NULL. It copies both that id and requirement.key. */
 struct global_quorum_state;
 struct global_quorum_state *
 region_global_quorum_request_open(struct region_sync *sync, const struct region_voters *voters,

@@ -80,9 +80,10 @@ region_decide_if_received_record_must_wait(const struct region_state *s,
         return REGION_WAIT;
     if (region_clock_skew_wait_ms(s, received->record->hlc, received->wall_ms))
         return REGION_WAIT_CLOCK;
-    /* Earlier records may be in the Raft log but not applied yet. `outcome` is based on the applied
-     * state, so it can then show a gap or hash mismatch that is not real. In that case, check only
-     * that this record's dependencies have been proposed. */
+    /* Earlier records of the stream may be in the Raft log but not applied yet
+     * (received->proposed). `outcome` is computed from the applied state, so it may then report a
+     * gap or a hash mismatch that is not real. In that case, ignore it, and check only that this
+     * record's dependencies have been proposed. */
     if (received->proposed)
         return deps_proposed(s, received) ? REGION_PROPOSE : REGION_WAIT;
     if (outcome == REGION_DEPS)
@@ -90,12 +91,12 @@ region_decide_if_received_record_must_wait(const struct region_state *s,
     return outcome == REGION_APPLIED ? REGION_PROPOSE : REGION_RESUBSCRIBE;
 }
 
-/* True if the writer of `op` had already applied `here`, our entry for the key. The two writes are
- * then not concurrent. The writer's version vector normally shows this.
+/* True if the region that wrote `op` had already applied `here`, our entry for the same key. The
+ * two writes are then not concurrent. Normally it is enough to check that the writer's version
+ * vector covers the record number of `here`.
  *
- * Returns false if the vector is ambiguous. After a disk rollback, the record number of `here` may
- * have been used for two different records. A vector from before the recovery could then mean
- * either of them. */
+ * After a disk rollback, however, that number may have been used for two different records. A
+ * vector from before the recovery could mean either of them, so the result is then false. */
 static bool had_seen(const struct region_state *s, uint32_t group, const struct region_entry *op,
                      const struct region_record *r, const struct region_entry *here)
 {
@@ -133,8 +134,8 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct r
     }
     anti_entropy_back_up_losing_replicated_write(s, group, &here, op);
     /* The incoming write `op` loses to our entry `here`, which is normally recorded as a conflict.
-     * But `here` may not be concurrent with `op` at all. Anti-entropy may have copied it from a
-     * region that had already applied `op`, so that a later write simply arrived first. Record no
+     * But the two writes may not be concurrent at all. Another region may have applied `op` and
+     * then `here`, and anti-entropy may have copied `here` to us before `op` arrived. Record no
      * conflict in that case. */
     bool came_ahead =
         !entry_is_in_vector(&here, &s->groups[group].applied) &&

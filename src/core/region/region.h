@@ -204,8 +204,8 @@ const struct version_vector *region_get_stable_version_vector(const struct regio
 /* Returns the chain hash of the writer's applied records, or 0 if none is applied. */
 uint64_t region_get_chain_hash_of_applied_records(const struct region_state *s, uint32_t group,
                                                   uint64_t writer_id);
-/* Of the records of `writer_id` that this region has applied, takes the last one. Returns the
- * version vector that the writer had when it wrote that record. */
+/* Returns the version vector that the writer `writer_id` had when it wrote the last of its records
+ * that this region has applied. */
 const struct version_vector *region_writer_last_known_version_vector(const struct region_state *s,
                                                                      uint32_t group,
                                                                      uint64_t writer_id);
@@ -250,10 +250,10 @@ enum region_outcome region_predict_outcome_of_applying_record(const struct regio
                                                               uint32_t group, uint64_t writer_id,
                                                               uint64_t chain_hash,
                                                               const struct region_record *r);
-/* A replicated write must wait for the records that it depends on, and `dep` is one of them.
- * Returns the number of the record to wait for, which is normally dep.number. If the stream of the
- * writer dep.origin was closed before that number, returns the number of the stream's final record
- * instead. */
+/* `dep` names a record that must be applied before a replicated write that depends on it. Returns
+ * the number of the record to actually wait for, which is normally dep.number. The exception is a
+ * stream that was closed before it reached that number. The result is then the number of that
+ * stream's final record. */
 uint64_t region_get_sequence_number_of_causal_dependency(const struct region_state *s,
                                                          uint32_t group,
                                                          struct region_record_id dep);
@@ -366,8 +366,8 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
                                              const struct region_conflict *c, int64_t revision,
                                              struct arena *arena);
 
-/* True if the secret's removal came before the conflict `c`: another region had already removed the
- * secret, but the removal reached this region only after `c` was recorded.
+/* True if the conflict `c` is about a secret that another region had already removed when `c` was
+ * recorded. That happens if the removal reaches this region late.
  *
  * The result depends on the secret's tombstone, which compaction will drop. The caller should
  * therefore save the result in c->after_removal. */
@@ -399,9 +399,9 @@ bool region_is_revocation_marker(struct span key);
 bool region_peer_has_proposed_sharing_key(const struct region_state *s, struct span key);
 
 struct region_verdict {
-    /* The result of the check. It is ERR_REGION_ELSEWHERE if all keys have the same remote home, so
-     * that the request can be forwarded. Other errors: ERR_REGION_MIXED, _MOVING, _ABSENT,
-     * _JOINING, _DRAINED, _LEASE, _MANY, _RECORD_SIZE. */
+    /* ERR_OK if this region may execute the request. ERR_REGION_ELSEWHERE if one other region is
+     * the home of all its keys, so that the request can be forwarded there. Other errors:
+     * ERR_REGION_MIXED, _MOVING, _ABSENT, _JOINING, _DRAINED, _LEASE, _MANY, _RECORD_SIZE. */
     enum err err;
     uint32_t group;         /* the group written to; 0 if all keys are local */
     struct span key;        /* the request's first key that is shared between regions */
@@ -417,8 +417,8 @@ struct region_verdict {
     size_t bytes;
     bool typed;      /* true if the request writes a CRDT key */
     bool needs_home; /* true if it writes a key that only the prefix's home may write */
-    /* An input to the check: true if the server itself built the write. `deletions` then omits
-     * secret IDs and records of revoked tokens, so that the limit on mass deletion cannot block a
-     * login or a logout. */
+    /* An input to the check: true if the server itself built the write. The deleted keys that are
+     * counted in `deletions` then exclude AppRole secret IDs and the records of revoked tokens.
+     * Otherwise the limit on mass deletion could block a login or a logout. */
     bool by_server;
 };

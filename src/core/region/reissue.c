@@ -28,9 +28,12 @@ static void reissue(struct region_sync *y, const struct region_entry *e)
 /* True if resending `e`, which was written after a disk rollback, could undo a revocation. In that
  * case `e` is stored as a conflict instead.
  *
- * For example, the disk rollback gives a revoked role back to a user, and the user is then edited.
- * Resending the user could restore the role everywhere, because the revocation marker may be gone.
- * Revocations that the edit itself made are not lost, because they are replicated separately. */
+ * For example, a role is revoked from a user. The disk rollback gives the role back, and someone
+ * then edits the user. Resending the edited user could restore the role everywhere, because the
+ * revocation marker may be gone.
+ *
+ * If the edit itself revoked access, that revocation still takes effect, because revocations are
+ * replicated separately. */
 static bool may_undo_revocation(const struct regions *t, const struct region_entry *e)
 {
     int row = e->space == REGION_KEY ? keys_find_reserved_prefix(e->key) : -1;

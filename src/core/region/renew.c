@@ -108,8 +108,9 @@ bool region_new_table_would_resurrect_deleted_data(const struct region_sync *syn
         const struct writer_state *row = &s->rows.items[i];
         const struct region_retired_writer *e =
             region_find_retired_writer_id(&t, row->group, row->origin);
-        /* Skip a replication group that no prefix uses in either region table, ours or the received
-         * one, because no deleted key can reappear in such a group. */
+        /* This check looks for deleted keys that could reappear. That cannot happen in a
+         * replication group without prefixes. So skip the group if it has none in both our region
+         * table and the received one. */
         if (e && sync_replication_group_has_no_prefixes(&t, row->group) &&
             sync_replication_group_has_no_prefixes(state_table(s), row->group))
             continue;
@@ -185,11 +186,11 @@ static const struct report *furthest_report(const struct region_sync *y, uint32_
     return best;
 }
 
-/* Picks the next region to query in the search for the point where our history forked. The region
- * must have the branch of our history that survives the fork. It has that branch if the last record
- * that it reported is the branch's last record.
+/* Picks the next region to query in the search for the point where our history forked. Only one
+ * branch of the forked history survives, and the region must have that branch. It does if the last
+ * record that it has reported is also the last record of that branch.
  *
- * The search starts at index `from` of regions.reports. Returns false if no region is left. */
+ * Candidates are tried from index `from` of regions.reports on. Returns false if none is left. */
 static bool query_next_region(struct region_sync *y, struct bisection *b, size_t from)
 {
     const struct regions *t = (*y->state)->table;
@@ -240,10 +241,12 @@ static void end_group(struct region_sync *y, struct bisection *b)
     struct writer_final_position *e = &b->endings[b->group];
     e->common = (struct history_position){ b->common, e->last.chain };
     e->uncertain = b->high > b->common ? b->high : 0;
-    /* After a fork, discarded writes of users and roles are not resent (reissue.c). So their
-     * replication group must stay marked as holding discarded writes, and any nonzero e->uncertain
-     * keeps that mark. The value also has a second effect: discarded records numbered up to
-     * e->uncertain become conflicts. Use 1 to keep that effect as small as possible. */
+    /* Any nonzero e->uncertain keeps the replication group marked as holding discarded writes.
+     * After a fork, the group of users and roles needs that mark, because its discarded writes are
+     * not resent (reissue.c).
+     *
+     * As a side effect, the discarded records with numbers up to e->uncertain become conflicts. So
+     * use the smallest nonzero value, 1. */
     if (!e->uncertain && b->group == AUTH_GROUP && t->renewing == REGION_END_FORKED &&
         regions_all_confirmed_min_cluster_version(t))
         e->uncertain = 1;
@@ -277,8 +280,9 @@ static uint64_t next_probe(const struct bisection *b, uint64_t serial)
  * step compares the two regions' chain hashes at one record. If either region has dropped that
  * hash, the search moves on to later records, whose hashes are more likely to exist.
  *
- * After a restore from a backup, we have the hash of only one record, the backup's last. Unless the
- * peer's hash for that record differs, we assume that the peer agrees with the whole backup. */
+ * After a restore from a backup, there is little to compare: we have only the hash of the backup's
+ * last record. We then assume that the peer agrees with the whole backup, unless it reports a
+ * different hash for that record. */
 static void narrow_bisection(struct region_sync *y, struct bisection *b)
 {
     const struct region_state *s = *y->state;

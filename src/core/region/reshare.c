@@ -39,12 +39,13 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
     if (!s->features.failover || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
         e->there != THERE_VALUE || keys_is_reserved(e->key))
         return false;
-    /* A key without a replication timestamp is local.
+    /* A key without a replication timestamp was never replicated, so it existed before the sharing.
      *
-     * A key with a timestamp can be local too. Suppose that a prefix was shared, then unshared, and
-     * is now shared again. Its keys still have timestamps from the first period. Such keys normally
-     * count as local. The exception is the region that shared the prefix again (rule->founder),
-     * because that region replicates its copy of the keys. */
+     * The same can be true of a key with a timestamp. Suppose that a prefix was shared, then
+     * unshared, and is now shared again. Its keys still have timestamps from the first period, but
+     * they normally count as unreplicated. They do count as replicated in the region that shared
+     * the prefix again (rule->founder), because that region sends its copy of the keys to the
+     * others. */
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     return rule &&
            (!e->hlc || rule->type ||
@@ -82,10 +83,12 @@ bool region_conflict_loser_is_resent_duplicate(const struct region_state *s,
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, loser);
     if (is_copy(s, rule, loser))
         return winner->there && winner->hlc > loser->hlc;
-    /* `was` is the prefix's rule at the time when this region was removed from the federation. If
-     * we were still resending the prefix's keys then, the fallback region (was->heir) resent them
-     * in our place. So if `loser` is one of the keys that we resent, it is a duplicate. The
-     * exception is when the fallback region has failed since then. */
+    /* Suppose this region was removed from the federation while it was still resending the prefix's
+     * keys. The fallback region then resent the keys in our place, so the entries that we resent
+     * are duplicates. That does not hold if the fallback region has failed since.
+     *
+     * `was` is the prefix's rule at the time of our removal, and was->heir is the fallback
+     * region. */
     const struct region_table *former = &s->table->former.table;
     const struct region_prefix_rule *was =
         rule ? region_get_prefix_rule(former, rule->prefix) : NULL;
@@ -169,10 +172,12 @@ void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t la
             region_pause_writes_to_replicated_keys(s->table, REGION_END_FORKED, now_ms);
 }
 
-/* After a rule change, one region (rule->founder) resends the prefix's keys. Returns true if the
- * founder's data is newer than ours. That is so if we were restored or rolled back, and the founder
- * has not failed since. If we then have a key that the founder did not send, the key must have been
- * deleted. */
+/* After a prefix rule changes, one region, the founder (rule->founder), resends the prefix's keys.
+ * Returns true if the founder's data is newer than ours. That is the case if this region was
+ * restored or rolled back, and the founder has not failed since then.
+ *
+ * With newer data, the founder decides which keys exist: if we have a key that it did not send,
+ * that key must have been deleted. */
 static bool founder_has_newer_keys(const struct region_state *s,
                                    const struct region_prefix_rule *rule)
 {
@@ -221,13 +226,13 @@ bool region_sync_encode_restored_backup_id(struct region_sync *sync, struct buf 
     return true;
 }
 
-/* True if this region's restore from `backup` is the only failure since that backup was taken.
- * Another region's failure is considered only if the prefix rule has changed, because that region
- * may then have had the only copy of the keys.
+/* A backup may hold local keys below a prefix that was shared later. This region had to delete or
+ * replicate those keys before the sharing began, so a restore brings back outdated copies. They can
+ * be replaced without recording a conflict if this function returns true.
  *
- * The backup may hold local keys below a prefix that was shared later. This region had to delete or
- * replicate those keys before the sharing began, so the restored copies are outdated. If the result
- * is true, they can be replaced without recording a conflict. */
+ * Returns true if this region's restore from `backup` is the only failure since that backup was
+ * taken. A failure of another region counts only if the prefix's rule has changed, because that
+ * region may then have had the only copy of the keys. */
 static bool restore_is_only_failure(const struct region_state *s, struct backup_note backup,
                                     const struct region_prefix_rule *rule)
 {
@@ -416,9 +421,10 @@ static bool visit_leftover(void *context, const struct region_entry *e)
     return y->pending < REGION_SYNC_WINDOW / 2;
 }
 
-/* Returns the replication groups in which entries left over from old prefix rules can now be
- * deleted. A group qualifies if its prefix rules have changed, and this region has completed all
- * those changes. Bit (id - 1) of the result stands for a group. */
+/* A change of a prefix rule leaves behind entries that were stored under the old rule. Returns the
+ * replication groups in which those entries can now be deleted: the groups that have changed rules,
+ * and whose changes this region has all completed. The result is a bit mask, with bit (id - 1) for
+ * each group. */
 static uint32_t settled_groups(const struct region_state *s)
 {
     const struct region_table *t = state_table(s);

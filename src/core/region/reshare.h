@@ -10,8 +10,8 @@
 bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
                                                  const struct region_entry *e);
 /* True if the key `e` is under a prefix that regions share, but was written as a local key and has
- * no replication metadata. Replication would neither send it to other regions nor remove it
- * here. */
+ * no replication metadata. Replication ignores such a key: it neither sends the key to other
+ * regions nor removes it from this one. */
 bool region_key_lacks_replication_metadata(const struct region_state *s,
                                            const struct region_entry *e);
 
@@ -40,34 +40,35 @@ bool region_conflict_loser_is_resent_duplicate(const struct region_state *s,
 bool region_resent_entry_is_older_than_local(const struct region_state *s,
                                              const struct region_entry *resent,
                                              const struct region_entry *local);
-/* True if the keys that are resent after a change of the prefix rule may be outdated. Both of these
- * must hold:
- * - The original sender failed, and the fallback region took over.
- * - The fallback region was restored, rolled back or removed at some time. Any time counts, because
- *   the region table does not say whether that was before or after the rule change. */
+/* After a prefix rule changes, one region resends the prefix's keys. Returns true if those keys may
+ * be outdated, which is the case if both of these hold:
+ * - The original sender failed, and a fallback region took over.
+ * - The fallback region has ever been restored, rolled back or removed. It does not matter when,
+ *   because the region table does not say whether that was before or after the rule change. */
 bool region_prefix_data_may_be_from_backup(const struct region_state *s,
                                            const struct region_prefix_rule *rule);
 /* Returns the timestamp of the last prefix rule change that this region has acknowledged. (Every
  * region must acknowledge such a change.) Returns UINT64_MAX if this region is not in the region
  * table. */
 uint64_t region_last_acked_prefix_rule_change_time(const struct region_state *s);
-/* Detects a rollback of this region's disk, and then pauses writes to shared keys. Every region
- * must confirm a change of a prefix rule. So if the region table has a change that this region does
- * not remember confirming, the disk was rolled back.
+/* Pauses writes to shared keys if the region table shows that this region's disk was rolled back. A
+ * change of a prefix rule needs the confirmation of every region. So if the table contains a change
+ * that this region does not remember confirming, the region must have lost that memory in a
+ * rollback.
  *
  * Call this when a new table takes effect. `last_acked_time` is what
  * region_last_acked_prefix_rule_change_time returned under the previous table. */
 void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
                                              int64_t now_ms);
 
-/* True if the discarded write `e` has been replaced by a resent copy: the prefix rule changed
- * later, and the writer then replicated the value again. The value is not lost in that case. */
+/* True if the value of the discarded write `e` is not lost, because its writer has replicated the
+ * value again after a later change of the prefix rule. */
 bool region_entry_was_resent_under_new_prefix_rule(const struct region_state *s,
                                                    const struct region_entry *e);
 
 struct region_sync;
-/* True if the local value of e's key is a stale leftover from a backup: this region deleted or
- * shared the key after the backup was taken, and was later restored from that backup. Replacing
- * such a value does not create a conflict. */
+/* True if the local value of e's key is an outdated one that a restore brought back. This happens
+ * if the region takes a backup, then deletes the key or starts sharing it, and is later restored
+ * from that backup. Replacing such a value does not create a conflict. */
 bool region_value_is_from_stale_backup(const struct region_sync *sync,
                                        const struct region_entry *e);

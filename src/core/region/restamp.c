@@ -14,9 +14,9 @@
 
 /* ---- the floor ---- */
 
-/* True if some other region's last heartbeat reports that it has applied the replication record
- * `dot`. That heartbeat also carries the region's highest timestamp, so the record's timestamp
- * cannot be higher than that. */
+/* True if some other region has reported, in its last heartbeat, that it has applied the
+ * replication record `dot`. The same heartbeat gives the highest timestamp that the region has
+ * seen, which is then an upper limit for the record's timestamp. */
 static bool is_reported(const struct region_sync *y, uint32_t group, struct region_record_id dot)
 {
     for (size_t i = 0; i < y->peers.n; i++) {
@@ -93,8 +93,8 @@ static bool is_intact_writer(const struct region_sync *y, uint32_t group, uint64
 }
 
 /* A clock correction needs an upper bound for all valid timestamps. Returns true if the highest
- * timestamp in the peers' heartbeats can serve as that bound. This requires that, for each record
- * that we keep, some peer's heartbeat reports having applied it.
+ * timestamp in the peers' heartbeats is such a bound. It is one if the peers have seen all the
+ * records that we keep: each record must be reported as applied in some peer's heartbeat.
  * - `endings` gives, for each replication group, the last of our own records that we keep.
  * - `fresh` means that every peer has sent a heartbeat since we stopped writing. The peers' own
  *   records then need no check.
@@ -204,9 +204,10 @@ bool clock_correction_propose_corrected_timestamps(struct region_sync *sync)
     bool any = r->queue.root != NULL;
     while (r->queue.root && sync->pending < REGION_SYNC_WINDOW / 2) {
         struct queued_write *w = (void *)tree_remove(&r->queue, tree_first(&r->queue));
-        /* r->hlc is the leader's counter for corrected timestamps. If it is unset, start it at the
-         * current time. If the replicated state has its own counter, the state machine uses that
-         * one instead. */
+        /* r->hlc is the leader's counter, from which it proposes corrected timestamps. If it is
+         * unset, start it at the current time. The replicated state may have such a counter too.
+         * The state machine then takes the timestamp from that counter and ignores the proposed
+         * one. */
         if (!r->hlc)
             r->hlc = region_next_hlc(*sync->state);
         r->hlc += w->hlc != r->replaced_hlc;
@@ -255,9 +256,9 @@ bool clock_correction_retimestamp_write(struct region_state *s, uint32_t group,
     }
     hlc = next_timestamp(s->table, e->hlc, hlc);
     if (region_find_backup_of_overwritten_entry(s, e, &rival)) {
-        /* Our write `e` may have won against `rival` only because our clock was ahead. Use the wall
-         * clock time of `e` to check whether it really came later. If that time is still in the
-         * future, it was read from the fast clock and proves nothing. */
+        /* Our write `e` may have won against `rival` only because our clock was ahead. It counts as
+         * really later if its wall clock time is after that of `rival`, and is not in the future. A
+         * time in the future was read while the clock was ahead, and proves nothing. */
         bool is_later = e->time_ms <= now_ms && e->time_ms > region_hlc_ms(rival.hlc);
         /* Our write may have won only because our clock was ahead, so let `rival` win and store
          * ours as a conflict. Never do this for a key under "confman/", because our write may

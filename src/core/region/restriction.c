@@ -30,7 +30,8 @@ struct field;
 /* The change of one field. A missing value is NULL. */
 struct change {
     const struct field *field;
-    json_t *record; /* the Vault record to which the change is reapplied */
+    /* The concurrently written Vault record, to which this change is applied again. */
+    json_t *record;
     json_t *old, *new;
 };
 
@@ -41,8 +42,8 @@ typedef json_t *rule(const struct change *c, json_t *current);
 struct field {
     const char *name;
     rule *repeat;
-    /* For an allowlist that a merge must not leave empty: a placeholder item that matches nothing,
-     * such as "(none)". */
+    /* Set for an allowlist that allows everything when it is empty. If a merge removes all items of
+     * such a list, it inserts this placeholder, which matches nothing. An example is "(none)". */
     const char *nothing;
     /* A role's allowed policies are split over two fields, "allowed_policies" and
      * "allowed_policies_glob". For either one, this is the name of the other. */
@@ -76,8 +77,8 @@ static uint64_t hash_value(json_t *value)
 }
 
 /* True if the set contains the item. A set is a JSON object that maps a hash to the items with that
- * hash. Lists of claims can have tens of thousands of items, so comparing each pair would stall the
- * state machine. */
+ * hash. Sets are used to compare lists of claims, which can have tens of thousands of items.
+ * Comparing every item of one list with every item of the other would stall the state machine. */
 static bool set_has(json_t *set, json_t *item)
 {
     uint64_t hash = hash_value(item);
@@ -155,9 +156,9 @@ static json_t *repeat_allowed(const struct change *c, json_t *current)
     return kept;
 }
 
-/* Reapplies the change `c` to `current`, a concurrently written version of an allowlist such as
- * token_bound_cidrs. Such a list allows everything when it is empty, so a change that empties it
- * restricts nothing and is ignored. */
+/* `current` is an allowlist such as token_bound_cidrs, and `c` is a concurrent edit of that list.
+ * Applies the access-reducing part of the edit to `current`. An empty list allows everything, so an
+ * edit that empties the list restricts nothing and is ignored. */
 static json_t *repeat_bound(const struct change *c, json_t *current)
 {
     return json_array_size(c->new) ? repeat_allowed(c, current) : json_incref(current);
@@ -233,8 +234,9 @@ static json_t *repeat_claims(const struct change *c, json_t *current)
     return json_incref(current);
 }
 
-/* Applies the part of the change `c` that reduces access to `current`, a concurrently written
- * version of the same JSON object. Each field of the object grants access, so:
+/* `c` is an edit of a JSON object in which each field grants access. `current` is a concurrently
+ * written version of that object. Returns a copy of `current` that also has the access reductions
+ * of `c`:
  * - a field that `c` removed is removed;
  * - a field that `c` changed gets the new value, if `current` still has the old one;
  * - a field that `c` added is not copied. */
@@ -256,9 +258,8 @@ static json_t *repeat_members(const struct change *c, json_t *current)
 /* ---- single values ---- */
 
 /* Merges two concurrent writes of a text field that restricts logins: the edit `c` and the value
- * `current`. The edit wins if `current` is empty or still equals the value before the edit. The
- * exception is an edit that empties the field. It always loses, because an empty field allows every
- * login. */
+ * `current`. An empty field allows every login, so an edit that empties the field always loses. Any
+ * other edit wins if `current` is empty or still equals the value before the edit. */
 static json_t *repeat_text(const struct change *c, json_t *current)
 {
     bool replaced = !json_string_length(current) || json_equal(current, c->old);
@@ -275,10 +276,12 @@ static bool means_the_same(json_t *a, json_t *b)
     return json_equal(a, b) || (is_unset(a) && is_unset(b));
 }
 
-/* Applies the change `c` of a Vault setting to `current`, the value that another region wrote
- * concurrently. This function is for settings whose values cannot be ordered by strictness, so any
- * change counts as revoking the old value. Returns c->new if `current` still equals c->old, and
- * otherwise `current`. */
+/* Repeats the change `c` of a Vault setting on `current`, the value that another region wrote
+ * concurrently.
+ *
+ * This function is for settings where no value is stricter than another. Any change of such a
+ * setting counts as revoking its old value. So if the other region has kept the old value (c->old),
+ * returns c->new. Otherwise returns `current`. */
 static json_t *repeat_replaced(const struct change *c, json_t *current)
 {
     bool revoked = means_the_same(current, c->old) && !means_the_same(current, c->new);
@@ -333,8 +336,8 @@ static const struct field fields[] = {
     { "token_max_ttl", repeat_limit, .zero = INT64_MAX },
     { "token_explicit_max_ttl", repeat_limit, .zero = INT64_MAX },
     { "token_num_uses", repeat_limit, .zero = INT64_MAX },
-    /* For token_period, 0 does not mean "unlimited" but is the strictest value. It means that
-     * tokens are not periodic, and only periodic tokens can be renewed forever. */
+    /* For token_period, 0 is the strictest value, and does not mean "unlimited". A token with a
+     * period can be renewed forever, whereas 0 means that tokens have no period. */
     { "token_period", repeat_limit, .zero = 0 },
     { "token_no_default_policy", repeat_choice, .strict = "true", .unset = "false" },
     { "alias_metadata", .repeat = repeat_members },
@@ -542,9 +545,9 @@ static void find_denying_policies(const struct region_state *s, json_t *was, jso
     json_decref(old);
 }
 
-/* `names` lists policies with deny rules that a concurrent write added to a Vault role or user. If
- * the role or user (`record`) lacks one of them, this blocks all its logins, by setting
- * token_bound_cidrs to match no address. Returns true if the record changed.
+/* Blocks all logins of a Vault role or user (`record`) if it lacks one of the policies in `names`.
+ * These are policies with deny rules, which a concurrent write added to the role or user. Logins
+ * are blocked by setting token_bound_cidrs to match no address. Returns true if the record changed.
  *
  * Simply adding the missing policy would be unsafe. The policy may also grant access, and the write
  * that created it may have been discarded. */

@@ -58,8 +58,8 @@ static bool merges(const char *before, const char *after, const char *other, con
                      &(struct merge){ before, after, other, wanted });
 }
 
-/* True if the change from `before` to `after` wins a merge with another copy that still holds
- * `before`, so that the result is `after`. */
+/* Merges the change from `before` to `after` into a concurrent copy of the record that still holds
+ * `before`. Returns true if the change wins, so that the result is `after`. */
 static bool wins(const char *before, const char *after)
 {
     return merges(before, after, before, after);

@@ -177,15 +177,15 @@ struct change {
     const struct region_entry *entry;
 };
 
-/* Call when a write gives the entry `e` the grant `id`, such as a role for a user. If the grant was
- * revoked earlier, this replaces its revocation markers with a REGRANTED marker. The old markers
- * must go because they would be resent if this region were expelled, and would then revoke the new
- * grant.
+/* Call when a write gives the grant `id` to the entry `e`, for example a role to a user. If the
+ * grant was revoked earlier, this deletes its revocation markers and adds a REGRANTED marker.
+ * Otherwise, if this region were later expelled from the federation, the old markers would be
+ * resent and would revoke the new grant.
  *
- * Two kinds of marker are kept:
- * - A deleted role's marker, because it still applies to other users.
- * - The marker for the deletion of `e`, so that a recreated `e` cannot get its old password or keys
- *   back. */
+ * Two kinds of revocation marker are not deleted:
+ * - The marker of a deleted role, because it still applies to other users.
+ * - The marker for the deletion of `e` itself, so that a recreated `e` cannot get its old password
+ *   or keys back. */
 static void note_grant(struct region_state *s, const struct region_entry *e, uint64_t id)
 {
     struct items found = { 0 };
@@ -219,9 +219,10 @@ static void on_grant_changed(void *context, uint64_t id, bool revoked, struct sp
  * The marker's id is the write's big-endian timestamp, so markers are applied and resent in write
  * order.
  *
- * Relaxing queues a REGRANTED marker, which shows that the change is deliberate. The earlier
- * revocation marker is kept. It may restrict other fields too, and those must stay restricted if
- * this region is removed from the federation. */
+ * Relaxing a setting that was tightened earlier queues a REGRANTED marker, which shows that the
+ * change is deliberate. The revocation marker of the earlier tightening is kept, because it may
+ * restrict other fields too. Those fields must stay restricted even if this region is later removed
+ * from the federation. */
 static void note_restrictions(struct region_state *s, const struct region_entry *before,
                               const struct region_entry *after, struct arena *arena)
 {
@@ -335,8 +336,8 @@ static bool was_regranted(const struct region_state *s, const struct region_entr
 /* True if the region that wrote `e` certainly had not seen the revocation `marker`.
  *
  * `before` is an earlier version vector of this region, or NULL. If it covers `e` but not the
- * marker, then `e` arrived here first. That proves that its writer had not seen the marker, because
- * a write never arrives before the writes that its writer had seen. */
+ * marker, then `e` arrived here before the marker. Writes arrive in causal order, so the writer of
+ * `e` cannot have seen the marker. */
 static bool was_unseen(const struct region_state *s, const struct region_entry *e,
                        const struct region_entry *marker, const struct version_vector *before)
 {
@@ -357,8 +358,9 @@ static bool was_unseen(const struct region_state *s, const struct region_entry *
  * 2. The writer of `e` is not the revoking region, and sent no REGRANTED marker. A region sends
  *    that marker when it restores revoked access on purpose.
  *
- * Case 2 is needed because the writer's version vector cannot prove that it knew of the revocation.
- * The vector may be newer than `e`, or cover writes that were still being copied.
+ * Case 2 is needed because a writer can seem to have seen the revocation when it had not. The only
+ * evidence is the writer's version vector. That vector may be newer than `e`, or may cover writes
+ * that the writer was still copying.
  *
  * Case 2 applies only until all regions have the revocation. After that the writer may have dropped
  * `marker`, and would not know that a REGRANTED marker is needed. */
@@ -482,9 +484,9 @@ static void overwrite(struct region_state *s, const struct region_entry *lost,
     region_replicate_user_and_role_changes(s, next->hlc, &op, 1, &about);
 }
 
-/* True if the secret `e` must be deleted because of a concurrent deletion. Two things must hold:
- * `e` has no versions left, and it has the same settings as the deleted secret. Nothing in `e` is
- * then worth keeping. */
+/* Used when one region has written the secret `e` and another has concurrently deleted it. True if
+ * `e` has nothing worth keeping, and so must be deleted too. That is the case if it has no versions
+ * left, and has the same settings as the deleted secret. */
 static bool is_removed_secret(const struct region_state *s, const struct region_entry *e,
                               const struct map *revoked, struct arena *arena)
 {
@@ -496,8 +498,8 @@ static bool is_removed_secret(const struct region_state *s, const struct region_
 /* Removes revoked access from the user, role or key `e`. If anything was removed, returns true and
  * sets *cause to the newest revocation marker that applied.
  *
- * A marker can be discarded when a region is expelled, and is then ignored until it is resent. Set
- * `foresee` to apply discarded markers too. */
+ * When a region is expelled, some revocation markers may be discarded. Such a marker normally has
+ * no effect until it is replicated again. If `foresee` is set, it is applied already. */
 static bool remove_revoked(const struct region_state *s, struct region_entry *e,
                            const struct version_vector *before, bool foresee, struct arena *arena,
                            struct region_entry *cause)
@@ -707,9 +709,11 @@ static void enforce_on_mount(struct region_state *s, struct span key,
     arena_close(&arena);
 }
 
-/* Removes the access that the revocation marker `x` revokes from all keys, users and roles that it
- * applies to. The pointers collected in `users` stay valid while users are rewritten, because
- * removed items are not freed until the next command. */
+/* Enforces the revocation marker `x`: removes the revoked access from every key, user and role that
+ * the marker applies to.
+ *
+ * The function may collect pointers to user items, and then rewrite those users. The pointers stay
+ * valid meanwhile, because a replaced item is not freed until the next command. */
 static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
                            const struct version_vector *before)
 {
@@ -767,13 +771,13 @@ static bool has_grant(const struct region_state *s, struct acl_restriction_check
                                       c->entry, m->grant, s->features.cascading_deletes, s->alloc);
 }
 
-/* Another region's write `e` may restore access that was revoked. If its writer had seen the
- * revocation, it did so on purpose. This function then stores a REGRANTED marker, so that we do not
- * revoke the access again. The writer normally sends that marker itself, but it cannot if it has
- * already dropped the revocation marker.
+/* Handles another region's write `e` that grants access which was revoked. If that region had
+ * already seen the revocation, it granted the access again on purpose. We then store a REGRANTED
+ * marker, so that we do not remove the access again. The other region normally sends that marker
+ * itself, but it cannot once it has dropped its revocation marker.
  *
- * A version vector shows what the writer had seen. The writer's next record overwrites that vector,
- * so call this before applying the next record. */
+ * What the other region had seen is read from its last known version vector. Its next record
+ * overwrites that vector, so call this function before applying that record. */
 static void note_received_grants(struct region_state *s, const struct region_entry *e)
 {
     const struct version_vector *seen =
@@ -799,9 +803,9 @@ static void note_received_grants(struct region_state *s, const struct region_ent
 
 /* Enforces the revocations in another region's record `r`, which has just been applied.
  *
- * Writes arrive in causal order. So if a write arrived before `r`, its author did not know of the
- * revocations in `r`. The version vector `before` identifies those writes. If anti-entropy had
- * already copied the data of `r`, the order of arrival proves nothing, and `before` stays empty. */
+ * The version vector `before` lists the writes that arrived before `r`. Writes arrive in causal
+ * order, so their authors did not know of the revocations in `r`. That reasoning fails if
+ * anti-entropy had already copied the data of `r`. In that case `before` stays empty. */
 static void enforce_new_markers(struct region_state *s, uint64_t origin,
                                 const struct region_record *r)
 {
@@ -844,10 +848,10 @@ void revocation_remove_revoked_grants_after_write(struct region_state *s, uint64
 
 /* True if the revocation `marker` will be resent because its replication record was discarded.
  *
- * One kind of marker is not always resent: one that disables a Vault mount or tightens a Vault
- * setting. After a rollback of our disk, the other regions may already have that marker, and may
- * since have undone its change. Resending it would then delete the mount's new data, or tighten the
- * setting again. So it is resent only if the other regions lack it. */
+ * A marker that disables a Vault mount or tightens a Vault setting is resent only if the other
+ * regions lack it. After a rollback of our disk they may already have it, and a user may since have
+ * undone its change. Resending the marker would then delete the mount's new data, or tighten the
+ * setting again. */
 bool revocation_is_waiting_to_be_replicated_again(const struct region_state *s, struct span marker)
 {
     struct region_entry e = region_find_replicated_entry_by_key(s, REGION_KEY, marker);

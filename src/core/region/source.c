@@ -23,8 +23,9 @@ struct anti_entropy_server {
     struct version_vector theirs;
     struct version_vector ours; /* our version vector at the time of the snapshot */
     bool repair;
-    /* The peer must restart anti-entropy, because a backup that the snapshot needs may be gone
-     * (send_hidden_entry). */
+    /* True if the peer must restart anti-entropy. For some entries in our snapshot, the peer needs
+     * our backup of the value that the entry overwrote. Such a backup may have been dropped since
+     * the snapshot was taken (see send_hidden_entry). */
     bool outdated;
     int64_t opened_ms, requested_ms;
     unsigned bits;
@@ -34,7 +35,9 @@ struct anti_entropy_server {
     /* Hashes of the requesting region's entries. A hash is removed when our scan finds the same
      * entry, so those left at the end are the entries that we lack. */
     struct map hashes;
-    size_t lacks_at; /* where in `hashes` to resume telling the peer which entries we lack */
+    /* We send the peer the hashes of the entries that we lack, over several replies. This is the
+     * slot of `hashes` at which the next reply starts. */
+    size_t lacks_at;
     const struct kv_version **past;
 };
 
@@ -314,15 +317,16 @@ static bool peer_lacks_entry(struct anti_entropy_server *x, const struct region_
     return x->digests[comparison_bucket_index(hash, x->bits)] && !map_remove(&x->hashes, hash);
 }
 
-/* The entry `e` was discarded, so this sends the peer a substitute. Normally that is the key
- * without a value, and the peer then keeps its own entry.
+/* The entry `e` was discarded, so this sends the peer a substitute. Normally the substitute is the
+ * key without a value, and the peer then keeps its own entry.
  *
- * If `e` came from an unfinished anti-entropy run, the substitute is our backup of the entry that
- * `e` overwrote (hidden.c). The peer has no other way to get that entry: it adopts our version
- * vector, which counts the entry's record as already applied.
+ * If an unfinished anti-entropy run wrote `e`, we may have a backup of the older entry that `e`
+ * overwrote (hidden.c). That backup is then the substitute. The peer could not get the older entry
+ * in any other way: it adopts our version vector, and so will treat that entry's record as already
+ * applied.
  *
- * Backups are not part of the snapshot. If `e` has been replaced since the snapshot, its backup may
- * be gone, and the peer must start over. */
+ * Entries are sent from a snapshot, but backups are read from the current state. If `e` has been
+ * replaced since the snapshot, its backup may be gone, and the peer must start over. */
 static void send_hidden_entry(struct anti_entropy_server *x, const struct region_entry *e)
 {
     const struct region_state *s = x->pin->state;
@@ -352,7 +356,8 @@ static void send_backup(struct anti_entropy_server *x, const struct region_entry
         region_entry_replication_group_id(s, &hidden) != x->pin->group ||
         region_entry_written_under_old_prefix_rule(s, x->pin->group, &hidden))
         return;
-    hidden.past = true; /* so that the peer records no conflict for it */
+    /* Mark the entry as an old version, so that the peer does not record a conflict for it. */
+    hidden.past = true;
     region_entry_encode(&hidden, &x->body);
 }
 

@@ -129,9 +129,9 @@ static void drop_hashes(struct region_state *s, struct hash_run *run, uint64_t l
 /* Saves the chain hash for one of this region's replication records. The hashes are kept until all
  * regions have confirmed the records.
  *
- * If there are too many, those in the middle are dropped, because only the hash at each peer's
- * current position is needed. A peer that has long been cut off is near the oldest record, and the
- * other peers are near the newest. */
+ * If there are too many, the oldest and the newest are kept, and those in between are dropped. For
+ * each peer, we need only the hash of the last record that it has. That record is among the oldest
+ * if the peer has long been cut off, and otherwise among the newest. */
 void region_save_chain_hash_at_record(struct region_state *s, struct writer_state *writer,
                                       uint64_t record_number)
 {
@@ -286,17 +286,17 @@ int64_t region_find_revision_by_request_id(const struct region_state *s, const u
 }
 
 /* True if the losing write in the conflict record `stored` may have come from the client request
- * `m`. Conflict records have no request id, so two other things are checked:
+ * `m`. Conflict records have no request id, so we check two other things:
  * - The losing write and the request have the same time.
- * - The key was written at the request's revision. This tells apart requests of the same
- *   millisecond. It is skipped if that revision was compacted. */
+ * - The conflict's key was written at the request's revision. This check tells apart requests made
+ *   in the same millisecond, and is skipped if that revision was compacted. */
 static bool may_be_conflict_of(const struct region_state *s, const struct request_memo *m,
                                const struct kv_version *stored, struct arena *arena)
 {
     struct region_conflict c;
     const struct kv_version *v;
-    /* Ignore conflicts with the reason "concurrent": such a write did take effect, and was then
-     * overwritten. */
+    /* Ignore conflicts with the reason "concurrent". Their losing write was not discarded: it took
+     * effect, and was then overwritten. */
     if (region_conflict_decode(kv_value(stored), arena, &c) != ERR_OK ||
         c.lost.time_ms != m->at_ms || span_is(c.why, "concurrent"))
         return false;
@@ -335,9 +335,9 @@ bool region_write_may_have_been_discarded(const struct region_state *s, const ui
                                           struct arena *arena)
 {
     const struct request_memo *m = find_request(s, request_id);
-    /* A discarded write leaves a conflict record. Look for that record at the current revision. It
-     * may have been deleted since, so also look at the revision at which the request was
-     * applied. */
+    /* A discarded write leaves a conflict record. Look for that record in the current store. The
+     * record may have been deleted by now, so also look in the store as of the revision at which
+     * the request was applied. */
     return m && (has_conflict_at(s, m, kv_revision(s->kv), arena) ||
                  has_conflict_at(s, m, m->revision, arena));
 }

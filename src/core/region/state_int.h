@@ -64,7 +64,8 @@ struct writer_state {
     struct version_vector seen;
     struct history_position
         ahead; /* anti-entropy has copied data up to this record, which may not be applied yet */
-    /* If records were discarded (`fate` is not 0): the number of the last kept record. */
+    /* If some of this writer's records were discarded (`fate` is not 0), this is the number of its
+     * last record that was kept. */
     uint64_t cut;
     /* The tombstones from this writer's records have been dropped up to this record number. Valid
      * only if none of the writer's records were discarded (`fate` is 0). */
@@ -205,9 +206,9 @@ bool region_has_applied_version_vector(const struct region_state *s, uint32_t gr
 /* True if normal replication of the group is paused. That is so while this region joins the group,
  * copies its data by anti-entropy, or switches to a new writer id. */
 bool region_is_replication_paused(const struct region_state *s, uint32_t group);
-/* True if this region may now apply other regions' records in the replication group. The result is
- * false while replication is paused, except in the first part of a clock correction (restamp.c),
- * before this region starts to resend its own writes. */
+/* True if this region may now apply other regions' records in the replication group. That is
+ * normally not allowed while replication is paused. A clock correction (restamp.c) pauses
+ * replication too, but still allows it until this region starts to resend its own writes. */
 bool region_may_apply_writes_from_other_regions(const struct region_state *s, uint32_t group);
 /* True if anti-entropy has copied some writes from another region, but the replication records that
  * made those writes do not count as applied here yet. */
@@ -345,23 +346,24 @@ void anti_entropy_back_up_losing_replicated_write(struct region_state *s, uint32
 void anti_entropy_back_up_losing_copied_entry(struct region_state *s, uint32_t group,
                                               const struct region_entry *winner,
                                               const struct region_entry *loser);
-/* `saved` holds the backup copies of a key's overwritten entries (SPACE_HIDDEN). Among the entries
- * that the version vector `applied` includes, finds the newest and decodes it into *out. Returns
- * false if there is none. */
+/* `saved` holds the backup copies of a key's overwritten entries (SPACE_HIDDEN). Decodes the newest
+ * of them into *out, considering only those whose replication record is covered by the version
+ * vector `applied`. Returns false if there is none. */
 bool region_decode_newest_overwritten_entry(struct span saved, const struct version_vector *applied,
                                             struct region_entry *out);
-/* Call this when another region's write `loser` loses to our entry `local`. `local` may have won
- * only because our clock was ahead. If its timestamp can still be corrected (restamp.c), this saves
- * `loser`, which might then win after all. */
+/* Call this when another region's write `loser` loses to our entry `local`. Our entry may have won
+ * only because our clock was ahead. A clock correction (restamp.c) would then lower its timestamp,
+ * and `loser` might win after all. So this function saves `loser` if the timestamp of `local` can
+ * still be corrected. */
 void clock_correction_save_losing_write_if_needed(struct region_state *s, uint32_t group,
                                                   const struct region_entry *local,
                                                   const struct region_entry *loser);
 /* True if `e` is a write of this region that some region has not confirmed. */
 bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t group,
                                          const struct region_entry *e);
-/* Finds the saved copy of the entry that `local` overwrote or won a conflict against, and stores it
- * in *out. `local` is the key's current entry in this region. Returns false if no usable copy was
- * saved (hidden.c). */
+/* `local` is a key's current entry in this region. It may have overwritten another entry, or won a
+ * conflict against one. Finds the saved copy of that other entry (hidden.c), and stores it in *out.
+ * Returns false if no usable copy was saved. */
 bool region_find_backup_of_overwritten_entry(const struct region_state *s,
                                              const struct region_entry *local,
                                              struct region_entry *out);
@@ -418,9 +420,9 @@ bool conflict_encode_command_to_save_losing_write(const struct region_state *s, 
                                                   const struct region_entry *loser,
                                                   const struct region_entry *winner,
                                                   struct buf *out);
-/* Stores the write `loser` as a conflict. It was undone because it granted access that another
- * region revoked concurrently. `revoker` is the writer id of that region. `winner` is the write
- * with which the home region then removed the access. */
+/* Stores the write `loser` as a conflict. `loser` granted access while another region, with the
+ * writer id `revoker`, concurrently revoked that access. The home region then undid the grant with
+ * the write `winner`. */
 void conflict_save_write_undone_by_revocation(struct region_state *s,
                                               const struct region_entry *loser,
                                               const struct region_entry *winner, uint64_t revoker);
@@ -491,10 +493,12 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
 
 /* ---- restamp.c ---- */
 
-/* Corrects the timestamp of the write `e`, which was made while the clock was wrong, before the
- * write is replicated again. `e` may have won against another region's write only because of the
- * wrong clock. In that case the other write replaces `e`, and this function returns false. That is
- * done only for ordinary keys, not for users, roles, CRDT parts or reserved keys. */
+/* Corrects the timestamp of the write `e`, which was made while the clock was wrong. Call it before
+ * the write is replicated again.
+ *
+ * `e` may have won against another region's write only because of the wrong clock. If so, and `e`
+ * is a write of an ordinary key, the other write replaces `e` and this function returns false.
+ * Users, roles, CRDT parts and reserved keys are never replaced in this way. */
 bool clock_correction_retimestamp_write(struct region_state *s, uint32_t group,
                                         struct region_entry *e, uint64_t hlc, int64_t now_ms);
 
@@ -512,9 +516,9 @@ struct region_op region_build_forced_failover_op(const struct regions *r, struct
 void key_version_range_advance_if_writes_may_be_lost(struct region_state *s,
                                                      const struct region_prefix_rule *rule,
                                                      struct span earlier_home, int64_t now_ms);
-/* Gives the write `e` a key version from an unused range (era.h). This region made `e` after a disk
- * rollback and is replicating it again. A write that was lost in the rollback may have had the same
- * version number. Does nothing unless this region is the key's home. */
+/* Renumbers `e`, a write that this region made after a disk rollback and is now replicating again.
+ * A write that was lost in the rollback may have had the same key version number, so `e` gets one
+ * from an unused range (era.h). Does nothing unless this region is the key's home. */
 void region_assign_unused_key_version_after_fork(struct region_state *s, struct region_entry *e,
                                                  int64_t now_ms);
 /* True if a write to e's key that arrives now may have been made while two regions both acted as
@@ -540,9 +544,10 @@ void key_version_range_advance_to_unused(struct region_state *s,
  * start replicating as the home region. New writes then get higher version numbers than the
  * prefix's existing keys. */
 void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, int64_t now_ms);
-/* Breaks the tie after this region and another one have both taken over as a prefix's home at the
- * same time. If this region is still the home, it records one more move: it takes over again, or
- * hands the prefix to the other region. New writes of the resulting home then win. */
+/* Breaks the tie after this region and another one have both become a prefix's home, with equal
+ * counts of home moves. If this region is still the home, it records one more move: it either takes
+ * the prefix over again or hands it to the other region. The extra move makes the resulting home's
+ * new writes win over late writes from the other home. */
 void region_resolve_concurrent_home_takeovers(struct region_state *s, int64_t now_ms);
 
 /* ---- revocation.c ---- */
@@ -568,8 +573,8 @@ void region_replicate_user_and_role_changes(struct region_state *s, uint64_t hlc
                                             const struct region_op *ops, size_t n,
                                             const struct region_write_info *write_info);
 /* `losing_deletion` deletes a key, but lost a conflict to the write `winner`. Returns true if the
- * key will be deleted anyway, because the deleting region also deleted the Vault mount or AppRole
- * that contains the key. The home region then deletes all keys of that mount or AppRole. */
+ * region that deleted the key also deleted the Vault mount or AppRole that contains it. The key
+ * will then be deleted anyway, when the home region deletes all keys of that mount or AppRole. */
 bool revocation_mount_or_approle_was_deleted_too(const struct region_state *s,
                                                  const struct region_entry *losing_deletion,
                                                  const struct region_entry *winner);
@@ -610,8 +615,9 @@ void revocation_remove_revoked_grants_after_write(struct region_state *s, uint64
 void revocation_enforce_all_and_resend_discarded(struct region_state *s,
                                                  const struct version_vector *before);
 bool revocation_is_enforced_by_local_region(const struct region_state *s);
-/* True if the home region may still have to enforce some revocation marker. A marker counts as
- * enforced once all regions have it, or once the version vector `enforced` covers it. */
+/* True if there is a revocation marker that the home region may not have enforced yet. A marker is
+ * assumed to be enforced once all regions have it, or once the version vector `enforced` covers
+ * it. */
 bool revocation_any_not_yet_enforced_by_home_region(const struct region_state *s,
                                                     const struct version_vector *enforced);
 
@@ -681,8 +687,8 @@ enum err anti_entropy_apply_repair_command(struct region_state *s, const struct 
 /* What this region knew just before a new version of the region table took effect. */
 struct state_before_table_change {
     uint64_t origin; /* this region's writer id */
-    /* Bit mask of the replication groups that may have diverged. In these groups, the records that
-     * we have from a retired writer id may differ from those that the other regions have
+    /* Bit mask of the replication groups in which our history may have forked. In such a group, our
+     * copies of a retired writer id's records may differ from the other regions' copies
      * (region_sync_find_possibly_diverged_groups). */
     uint64_t unverified;
     bool restored; /* this region was restored from a backup, and has written nothing since */

@@ -4,11 +4,12 @@
  * other regions. On the leader, this module also proposes log commands.
  *
  * Routine commands drop tombstones, replicate keys that existed before their prefix was shared,
- * complete the handover of a home, and run anti-entropy. Other commands switch to a new writer id,
- * expel unresponsive regions when there are too many tombstones, rejoin the federation, and delete
- * the shared keys after this region has left.
+ * complete a move of the home region, and run anti-entropy. Other commands switch to a new writer
+ * ID, expel unresponsive regions when there are too many tombstones, rejoin the federation, and
+ * delete the shared keys after this region has left.
  *
- * Beats, requests and replies are opaque to the caller and may be lost. Pure. */
+ * The caller carries the beats and the anti-entropy requests and replies between regions. It treats
+ * them as opaque bytes, and it is allowed to lose them. This module does no I/O. */
 #pragma once
 #include "core/region/command.h"
 #include "core/region/region.h"
@@ -137,9 +138,9 @@ bool region_new_table_would_resurrect_deleted_data(const struct region_sync *syn
 
 /* ---- operator requests ---- */
 
-/* Returns the highest hybrid logical clock timestamp that another region has applied. New writes
- * must get higher timestamps. This holds even if the returned timestamp came from a clock that was
- * ahead, because a timestamp cannot be corrected once it has been replicated. */
+/* Returns the highest hybrid logical clock timestamp that another region has applied. A timestamp
+ * cannot be corrected once it has been replicated. So new writes must get higher timestamps than
+ * this one, even if it came from a clock that was ahead. */
 uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync);
 /* Schedules an anti-entropy repair against the named region, or against every region if the name is
  * empty. */
@@ -156,9 +157,9 @@ struct region_sync_status {
      * whose receipt it had already confirmed. */
     uint64_t rollbacks;
     uint64_t unverified; /* anti-entropy runs that could not rule out diverged histories */
-    /* After a prefix rule changes, this region may have to resend keys that could come from an
-     * outdated backup. This is the version of the region table when that last happened. The node
-     * raises a data loss alarm whenever the value increases. */
+    /* After a prefix rule changes, this region may have to resend the prefix's keys although its
+     * copy may come from an outdated backup. This is the version of the region table at the last
+     * time that happened. The node raises a data loss alarm whenever the value increases. */
     uint64_t doubtful_copy_epoch;
     uint64_t entries; /* entries received by anti-entropy comparisons and repairs */
 };

@@ -51,8 +51,8 @@ struct peer_group {
     bool repair;     /* an anti-entropy repair against the peer is scheduled */
     /* The last repair found wrong entries at the peer; only the peer can correct them. */
     bool differs;
-    /* The number of times that we have asked the peer to repair its wrong entries and have
-     * scheduled another comparison with it. At most SYNC_RECHECKS. */
+    /* How many times we have asked the peer to repair its wrong entries. After each request, we
+     * compare with the peer again. At most SYNC_RECHECKS. */
     int rechecks;
     int64_t recheck_ms;
     /* `counted` is a version vector of the records that both the peer and this region have applied.
@@ -70,9 +70,9 @@ struct peer_group {
     /* The last record number that the peer region says it has written, for each of its writer
      * ids. */
     struct version_vector wrote;
-    /* The peer's writer id, if the peer was resending existing keys when it last reported a write;
-     * otherwise 0. Records that resend keys may hold no new client writes, so losing them does not
-     * necessarily lose data. */
+    /* The peer's writer id, if the peer was resending its existing keys when it last reported a new
+     * record; otherwise 0. This matters if that writer's last records are lost: they may have held
+     * only copies of existing keys, so the loss does not prove that client writes were lost. */
     uint64_t copying_origin;
     /* The time up to which we have caught up with the peer region: we have applied every write that
      * the peer had by then. 0 if unknown. */
@@ -154,9 +154,9 @@ struct region_sync {
      * revocation is enforced once a home region has removed the revoked grants, and we have applied
      * that removal.
      *
-     * The peers' heartbeats advance this vector. Each heartbeat lists records and carries the
-     * peer's stable vector. Once we have applied and verified all the listed records, we raise this
-     * vector to that stable vector. */
+     * The peers' heartbeats advance this vector. A heartbeat says which records the peer has
+     * applied, and carries the peer's stable vector. Once we have applied and verified all of those
+     * records too, we raise this vector to that stable vector. */
     struct version_vector enforced;
     /* Identifies the backup that this region was restored from. It is zero if there was no restore,
      * or once it has been stored in REGION_BACKUP_KEY. */
@@ -231,11 +231,11 @@ bool sync_lookup_chain_hash(const struct region_sync *sync, uint32_t group, uint
 bool sync_peer_chain_hash_differs_from_local(const struct region_sync *sync, uint32_t group,
                                              uint64_t writer_id, struct history_position tail);
 /* Detects a fork by comparing our chain hashes with those of a peer region, given in `positions`.
- * Returns the id of a writer whose history differs, or 0 if there is none. If the histories of
- * several writers differ and this region is one of them, returns this region's writer id.
+ * Returns the id of a writer whose history differs, or 0 if there is none. If several differ, this
+ * region's own writer id is preferred.
  *
- * We may no longer have the hash that is needed to check our own history. That history is then
- * assumed to differ. */
+ * If we no longer have the hash that is needed to check our own history, we assume that it
+ * differs. */
 uint64_t sync_find_writer_whose_log_diverged(const struct region_sync *sync, uint32_t group,
                                              const struct replication_positions *positions);
 /* True if another region can catch up by copying this region's data for the replication group. */
@@ -282,7 +282,7 @@ struct fork_check {
     struct replication_positions theirs;
     int64_t deadline_ms; /* when to stop waiting for the records' writer to become reachable */
     size_t next;         /* the index in theirs.items of the stream that is being verified */
-    /* Number of requests sent so far for the cumulative hash of the writer being verified. */
+    /* How many times we have requested the chain hash of the writer that is being verified. */
     int attempts;
     uint64_t source_serial; /* serial number of the last request to the source region */
     /* The writers whose history may differ between regions, because no other region could confirm
@@ -294,8 +294,8 @@ struct fork_check {
  * Call it only while no request is waiting for a reply. Returns true once all writers have been
  * checked. */
 bool anti_entropy_continue_log_divergence_check(struct region_sync *sync, struct fork_check *check);
-/* Points anti-entropy's requests back at the region that we are copying from. The check for forked
- * histories may have redirected them to another region. */
+/* Makes anti-entropy send its requests to the region that we are copying from again. While it
+ * checks for forked histories, it may send them to another region instead. */
 void anti_entropy_restore_original_source_peer(struct region_sync *sync,
                                                const struct fork_check *check);
 /* True if our entry `e` comes from a writer whose history anti-entropy could not check for a fork.
@@ -332,7 +332,7 @@ static inline bool comparison_uses_hash_for(const struct region_entry *e)
     return e->there == THERE_VALUE && !e->fate;
 }
 
-/* True if the version vector `v` is known to cover every write that the group's other regions had
- * applied when the current region table took effect. */
+/* Consider the writes that the group's other regions had applied when the current region table took
+ * effect. True if the version vector `v` is known to cover all of them. */
 bool sync_vector_covers_writes_before_table_change(const struct region_sync *sync, uint32_t group,
                                                    const struct version_vector *v);

@@ -127,16 +127,16 @@ struct region_retired_writer {
     struct span name; /* name of the region that used this writer id */
     uint8_t why;      /* why the writer id was retired (enum writer_retirement_reason) */
     uint64_t epoch;   /* the version of the region table that retired the writer id */
-    /* If this writer's history forked into two branches, one of them is discarded. This is a bit
-     * mask of the regions that had received that branch. They must discard the writer's records
-     * after record number `common`. Bit i stands for region i in the table version that retired the
-     * writer id. */
+    /* If this writer's history forked after record number `common`, one of the two branches is
+     * discarded. `rewinds` is a bit mask of the regions that had received the discarded branch, and
+     * so must drop the writer's records after `common`. Bit i stands for region i in version
+     * `epoch` of the region table. */
     uint32_t rewinds;
     uint64_t common, common_chain;
 };
-/* A placeholder for a retired writer's last record number, used until the regions agree on it. Each
- * region reports how far it has applied that writer's records when it confirms the new region
- * table. */
+/* A placeholder for the number of a retired writer's last record, used until the regions agree on
+ * that number. To reach agreement, each region reports the last such record that it has applied, as
+ * part of confirming the new region table. */
 #define REGION_LAST_OPEN UINT64_MAX
 
 struct region_table {
@@ -441,10 +441,12 @@ enum err regions_dry_run_prefix_rule_change(const struct regions *r, const struc
 void regions_gossip_encode(const struct regions *r, struct span to, struct buf *out);
 uint64_t
 regions_get_gossip_sequence_number(const struct regions *r); /* increases with each state change */
-/* Sets *changes_state if applying the gossip message would change anything; only then does it need
- * a log command. r may be NULL. Errors: ERR_CORRUPT, ERR_FORMAT, ERR_REGION_FOREIGN (another
- * federation, or addressed to another region), ERR_REGION_SPLIT (two tables with the same epoch;
- * the operator must choose a side). */
+/* Validates a gossip message, and sets *changes_state if applying it would change anything. A
+ * message that changes nothing need not be proposed to Raft. r may be NULL. Errors:
+ * - ERR_CORRUPT, ERR_FORMAT;
+ * - ERR_REGION_FOREIGN: the message is from another federation, or is addressed to another region;
+ * - ERR_REGION_SPLIT: two different region tables have the same version, and the operator must
+ *   choose one. */
 enum err regions_gossip_validate(const struct regions *r, struct span message, struct arena *arena,
                                  bool *changes_state) MUST_CHECK;
 /* Decodes the sender's current and proposed table from a gossip message. A table that the sender

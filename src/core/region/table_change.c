@@ -210,10 +210,10 @@ static uint64_t last_failure(const struct region_table *t, struct span name)
 /* Returns a region table version at which `rule` was already in force, or UINT64_MAX if none is
  * known.
  *
- * The table does not store the version that introduced a rule, but it does store the version at
- * which each region failed. A rule has a region that resends the prefix's keys (`founder`), and a
- * replacement for that region (`heir`). If the two are equal, the original sender has failed.
- * That happened after the rule took effect, so the version of that failure is returned. */
+ * The table does not store the version that introduced a rule, so it must be inferred. After a rule
+ * change, one region (`founder`) resends the prefix's keys. If that region fails, another (`heir`)
+ * takes over, and the two fields become equal. Such a failure must have happened after the rule
+ * took effect. The table does store the version of each failure, so that version is returned. */
 static uint64_t epoch_after_change(const struct region_table *t,
                                    const struct region_prefix_rule *rule)
 {
@@ -226,11 +226,11 @@ static uint64_t epoch_after_change(const struct region_table *t,
     return UINT64_MAX;
 }
 
-/* Chooses the region that takes over copying a prefix's keys to a new replication group, after the
- * region that was copying them has failed.
+/* Chooses a region to finish copying a prefix's keys to a new replication group, because the region
+ * that was copying them has failed.
  *
- * A candidate must be in both the old and the new group, and its last failure must be older than
- * region table version `before`. The candidate that has gone longest without a failure wins,
+ * A candidate must be in both the old and the new group. It also must not have failed in region
+ * table version `before` or later. The candidate that has gone longest without a failure wins,
  * because its data is the most likely to be intact.
  *
  * The rule's fallback region, rule->heir, wins ties. It is also the result if there is no
@@ -281,9 +281,10 @@ static enum err remove_region(const struct regions *r, const struct region_chang
             (span_equal(home.region, name) || span_equal(home.handed, name)))
             return ERR_REGION_HOME;
     }
-    /* Refuse to remove a region that has the last copy of some prefix. Members of an older release
-     * apply this command without that check, and all members must reach the same result. So the
-     * check runs here only once all regions are upgraded. Until then, the leader alone makes it. */
+    /* Refuse to remove a region that has the last copy of some prefix. This code runs when the
+     * command is applied, so all members must reach the same result, and members of an older
+     * release lack the check. It therefore runs here only once all regions are upgraded. Until
+     * then, only the leader makes the check. */
     if (t->upgraded && !c->force && region_find_prefix_losing_last_replica(t, UINT32_C(1) << at, 0))
         return ERR_REGION_LAST_COPY;
     replace_founder(r, d, name);
@@ -343,8 +344,9 @@ static void hand_over_copies(const struct regions *r, struct draft *d)
         if (region_is_in_replication_group(&d->table, heir, rule->group))
             rule->founder = rule->heir = heir;
         else if (r->restore_rules && heir.len)
-            /* No other region can send the prefix's existing keys, so we must send our own copy.
-             * Setting `heir` equal to `founder` marks the copy as possibly outdated. */
+            /* No other region can send the prefix's existing keys, so this region must send its own
+             * copy, which may be outdated. The rule records that by naming the same region as the
+             * sender (`founder`) and as its fallback (`heir`). */
             rule->heir = rule->founder;
     }
 }
@@ -362,10 +364,10 @@ static enum err renew(const struct regions *r, const struct region_change *c, st
     return err;
 }
 
-/* When a writer ID is retired, the regions agree on its last valid record. This function cancels
- * that agreement for each writer whose last record this region lacks, so that the regions agree on
- * a new one. That is needed if the only region that had those final records has lost them or has
- * left. */
+/* When a writer ID is retired, the regions agree on its last valid record. That record can become
+ * unobtainable, if the only region that had it loses it or leaves. The regions must then agree on a
+ * new last record. This function cancels the agreement for each retired writer whose last record
+ * this region lacks. */
 static enum err reopen_ended_origins(const struct regions *r, struct draft *d,
                                      const struct regions_callbacks *around)
 {

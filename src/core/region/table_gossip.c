@@ -224,8 +224,8 @@ static bool sender_has_priority(const struct regions *r, const struct gossip *w)
     size_t ours = r->next.table.n_regions < now ? r->next.table.n_regions : now;
     bool first = theirs != ours ? theirs < ours : w->origin < r->origin;
     /* The sender's proposal also wins if the sender is a removed region that asks to rejoin. Our
-     * own proposal cannot get that sender's confirmation, because our region table does not list
-     * it. */
+     * region table does not list that sender, so we cannot get it to confirm our proposal
+     * instead. */
     return first || (ours == now && region_find_index_by_name(&r->now.table, w->from) < 0 &&
                      !regions_local_region_removal_reason(r));
 }
@@ -283,9 +283,11 @@ static bool should_adopt(const struct regions *r, const struct gossip *w)
 {
     if (would_downgrade(r, w))
         return false;
-    /* This region is joining and has no region table yet. It accepts the sender's table only if it
-     * has already confirmed a proposed table. The sender's table must be at least as new as that
-     * proposal, and must list this region. */
+    /* This region is joining and has no region table yet. It accepts the sender's table only if all
+     * of these hold:
+     * - This region has already confirmed a proposed table.
+     * - The sender's table is at least as new as that proposal.
+     * - The sender's table lists this region. */
     if (!r->now.table.epoch)
         return r->next.table.epoch && w->now.epoch >= r->next.table.epoch &&
                region_find_index_by_writer_id(&w->now, r->origin) >= 0;
@@ -340,8 +342,8 @@ static void drop_next(struct regions *r)
 }
 
 /* Fills r->lasts with the last record of each retired writer in the proposed region table. If the
- * regions have not agreed on a writer's last record yet, it uses the last record that this region
- * has applied from that writer. */
+ * regions have not agreed on a writer's last record yet, the entry is the last record of that
+ * writer that this region has applied. */
 static void record_last_positions(struct regions *r, const struct regions_callbacks *around)
 {
     r->lasts.n = r->reports.n = 0;

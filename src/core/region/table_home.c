@@ -44,9 +44,10 @@ struct prefix_home *region_find_home_of_prefix(const struct regions *r, struct s
     return NULL;
 }
 
-/* Moves of a prefix's home are numbered, and a move's number is its generation. Returns the
- * generation of the latest move that made the writer `origin` the home, or 0 if there is none. Only
- * moves up to that writer's replication record `number` are considered. */
+/* Each move of a prefix's home region gets a number, called its generation. This function returns
+ * the generation under which the writer `origin` wrote its replication record `number`. That is the
+ * generation of the latest move, up to that record, that made this writer the home. Returns 0 if
+ * there is no such move. */
 static uint64_t generation_at(const struct regions *r, const struct prefix_home *h, uint64_t origin,
                               uint64_t number)
 {

@@ -182,9 +182,9 @@ void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group);
  * region without the keys must not become a member of both groups during the move. */
 bool region_table_would_add_replica_lacking_keys(const struct regions *r,
                                                  const struct region_table *next);
-/* True if the change `c` does nothing but add regions to a replication group, and some prefix used
- * to belong to that group. Such a change is unsafe: the added regions never received that prefix's
- * keys, but as members of its former group they would be assumed to have them. */
+/* True if the change `c` does nothing but add regions to a replication group that some prefix has
+ * left. Such a change is unsafe. The regions of a prefix's former group are assumed to have that
+ * prefix's keys, but the added regions never received them. */
 bool region_change_adds_regions_to_vacated_group(const struct region_table *t,
                                                  const struct region_change *c);
 

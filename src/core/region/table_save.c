@@ -228,9 +228,9 @@ static bool load_status(struct regions *r, struct span *s)
         in.bad = in.bad || report.place >= r->next.table.n_regions;
         VEC_PUSH(&r->reports, r->alloc, report);
     }
-    /* Set keeps_superseded temporarily, or decoding would drop the prefixes' earlier home regions.
-     * The flag's real value depends on the cluster version, and is set after the checkpoint has
-     * loaded. */
+    /* The checkpoint may list earlier home regions of a prefix, and the decoder drops those unless
+     * keeps_superseded is set. So set that flag while decoding. Its real value depends on the
+     * cluster version, and is set after the checkpoint has loaded. */
     r->keeps_superseded = true;
     region_decode_and_merge_home_region_assignments(r, &in);
     r->keeps_superseded = false;

@@ -8,8 +8,8 @@
 #include "core/region/state_int.h"
 
 /* The most bytes that one operation adds to a replication record, besides its key and value.
- * PART_OVERHEAD_BYTES is for a CRDT part, which also carries a set element, two ids and up to two
- * region names. */
+ * OP_OVERHEAD_BYTES is for an ordinary operation. PART_OVERHEAD_BYTES is for a CRDT part, which
+ * also carries a set element, two ids and up to two region names. */
 enum { OP_OVERHEAD_BYTES = 40, PART_OVERHEAD_BYTES = REGION_ELEMENT_MAX + 256 };
 
 /* The kinds of part that a CRDT value consists of. Stored in the parts' names. */
@@ -21,9 +21,10 @@ enum crdt_tag {
     TAG_TRANSFER = 'g',
     TAG_MEMBER = 'm', /* an element of a set, held in `text` */
     TAG_TOTAL = 'n',  /* a counter's total: `amount` sums one writer's additions */
-    /* A reset of a counter. A counter is the sum of one running total per writer. This part records
-     * the total (`amount` and `serial`) that the writer `id` had at the reset. That amount is
-     * subtracted from the sum. */
+    /* Records that a counter was reset. A counter's value is the sum of one running total per
+     * writer. This part holds the total (`amount` and `serial`) that the writer `id` had reached at
+     * the time of the reset. Subtracting `amount` from the sum cancels that writer's earlier
+     * additions. */
     TAG_RESET = 'r',
     TAG_VALUE = 'v', /* one writer's value for the key, kept until a later write replaces it */
 };
@@ -104,7 +105,7 @@ bool crdt_convert_losing_write_to_client_operation(struct region_state *s,
 
 /* ---- typed_write.c ---- */
 
-/* Returns the parts of the CRDT whose key version `v` the current command has just written. The
- * parts that the write changed are marked. */
+/* `v` is the version of a CRDT's key that the current command has just written. Returns the parts
+ * of that CRDT, and marks those that the write changed. */
 const struct crdt *crdt_get_parts_changed_by_write(struct region_state *s,
                                                    const struct kv_version *v, struct arena *arena);

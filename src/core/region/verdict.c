@@ -9,8 +9,9 @@ struct check {
     const struct region_state *state;
     struct region_verdict *out;
     struct region_key_placement first;
-    /* `local` is a region-local key that the request writes. `prefix` and `end` limit the current
-     * scan; `end` is empty if the range is unbounded. */
+    /* `local` is a region-local key that the request writes. `prefix` and `end` are used while
+     * scanning the keys of a range that the request deletes. `prefix` is the shared prefix being
+     * scanned, and `end` is the end of the range, or empty if it has none. */
     struct span local, prefix, end;
 };
 
@@ -22,8 +23,9 @@ static void refuse(struct check *j, enum err err, struct span key)
     j->out->key = key;
 }
 
-/* True if only the prefix's home region may write the key. False for the reserved keys that each
- * region writes under its own name. */
+/* True if only the prefix's home region may write the key. Some reserved keys are an exception even
+ * under a prefix with a home: each region has its own such keys, named after it, and writes them
+ * itself. */
 static bool belongs_to_home(struct region_key_placement place, struct span key)
 {
     if (place.kind != REGION_HOME)
@@ -83,8 +85,10 @@ static void check_put(struct check *j, const struct kv_put *put)
 }
 
 /* Checks that this region may delete the key, and adds the deletion to the size of the replication
- * record. A bounded counter cannot be deleted: each region holds a share of its value, and the
- * others would keep spending theirs. */
+ * record.
+ *
+ * A bounded counter cannot be deleted. Each region holds a share of the counter's value, and the
+ * other regions would keep spending their shares after the deletion. */
 static void check_key_deletion(struct check *j, struct span key)
 {
     uint8_t type = region_get_crdt_type_of_key(j->state->table, key);

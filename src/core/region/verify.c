@@ -8,9 +8,10 @@
  * evidence of a fork. */
 #include "core/region/sync_int.h"
 
-/* How many times a check for forks may request one writer's chain hash. The first request goes to
- * the region that anti-entropy copies from. The other two go to the writer's own region, which gets
- * a second try because its connection may have only just come up. */
+/* The check for forks asks other regions for each writer's chain hash. This limits the requests per
+ * writer. The first goes to the region that anti-entropy copies from. The other two go to the
+ * writer's own region, which gets a second try because its connection may have only just come
+ * up. */
 enum { VERIFY_ATTEMPTS = 3 };
 
 /* True if every region is known to have applied the record `dot`. A region's stable version vector

@@ -6,8 +6,9 @@ uint64_t region_next_hlc(const struct region_state *s)
 {
     uint64_t clock = region_hlc(s->clock_ms);
     uint64_t cut = state_table(s)->cut;
-    /* `cut` is the timestamp of the last prefix rule change. Existing keys that are resent after
-     * the change use cut + 1 (reshare.c), so new writes must start above that. */
+    /* `cut` is the timestamp of the last change of a prefix rule. After such a change, the prefix's
+     * existing keys are replicated again with the timestamp cut + 1 (reshare.c). A new write must
+     * get a higher timestamp than those copies. */
     cut += cut && region_has_copy_recovery(s);
     uint64_t last = s->last_hlc > cut ? s->last_hlc : cut;
     return clock > last ? clock : last + 1;
@@ -39,10 +40,10 @@ void region_advance_applied_position(struct region_state *s, uint32_t group, uin
         s->last_hlc = r->hlc;
 }
 
-/* Computes the causal dependencies of this region's next record. It depends on every record from
- * another region that our clients may have read. That includes records whose writes arrived early
- * through anti-entropy. `deps` gets only the dependencies that changed since our previous
- * record. */
+/* Computes the causal dependencies of this region's next record. The record depends on every record
+ * of another region whose writes our clients may have read. That includes records that we have not
+ * applied yet, if anti-entropy has already copied their writes. `deps` gets only the dependencies
+ * that changed since our previous record. */
 static void find_deps(struct region_state *s, uint32_t group, struct version_vector *deps)
 {
     const struct group *g = &s->groups[group];
@@ -193,11 +194,11 @@ static void replicate_auth(struct region_state *s, enum region_space space, stru
     buf_close(&all);
 }
 
-/* Call this when `role` is created, so that users who held a deleted role of the same name do not
- * get the new one.
+/* Call this when `role` is created. A deleted role may have had the same name, and its users must
+ * not get the new role.
  *
  * After a forced move of the home region, a user's replicated entry can still list the deleted
- * role. This function overwrites each such entry with the user's current roles. */
+ * role. This function replicates each such user again, with the roles that the user has now. */
 static void drop_former_members(struct region_state *s, struct span role,
                                 const struct region_write_info *about)
 {

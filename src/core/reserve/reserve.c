@@ -11,8 +11,9 @@
 
 /* Bytes by which a stored record may grow when one boolean or timestamp field changes. */
 enum { FIELD_BYTES = 32 };
-/* Some log space is reserved for logins. A wrapped Vault response may use that space if it is at
- * most this large. A login response fits; larger responses would quickly use up the space. */
+/* Some log space is reserved for logins. Vault's response wrapping stores a response, and may use
+ * that space if the response has at most this many bytes. That is enough for a login response.
+ * Larger ones would quickly use up the space. */
 enum { WRAPPED_BYTES_MAX = 8 << 10 };
 /* A put of a maintenance state is exempt from prefix quotas only up to this size, which includes
  * the text of its reason. */
@@ -56,9 +57,9 @@ static bool deletes_any_key(const struct kv *kv, const struct kv_delete *d, stru
     return kv_range(kv, &range, arena, &found) == ERR_OK && found.count;
 }
 
-/* True if the write disables a built-in Vault auth method, and so gets emergency priority. A
- * request to disable the method again qualifies only if it deletes at least one key. Otherwise a
- * client could use up the space reserve by repeating the request. */
+/* True if the write disables a built-in Vault auth method. Such a write gets emergency priority in
+ * the space reserve. If the method has been disabled before, the write must also delete at least
+ * one key. Otherwise a client could use up the reserve by repeating the request. */
 static bool disables_mount(const struct write *w)
 {
     if (!revokes_mount_tokens(w))
@@ -78,11 +79,11 @@ static bool uses_secret_id(const struct write *w)
 }
 
 /* True if the transaction stores only a Vault wrapping token and a small wrapped response from an
- * auth method. Two other uses of response wrapping are excluded, because they could exhaust the
- * space reserve:
- * - Wrapping arbitrary data, because the default policy allows every token to do that.
- * - Rewrapping, because a client can repeat it forever. Rewrapping also deletes the old token, so
- *   it would get the highest priority on a full disk, as all token deletions do. */
+ * auth method. Such a write may use the space reserve. Two other kinds of response wrapping may
+ * not, because a client could exhaust the reserve with them:
+ * - Wrapping arbitrary data, which the default policy allows for every token.
+ * - Rewrapping, which a client can repeat forever. It would even get the highest priority on a full
+ *   disk, because it deletes the old token and token deletions have that priority. */
 static bool wraps_response(const struct write *w)
 {
     const struct kv_op *first = &w->txn->success[0];
@@ -94,11 +95,12 @@ static bool wraps_response(const struct write *w)
            span_starts(token.path, SPAN("auth/"));
 }
 
-/* True if the put changes an existing user, role or configuration of a Vault auth method.
+/* True if the put changes an existing user, role or configuration of a Vault auth method. Such a
+ * put may use the space reserve.
  *
- * A secret import writes a marker key (SECRETS_IMPORT_MARK) under the same prefix, so that put
- * matches too. This is harmless. A transaction may use the space reserve only if all its puts
- * qualify, so the import's put of the secret itself must still qualify on its own. */
+ * The marker key of a secret import (SECRETS_IMPORT_MARK) has the same prefix, so its put matches
+ * too. This is harmless, because a transaction may use the reserve only if all its puts are allowed
+ * to. The import's put of the secret itself is still checked separately. */
 static bool edits_auth_method(const struct write *w)
 {
     return w->old && span_starts(w->put->key, SPAN("confman/vault/data/"));
@@ -149,9 +151,10 @@ static size_t size_without_status(struct span value, struct arena *arena)
     return size;
 }
 
-/* True if the put only reports the health of a registered service instance: apart from the health
- * status, the record does not grow. Eureka clients report their health in this way, by registering
- * again. The status has a size limit, so repeated reports cannot keep growing the record. */
+/* True if the put counts as a health report for a registered service instance. Eureka clients
+ * report their health by registering again. Such a put qualifies if the rest of the record, without
+ * the health status, does not grow. The status itself has a size limit, so repeated reports cannot
+ * keep growing the record. */
 static bool reports_status(const struct write *w)
 {
     size_t rest = updates_instance(w) ? size_without_status(w->put->value, w->arena) : 0;
@@ -222,10 +225,11 @@ static bool is_being_rolled_out(const struct kv *kv, struct span key, struct are
     return false;
 }
 
-/* True if the put is redundant, because it switches off a flag that is already off. There are two
- * exceptions, in which such a put still has an effect:
+/* True if the put is redundant, because it switches off a flag that is already off. Returns false
+ * in two cases where such a put still has an effect:
  * - The put ends a rollout of the flag.
- * - Several fields can switch a flag off, and the put sets one that was not set before. */
+ * - The flag is off because of one field of its definition, and the put sets another field that
+ *   also switches it off. */
 static bool was_off(const struct write *w)
 {
     if (!w->old || !flagset_is_flag_switched_off(kv_value(w->old), w->arena))
@@ -304,8 +308,9 @@ static bool reports_failed_gate(const struct write *w)
     return rollout_report_has_failed_gate(w->put->value, w->arena);
 }
 
-/* True if the put pauses a running rollout. Repeating such writes cannot grow the store without
- * limit, because a rollout's state keeps at most ROLLOUT_LOG_MAX events. */
+/* True if the put pauses a running rollout. Such a write may use the space reserve, because
+ * repeating it cannot grow the store without limit: a rollout's state keeps at most ROLLOUT_LOG_MAX
+ * events. */
 static bool pauses_rollout(const struct write *w)
 {
     struct span paused = SPAN("{\"state\":\"paused\"");
@@ -533,10 +538,10 @@ static enum log_priority priority_of_delete(const struct kv *kv, const struct kv
 static enum log_priority priority_of_txn(const struct kv *kv, const struct kv_txn *t,
                                          enum log_priority of_puts, struct arena *arena)
 {
-    /* If the write may use the space reserve, take the priority from the success branch, even if a
-     * compare would fail now. The failure branch has a lower priority, so a full disk would refuse
-     * the write outright. It is better to let the write enter the log and fail its compare, because
-     * it is then retried. */
+    /* A write that may use the space reserve always gets the priority of its success branch, even
+     * if a compare would fail now. With the lower priority of the failure branch, a full disk would
+     * refuse the write, and the client would get an error. If the write instead enters the log and
+     * fails its compare, it is retried. */
     bool succeeds = of_puts != LOG_PRIORITY_OTHER || kv_compares_hold(kv, t);
     enum log_priority best = LOG_PRIORITY_OTHER;
     for (size_t i = 0; i < (succeeds ? t->n_success : t->n_failure); i++) {
@@ -555,8 +560,9 @@ static enum log_priority priority_of_txn(const struct kv *kv, const struct kv_tx
 }
 
 /* Returns the log priority of a replication command. A command that applies another region's record
- * always gets emergency priority. This does not waste the emergency space: a region that is out of
- * space proposes received records only while an urgent record is among those waiting. */
+ * always gets emergency priority, even if the record is not urgent. That does not waste the
+ * emergency space, because the proposer holds back: a region that is out of space proposes received
+ * records only while at least one of the waiting records is urgent. */
 static enum log_priority priority_of_region_command(const struct region_command *c)
 {
     if (c->kind == REGION_DO_RECORD)
@@ -604,8 +610,9 @@ enum log_priority request_priority_for_log_space_on_full_disk(const struct machi
     if (is_denied(m, *r))
         return LOG_PRIORITY_OTHER;
     /* A change of users or roles (r->goal) gets emergency priority if it may reduce access. The
-     * exception is a write that already has a reserve class, such as a service account edit. Its
-     * priority comes from that class, which was chosen with the role change in mind. */
+     * exception is a write that already has a `class` for the space reserve, such as a service
+     * account edit. That class already takes the role change into account, so it determines the
+     * priority. */
     if (!class && may_reduce_access(r->goal))
         return LOG_PRIORITY_EMERGENCY;
     if (r->type == REQUEST_DELETE)

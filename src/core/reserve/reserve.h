@@ -1,11 +1,12 @@
-/* reserve: decides which writes a full store still accepts.
+/* reserve: decides which writes may use the space reserve, and so are still accepted when the store
+ * is full. This module does no I/O.
  *
  * The decision depends only on the keys, values and roles that a transaction writes, so it is the
- * same for every protocol. Raw writes, whose keys the client chose, never qualify. Deletes,
- * compaction and changes to users and roles need no reserve in a full store.
+ * same for every protocol. Raw writes, whose keys the client chose, may never use the reserve.
+ * Deletes, compaction and changes to users and roles are accepted without it.
  *
- * A full disk is different, because every command uses up log space. See enum log_priority.
- * Pure. */
+ * A full disk is different from a full store, because every command uses up log space, even a
+ * delete. See enum log_priority. */
 #pragma once
 #include "core/machine/machine.h"
 
@@ -42,10 +43,11 @@ enum log_priority request_priority_for_log_space_on_full_disk(const struct machi
                                                               enum reserve_class class,
                                                               struct arena *arena);
 
-/* Classifies a put from another region. Returns:
+/* Returns the priority with which a put from another region may use the space reserve:
  * - RESERVE_EMERGENCY if it might switch a flag off, end a rollout, delete a secret's version or
- *   revoke access;
- * - RESERVE_LOGIN for a repeatable Vault edit that might revoke access;
+ *   revoke access.
+ * - RESERVE_LOGIN, the lowest priority, for other edits of Vault objects, such as policies. These
+ *   might revoke access too, but a client can repeat them indefinitely.
  * - RESERVE_NONE otherwise.
  *
  * This is only an estimate. Earlier writes of the key may still be queued, so the value that the

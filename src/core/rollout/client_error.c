@@ -9,8 +9,9 @@
 #define TAG_START SPAN(TAG_WORDS)
 #define TAG_END SPAN("] ")
 
-/* Limit on the length of the "[for readers of KEY]" tag. A longer key is shortened to a prefix.
- * This leaves room for the error message, because the text that contains both may be truncated. */
+/* Limit on the length of the "[for readers of KEY]" tag that precedes a client's error message. A
+ * key that does not fit is shortened to a prefix. The tag and the message may be truncated together
+ * later, so a long tag would crowd out the message. */
 enum { TAG_BYTES_MAX = 160 };
 
 struct span client_error_tag_with_required_read_access(struct span error, struct span readable_key,

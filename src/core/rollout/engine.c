@@ -38,9 +38,9 @@ static int64_t bake_end_ms(const struct rollout *r, const struct rollout_leader_
 
 /* ---- results of query and hook gates ---- */
 
-/* Returns the cutoff time for gate results. A result counts only if it was requested at or after
- * the cutoff. Once the observation period is over, the cutoff is the time at which the period
- * ended. So query and hook gates are polled once more before the next wave starts. */
+/* Returns the cutoff time for the results of query and hook gates: results that were requested
+ * earlier do not count. When a wave's observation period ends, the cutoff moves to the end of that
+ * period. This forces one more poll of each gate before the next wave starts. */
 static int64_t fresh_from_ms(const struct rollout *r, const struct rollout_leader_state *m,
                              int64_t now_ms)
 {
@@ -127,8 +127,9 @@ static const char *rollback_reason(const struct step_context *x, struct span *ga
     return NULL;
 }
 
-/* Returns the effective verdict of gate i. An approval gate counts as passed until the wave's
- * observation period is over (`baked`). An operator can skip any gate except an approval gate. */
+/* Returns the effective verdict of gate i. An approval gate does not block before the wave's
+ * observation period is over (`baked`), so until then it counts as passed. Any other gate counts as
+ * passed if an operator has asked to skip to the next wave. */
 static enum rollout_verdict verdict_at(const struct step_context *x, size_t i, bool baked)
 {
     enum rollout_verdict v = x->m->gates[i].verdict;
@@ -204,9 +205,9 @@ static void set_goal(struct step_context *x, int64_t goal)
 
 /* Resumes a wave that was paused partway, and lets it grow to its full size.
  *
- * A wave pauses if an environment missed an earlier wave because it had no clients then. For
- * example, an environment missed the 10% wave. The 50% wave then first stops at 10% of that
- * environment's clients, so that they can be observed. */
+ * A wave pauses so that it does not skip an earlier wave's share in some environment. For example,
+ * an environment had no clients during the 10% wave, but has some now. The 50% wave then pauses at
+ * 10% of that environment's clients, so that they can be observed first. */
 static bool continue_wave(struct step_context *x)
 {
     set_goal(x, x->s->final_goal);

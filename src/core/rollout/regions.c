@@ -80,11 +80,12 @@ void rollout_keep_worse_gate_result(struct rollout_gate_result *worst,
         *worst = by;
 }
 
-/* Finds a canary for the next wave. A canary is a client group in this region that sends
+/* Finds a canary for the next wave: a client group in this region that matches the wave and sends
  * acknowledgements. A wave without a canary would put the rollout on hold.
  *
- * Returns the canary's hash bucket plus 1, or 0 if there is no canary. Also returns 0 if the canary
- * is the wave's first group, because the wave includes that group anyway. */
+ * Returns the canary's hash bucket plus 1. Returns 0 if no group needs to be added to the wave:
+ * either there is no canary, or the canary is the first matching group, which the wave includes
+ * anyway. */
 static int64_t find_canary(const struct rollout_state *s, const struct rollout_census *c)
 {
     struct rollout_client_group u;

@@ -25,8 +25,9 @@ void rollout_service_index_clear(struct rollout_service_index *index)
     index->built = false;
 }
 
-/* Indexes the service registration `v` under `hash`. The index keeps one registration per user for
- * each hash, so `v` replaces an earlier one only if the same user wrote both. */
+/* Adds the service registration `v` to the index. `hash` is the hash of the registration's "client"
+ * and "instance" fields. If the same user already has a registration under that hash, `v` replaces
+ * it. Registrations by other users stay in the index. */
 static void add(struct rollout_service_index *g, const struct kv *kv, uint64_t hash,
                 const struct kv_version *v)
 {

@@ -112,7 +112,9 @@ struct rollout_wave {
      * together). At most one of the two is set. If neither is, the wave covers all matching
      * clients. */
     int64_t count, share;
-    struct span each; /* in requests only: expands to one wave per value of this label */
+    /* A label name. The wave is replaced by one wave per value of that label. Only a request sets
+     * this field. */
+    struct span each;
     /* True if the wave selects end users of feature flags instead of client processes. */
     bool flags;
 };
@@ -205,8 +207,8 @@ struct rollout_event {
 
 /* Flags of a tracked client process. The values are stored and must never change. */
 enum rollout_process_flag {
-    /* The process first connected after the wave last grew, and is not a restart of a tracked
-     * process. */
+    /* The process first connected after clients were last added to the wave. Not set for a process
+     * that is a restart of a tracked one. */
     ROLLOUT_JOINED_LATER = 1,
     ROLLOUT_WAS_HEALTHY = 2, /* The process, or one that it replaced, was registered and healthy. */
     ROLLOUT_WAS_CRITICAL = 4,     /* the process had critical health when it was last connected */
@@ -262,13 +264,14 @@ struct rollout_state {
     size_t n_waves; /* waves started so far */
     int64_t bounds[ROLLOUT_ALL_WAVES_MAX];
     struct rollout_selection selection;
-    /* The target for the current wave's hash threshold. The threshold in effect is in `bounds`: a
-     * client gets the new values once its hash is below it. If the clients must restart to apply
-     * new values, the threshold rises to `goal` in small steps. */
+    /* The hash threshold that the current wave is to reach. A client gets the new values once its
+     * hash is below the threshold in effect, which is in `bounds`. If clients must restart to apply
+     * new values, that threshold rises to `goal` in small steps. */
     int64_t goal;
-    /* The current wave's final hash threshold if the wave runs in two stages, and otherwise 0. The
-     * first stage goes up to the threshold `goal`, and stays there for one observation period. Two
-     * stages let an environment that was not in the earlier waves start with only a few clients. */
+    /* A wave normally grows to its full size without a pause, and then this is 0. But if an
+     * environment missed the earlier waves, it should start with only a few clients. The wave then
+     * pauses at the hash threshold `goal` for one observation period. This field holds the
+     * threshold to which the wave grows after that pause. */
     int64_t final_goal;
     /* The connected client groups, counted when the current wave last grew: `units` had the new
      * values, and `others` did not. */
@@ -555,8 +558,8 @@ struct rollout_census {
     size_t n, cap;
     struct span silent; /* name of a member that did not respond; empty if all did */
     uint32_t only;      /* if not 0, only clients with this environment hash are counted */
-    /* True if the cluster version allows a wave to have an upper limit on its hash range (struct
-     * rollout_selection). */
+    /* True if the cluster version supports rollout_selection.limits, which keeps a small wave from
+     * reaching many clients that are not in the census. */
     bool limits;
     /* Like `clients`, but also has the clients that the rollout does not count (ROLLOUT_UNCOUNTED).
      * Set by rollout_census_sort_and_dedup. */
@@ -614,9 +617,9 @@ void rollout_count_client_groups_per_wave(
 size_t rollout_count_client_groups_per_zone(const struct rollout_state *s,
                                             const struct rollout_census *c,
                                             struct rollout_client_group_counts *out, size_t max);
-/* True if the first wave is too large for some guarded environment, because it selects more of the
- * client groups there than a 50% wave would. Only a wave whose size is given as a count, and that
- * has neither a label filter nor "each", is checked. */
+/* True if the first wave is too large: in some guarded environment, it selects more client groups
+ * than a 50% wave would. The check applies only to a wave whose size is given as a count. It is
+ * skipped if the wave has a label filter or uses "each". */
 bool rollout_first_wave_exceeds_half_of_clients(const struct rollout_plan *p,
                                                 const struct rollout_census *c);
 struct rollout_regions {
@@ -669,7 +672,9 @@ enum { ROLLOUT_BUILTIN_GATES = 2 };
  * observation period after each wave). */
 struct rollout_leader_state {
     size_t n_waves; /* number of started waves when the timers below were last reset */
-    int64_t bound;  /* the wave's hash threshold (rollout_current_wave_bound) at that reset */
+    /* The current wave's hash threshold (rollout_current_wave_bound) when the timers below were
+     * last reset. */
+    int64_t bound;
     int64_t seen_ms, unsettled_ms, baking_ms, pending_ms, away_ms, losing_ms;
     int64_t census_ms, empty_ms, unregistered_ms;
     /* The number of client restarts in all regions, as of the leader's last evaluation. Restarts in

@@ -1,6 +1,6 @@
-/* Fuzzes the parsers of the client header, plan, state, census, gate responses and flag pairs.
- * Accepted input must survive encoding and parsing again, and the engine must be able to run on
- * it. */
+/* Fuzzes the parsers of rollout data: the header with a client's labels, the plan, the state, the
+ * census, gate responses, and pairs of old and new flag definitions. Input that a parser accepts
+ * must survive encoding and parsing again, and the rollout engine must be able to run on it. */
 #include "core/flagset/flagset.h"
 #include "base/text.h"
 #include "core/rollout/rollout_int.h"

@@ -83,9 +83,9 @@ int64_t rollout_count_crashing_and_vanished_clients(const struct rollout_tracked
  * a wave reaches its clients gradually, in hash order (s->bounds). */
 bool rollout_wave_includes_client(const struct rollout_state *s, size_t wave,
                                   struct rollout_client_bucket bucket);
-/* These two functions decode and encode which clients a rollout's waves select. The JSON field
- * "limits" holds each wave's hash limit, and "picks" lists the individually selected client
- * groups. */
+/* These two functions decode and encode which clients a rollout's waves select. A wave covers the
+ * clients whose hash is below a limit, plus some client groups that were added individually. The
+ * JSON field "limits" holds the limits, and "picks" lists the added groups. */
 bool rollout_decode_client_selection_json(const struct jdoc *parent, struct rollout_selection *out);
 void rollout_encode_client_selection_json(struct jsonw *w, const struct rollout_selection *s);
 
@@ -135,7 +135,8 @@ static inline int64_t rollout_current_wave_bound(const struct rollout_state *s)
 {
     return s->n_waves ? s->bounds[s->n_waves - 1] : 0;
 }
-/* Copies the stop flag and the client counts from this region's own report into the rollout. */
+/* Updates the rollout from this region's own report. Sets r->stopped if the report's verdict is
+ * ROLLOUT_BREAKS, and copies the counts of client groups unless the report is outdated. */
 void rollout_apply_local_region_report(struct rollout *r,
                                        const struct rollout_region_report *local_report);
 /* Replaces *worst with the candidate if the candidate's verdict is worse. */
@@ -151,8 +152,8 @@ rollout_evaluate_gates_across_regions(const struct rollout *r, const struct roll
 /* ---- registry.c: service records indexed by client and instance ---- */
 
 struct rollout_service_index {
-    /* Maps the hash of a client name and instance to a list of service records, one for each user
-     * that registered it. */
+    /* Maps the hash of a client's name and instance to the service records that were registered for
+     * that client. The list has one record for each user that registered the client. */
     struct map records;
     bool built; /* the index is built on first use */
 };

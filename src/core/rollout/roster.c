@@ -322,8 +322,8 @@ static void on_unknown(struct update *u, const struct rollout_client *c, bool an
         on_connected(u, p, c);
         return;
     }
-    /* Do not track a client that sends no acknowledgements. It may be a periodic job, which would
-     * look like a crash loop. */
+    /* Do not track a client that sends no acknowledgements. It may be a periodic job, whose
+     * repeated starts and exits would look like a crash loop. */
     if (!undecided && !(c->flags & ROLLOUT_IS_SILENT))
         add(u, c, ROLLOUT_JOINED_LATER);
 }
@@ -419,8 +419,8 @@ static bool lacks_registration(const struct rollout_process *p, const struct rol
 }
 
 /* True if the process is expected to keep running, so that its exit would suggest a problem with
- * the new values. A process that appeared during the wave may be just a one-off job, so it is
- * expected to keep running only once it has been a healthy instance. */
+ * the new values. A process that appeared during the wave may be just a one-off job. It counts only
+ * once it has been seen as a healthy service instance. */
 static bool is_expected_to_stay(const struct rollout_process *p)
 {
     return !p->left_ms && (!(p->flags & ROLLOUT_JOINED_LATER) || p->flags & ROLLOUT_WAS_HEALTHY);

@@ -1,5 +1,6 @@
-/* Evaluates and encodes struct rollout_selection: each wave's hash limit, and the client groups
- * that it includes individually. */
+/* Decides whether a wave of a rollout includes a client, and encodes the data behind that decision
+ * (struct rollout_selection). A wave can be limited to the client groups whose hash is below a
+ * limit, plus some groups that are picked individually. */
 #include "core/rollout/rollout_int.h"
 
 bool rollout_wave_includes_client(const struct rollout_state *s, size_t wave,

@@ -218,10 +218,10 @@ const char *rollout_apply_command(const struct rollout *r, enum rollout_verb ver
         log_event(next, event);
         if (paused)
             return "it is paused: resume it first";
-        /* The rollout is held at the gate "write" when its next transaction was refused. An
-         * operator cannot skip that gate. The first skip request is still accepted, because it
-         * makes the leader check the guards again, and they may pass now. Further skip requests are
-         * refused. */
+        /* If the transaction for a rollout's next step is refused, the rollout is held at a gate
+         * named "write". An operator cannot skip that gate. The first request to skip is still
+         * accepted, because it makes the leader check the guards again, and they may pass now.
+         * Further requests are refused. */
         if (r->state.skip && next->phase == ROLLOUT_HELD && span_is(next->gate, "write"))
             return "its next step is refused, and that cannot be skipped: confman rollout status "
                    "shows the reason";

@@ -238,11 +238,10 @@ void rollout_index_close(struct rollout_index *index)
     mem_free(index->alloc, index, sizeof(*index));
 }
 
-/* Returns the revision at which a rollout or a local flag override last ended, or 0 if none has.
- * Call it only while no rollout is active.
- * - A finished rollout ended at the last write of its state record.
- * - The last override ended at the last write of "confman/pending/", because deleting an override
- *   always writes that key. */
+/* Returns the latest revision at which a rollout or a local flag override ended, or 0 if none has
+ * ended. Call it only while no rollout is active. The revision is found from two kinds of keys:
+ * - A rollout's state record is last written when the rollout ends.
+ * - The key "confman/pending/" is written whenever a flag override is deleted. */
 static int64_t last_end(const struct kv *kv, struct arena *arena)
 {
     struct kv_range_result all = rollout_list_state_records(kv, 0, arena);

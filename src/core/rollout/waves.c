@@ -60,10 +60,10 @@ static int64_t bound_for_units(const struct rollout_plan *p, const struct rollou
 
 /* ---- guarded environments ---- */
 
-/* A wave has one planned size, which applies to each environment separately. It also has one range
- * of client hashes, which all environments share. The range is chosen so that no environment
- * exceeds the planned size. Some environments may therefore get fewer clients than planned, and
- * catch up gradually in later waves. */
+/* A wave's planned size applies to each environment separately. But all environments share one
+ * range of client hashes, which selects the wave's clients. That range is chosen so that no
+ * environment exceeds the planned size. Some environments may therefore get fewer clients than
+ * planned, and catch up gradually in later waves. */
 
 /* Advances the client list's filter (c->only) to the next environment. Returns false after the last
  * one. */
@@ -183,8 +183,9 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
     if (!c->limits || w->flags || rollout_wave_targets_all_clients(w) || (!w->count && !w->share) ||
         !count_matching_units(c, s->n_waves))
         return lowest_bound(p, s, c);
-    /* Clients with a hash below this wave's entry in s->bounds already have the new values. Start
-     * the wave's hash limit at that entry, so that none of them goes back to the old values. */
+    /* Clients whose hash is below s->bounds[wave] already have the new values. The wave's hash
+     * limit must start at that number, so that none of these clients goes back to the old
+     * values. */
     if (!(x->limited >> s->n_waves & 1))
         x->limits[s->n_waves] = s->bounds[s->n_waves];
     size_t n_picks = x->n_picks;
@@ -202,9 +203,9 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
 }
 
 /* A wave reaches the client groups whose hash is below a threshold. Returns the threshold at which
- * the current wave should pause so that `want` groups have the new values. Only the groups that
- * match a wave in the bit mask `waves` are counted. If possible, the threshold is raised until at
- * least one of them is a group that sends acknowledgements.
+ * the current wave should pause, so that `want` groups have the new values. Only the groups that
+ * match a wave in the bit mask `waves` are counted. If none of the groups reached would send
+ * acknowledgements, the threshold is raised to include one that does, if possible.
  *
  * Returns ROLLOUT_BOUND_ALL if no pause is needed: enough groups have the values already, or the
  * threshold would cover the whole wave. */
@@ -245,9 +246,9 @@ int64_t rollout_client_hash_at_which_wave_pauses(const struct rollout_plan *p,
             const struct rollout_wave *w = &p->waves[i];
             int64_t want = planned_units(w, count_matching_units(&one, i));
             /* An environment that had no clients during the earlier wave i has missed that wave. To
-             * make up for this, the current wave pauses at the size that wave i has in this
-             * environment. If wave i has no size or matches no client here, pause at one client
-             * group. */
+             * make up for this, the current wave pauses once it covers as many of this
+             * environment's client groups as wave i would have. If wave i specifies no size, or
+             * matches no client in this environment, the pause comes after one client group. */
             int64_t bound = want && count_matching_units(&one, i)
                                 ? bound_to_reach(s, &one, UINT64_C(1) << i, want)
                                 : bound_to_reach(s, &one, UINT64_MAX, 1);
@@ -271,8 +272,9 @@ static struct application *application_of(struct map *all, const struct rollout_
 {
     if (!rollout_client_takes_part_in_waves(x) || !(x->flags & ROLLOUT_RESTARTS))
         return NULL;
-    /* Skip a polling client that sends no acknowledgements, because it may have exited. It would
-     * otherwise count as restarting until its census entry expires. */
+    /* Skip a polling client that sends no acknowledgements, because it may have exited for good. If
+     * it were counted, it would look like a client that is still restarting, until its entry in the
+     * census expires. */
     if (x->flags & ROLLOUT_POLLS && x->flags & ROLLOUT_IS_SILENT)
         return NULL;
     uint64_t hash = hash_bytes(x->client, 0);
@@ -445,10 +447,11 @@ static struct span host_or_instance(const struct rollout_client *x)
     return x->host.len ? x->host : x->instance;
 }
 
-/* True if the first wave should reach only some hosts, but the labels by which the plan groups
- * clients ("by") cannot tell the hosts apart. That happens in two cases:
- * - No client has those labels.
- * - There is only one region, and those labels are the same on all its clients. */
+/* True if the first wave should reach only some of the hosts, but the plan cannot tell the hosts
+ * apart. The plan groups clients by the labels in its setting "by". Those labels are useless in two
+ * cases:
+ * - No client has them.
+ * - There is only one region, and they have the same values on all its clients. */
 static bool hosts_are_inseparable(const struct wave_builder *b,
                                   const struct rollout_client *clients, size_t n)
 {
@@ -470,9 +473,10 @@ static bool hosts_are_inseparable(const struct wave_builder *b,
         }
         spans_hosts = spans_hosts || !span_equal(host_or_instance(x), host_or_instance(unit));
     }
-    /* If all clients have identical labels (`equal`), waves cannot tell their hosts apart. But only
-     * this region's clients are known here. So ignore `equal` if there are other regions, whose
-     * clients may have different labels. */
+    /* Waves cannot separate the hosts if no client has the labels that group the clients
+     * (`missing`), or if those labels are the same on all clients (`equal`). `equal` describes only
+     * this region's clients. It is ignored if there are other regions, because their clients may
+     * have different labels. */
     return spans_hosts && (missing || (equal && b->regions.n <= 1));
 }
 
@@ -504,8 +508,8 @@ static const char *add_for_configs(struct wave_builder *x)
     return NULL;
 }
 
-/* Called if the plan's first wave applies only to configs. Adds a small first wave for the flags in
- * its place, but only if a guard requires the rollout.
+/* Called if the plan's first wave applies only to configs, so that the flags lack a first wave. If
+ * a guard requires the rollout, adds a small first wave for the flags.
  *
  * The added wave has the percentage of the plan's first wave, but at most 1%. Nothing is added if
  * the next flag wave (of size `next_share`) is already that small. */
@@ -520,9 +524,9 @@ static void replace_first_wave(struct wave_builder *x, int64_t next_share)
         add_wave(x, (struct rollout_wave){ .share = share });
 }
 
-/* Adds the waves that roll out flags to end users. A wave's "where" or "each" filter has another
- * meaning if the rollout also changes configs: it selects client applications, not end users. In
- * that case, waves with such a filter are skipped here. */
+/* Adds the waves that roll out flags to end users. If the rollout also changes configs, the
+ * requested waves with a "where" or "each" filter are skipped here. In such a rollout, those
+ * filters select client applications, not end users. */
 static const char *add_for_flags(struct wave_builder *x)
 {
     static const int64_t percents[] = { 1, 10, 50 };

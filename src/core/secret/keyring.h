@@ -2,19 +2,20 @@
  *
  * A key ring is a list of encryption keys in one store value. After a forced move of the home
  * region, two regions may both write a ring, and the last writer wins. The losing ring's keys may
- * still be needed to decrypt data. So they are copied to an archive entry below "confman/keyring/",
- * as are keys that a rotation removes.
+ * still be needed to decrypt data, so they are copied to an archive entry below "confman/keyring/".
+ * Keys that a rotation removes are archived too.
  *
  * An entry's name includes the ring's name and a hash of the entry's contents. The contents have
- * random nonces, so different keys never share a name. A ring and its archive together hold the
- * same keys, in whatever order the writes arrive.
+ * random nonces, so entries with different keys never share a name. The writes may therefore arrive
+ * in any order: the ring and its archive together always end up with the same keys.
  *
  * After a conflict, several keys can have the same version number. A reader tries each of them, and
- * the authentication tag shows which is the right one. Pure. */
+ * the authentication tag shows which is the right one. This module does no I/O. */
 #pragma once
 #include "core/secret/secret.h"
 
-#define KEYRING_KEPT "confman/keyring/" /* replicated to all regions */
+/* Prefix of the key archive, which is replicated to all regions. */
+#define KEYRING_KEPT "confman/keyring/"
 /* Encryption keys that are archived in this region only. The leader moves them to KEYRING_KEPT,
  * which is replicated. */
 #define KEYRING_NEW "confman/keyring-new/"

@@ -89,9 +89,10 @@ static int64_t time_of(const struct kv_version *v)
     return kv_updated_ms(v) > 0 ? kv_updated_ms(v) : 0;
 }
 
-/* Appends the change `v` to the page, with its author's reason from the change log. Set `alone` if
- * `v` is the only write of its revision, to skip looking up the reason. A change log entry would be
- * a second write of the same revision, so there cannot be one. */
+/* Appends the change `v` to the page, with its author's reason from the change log.
+ *
+ * Set `alone` if `v` is the only write of its revision. That skips looking up the reason. A reason
+ * is written in the same revision as its change, so a lone write cannot have one. */
 static void add_change(struct page_builder *f, const struct kv_version *v, bool alone)
 {
     struct feed_change c = { .deleted = v->tombstone,

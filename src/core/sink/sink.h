@@ -2,7 +2,7 @@
  *
  * A sink is a client (agent/sink). It reads pages of changes and keeps its position in a status
  * key. Pages contain only configs and flags, and references are not resolved, so no secret can
- * reach a sink. Pure. */
+ * reach a sink. This module does no I/O. */
 #pragma once
 #include "core/kv/kv.h"
 #include "wire/feed/feed.h"
@@ -29,9 +29,9 @@ struct sink_query {
     size_t n_scopes;
     struct span prefix; /* prefix of the config names */
     bool snapshot;
-    /* If set, the query lists the names that were deleted after the cursor, in key order. This
-     * works for an old cursor too, because the store keeps deletions long after their revision is
-     * compacted. */
+    /* If set, the query lists the names that were deleted after `cursor`, in key order. This works
+     * even if the cursor is older than the last compaction, because the store remembers deletions
+     * for much longer than other history. */
     bool deletions;
     bool created;              /* look up when each key was created, which doubles the cost */
     struct feed_cursor cursor; /* for a snapshot, holds the revision to read; 0 means the newest */

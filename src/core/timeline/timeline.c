@@ -45,8 +45,9 @@ struct timeline {
     const struct timeline_query *query;
     struct timeline_change *items; /* a heap with the oldest change on top */
     size_t n, cap;
-    size_t source;   /* index into `sources`: the kind of key being scanned */
-    struct buf from; /* the key at which the scan resumes; empty at the start of a source */
+    size_t source; /* index into `sources`: the kind of key being scanned */
+    /* The key at which the scan resumes; empty when it starts on a new kind of key. */
+    struct buf from;
     bool cut;
 };
 

@@ -1,10 +1,10 @@
-/* timeline: lists all changes in a time range, newest first. Configs, flags, secrets, rules and
- * confman's other records come from their stored versions; users, roles, members, alarms and quotas
- * come from the journal.
+/* timeline: lists all changes in a time range, newest first. Changes to configs, flags, secrets,
+ * rules and confman's other records come from their stored versions. Changes to users, roles,
+ * members, alarms and quotas come from the journal.
  *
  * The state may be large, so it is scanned in steps, keeping the newest TIMELINE_CHANGES_MAX
  * matches. A change that is written or dropped between two steps may be missed. For secrets, only
- * the existence of a new version is reported. Pure. */
+ * the existence of a new version is reported. This module does no I/O. */
 #pragma once
 #include "core/journal/journal.h"
 #include "core/keys/keys.h"
@@ -88,7 +88,7 @@ const char *timeline_action_name(const struct timeline_change *c); /* for exampl
 
 struct secret;
 /* True if this write of a secret certainly added a version, rather than only changing a setting or
- * deleting a version. The check works without the secret's previous write. Also decodes the written
- * record into *record. */
+ * deleting a version. It works even if the secret's previous write is not available for comparison.
+ * Also decodes the written record into *record. */
 bool timeline_did_write_add_secret_version(const struct kv *kv, const struct kv_version *write,
                                            struct secret *record);

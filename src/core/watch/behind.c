@@ -334,9 +334,9 @@ static void read_large_revision(struct watch_hub *hub, struct run *r, const stru
     r->next++;
 }
 
-/* Reads up to r->look past changes for the lagging watchers in `r`, and puts their events into
- * `events`. Only whole revisions are delivered. A single revision with more than r->look changes is
- * read over several steps instead. */
+/* Reads the next changes from history for the lagging watchers in `r`, and puts their events into
+ * `events`. A step reads up to r->look changes, and delivers only whole revisions. If one revision
+ * alone has more changes than that, it is read over several steps. */
 static void read_step(struct watch_hub *hub, struct run *r, const struct kv *kv,
                       struct arena *arena, struct watch_news *events)
 {

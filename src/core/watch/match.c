@@ -98,9 +98,9 @@ static void on_group_matched(struct group *g, void *context)
     add_hit(m, g, m->at, 1);
 }
 
-/* Builds the list of t's changes that pass the watcher's filters. Encoders treat two lists at the
- * same address as the same batch. So watchers may share a list only if they have the same key range
- * and the same filters. */
+/* Builds the list of t's changes that pass the watcher's filters. Watchers may share such a list
+ * only if they have the same key range and the same filters. The reason is that encoders identify a
+ * batch of events by the address of its list. */
 static void list_changes(struct watch_matcher *m, struct touched *t, const struct watcher *w,
                          size_t filter)
 {

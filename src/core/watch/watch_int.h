@@ -13,9 +13,10 @@ struct run {
     /* Number of history entries to read per step. It is lowered if each entry matches many
      * watchers. */
     size_t look;
-    /* Collects the watchers' events while a revision with very many changes is read over several
-     * steps; NULL at other times. The fields below are used only for such a read. No watcher joins
-     * this run until that revision has been delivered. */
+    /* NULL unless we are reading a revision that has too many changes for one step. It then
+     * collects the watchers' events from step to step, and no other watcher can join this `struct
+     * run` until the revision has been delivered. The fields below are also used only during such a
+     * read. */
     struct watch_matcher *match;
     struct kv_cursor cursor; /* where to continue reading */
     /* The store's compaction revision when `cursor` started. It is used to detect a compaction

@@ -35,9 +35,11 @@ static bool has_signed(X509 *ca, X509 *cert)
 }
 
 /* Returns the earliest expiry time among the trusted CAs, because a client or member may depend on
- * any of them. A CA that has already expired is assumed to be unused and is ignored, unless it
- * signed our own certificate chain. If all CAs are ignored in this way, the earliest of their
- * expiry times is returned anyway. */
+ * any of them.
+ *
+ * A CA that has already expired is assumed to be unused and is ignored, unless it signed our own
+ * certificate chain. If that leaves no CA at all, the result is the earliest expiry time among the
+ * ignored ones. */
 static int64_t find_ca_end(SSL_CTX *ctx, X509 *chain_top)
 {
     STACK_OF(X509_OBJECT) *all = X509_STORE_get0_objects(SSL_CTX_get_cert_store(ctx));

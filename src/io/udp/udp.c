@@ -230,8 +230,10 @@ static void set_segment_size(struct msghdr *m, union segment_cmsg *c, size_t len
     memcpy(CMSG_DATA(&c->head), &bytes, sizeof(bytes));
 }
 
-/* Handles a message that could not be sent, and returns the number of responses dropped. If
- * segmentation failed, sends the responses one by one and turns off coalescing. */
+/* Handles a failed send of the message `m`, and returns the number of responses dropped. One
+ * message can carry several responses, which the kernel splits into datagrams (UDP_SEGMENT). If
+ * that may be why the send failed, this sends the responses one by one, and stops combining
+ * responses from now on. */
 static size_t send_separately(struct udp *u, const struct msghdr *m)
 {
     size_t dropped = 0;

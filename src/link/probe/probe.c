@@ -148,9 +148,9 @@ void probe_append_script_output(struct buf *output, struct span more)
     buf_span(output, more);
     if (output->len <= PROBE_SCRIPT_OUTPUT_MAX)
         return;
-    /* The output is too long, so replace its start with "...". The cut must not split a UTF-8
-     * character, so it may move back by up to UTF8_BYTES_MAX - 1 bytes. Add that many to `cut`, so
-     * that the rest still fits. */
+    /* The output is too long, so replace its start with "...". To avoid splitting a UTF-8
+     * character, utf8_truncate may remove up to UTF8_BYTES_MAX - 1 bytes fewer than `cut` asks for.
+     * `cut` includes that many extra bytes, so that the remaining output still fits. */
     size_t cut = output->len - PROBE_SCRIPT_OUTPUT_MAX + mark.len + UTF8_BYTES_MAX - 1;
     buf_consume(output, utf8_truncate(buf_all(output), cut).len - mark.len);
     memcpy(output->data, mark.data, mark.len);

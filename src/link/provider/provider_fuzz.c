@@ -1,5 +1,5 @@
-/* Fuzzes path validation and the Vault response parser: no crash, no leak, and leases within
- * limits. */
+/* Fuzzes path validation and the parser of Vault's responses. They must not crash or leak memory,
+ * and a parsed lease duration must be within its limits. */
 #include "base/check.h"
 #include "link/provider/provider.h"
 

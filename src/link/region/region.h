@@ -78,10 +78,10 @@ enum region_fault {
     REGION_FAULT_STANDBY = 128,
     /* the sender knows that another cluster is running as the same region */
     REGION_FAULT_DUPLICATE,
-    /* Not a real fault. It says that the sender is only drained: no fault blocks its writes, and it
-     * still publishes its service catalog. A new state for this would not be understood by older
-     * releases, so the sender reports the state REGION_REPORTED_DRAINED together with this
-     * value. */
+    /* Not a real fault. The sender is drained but otherwise working: no fault blocks its writes,
+     * and it still publishes its service catalog. It reports this value together with the state
+     * REGION_REPORTED_DRAINED. The value is a fault and not a new state, because older releases
+     * would not understand a new state. */
     REGION_FAULT_ONLY_DRAINED,
 };
 

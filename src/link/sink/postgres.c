@@ -20,9 +20,10 @@ enum { ENABLED = AUTHOR + 1, PERCENTAGE, USERS, DEFINITION }; /* further columns
     "key, environment, version, updated_at, updated_by, value, value_type, change_log"
 /* clang-format off */
 #define SAME_NAME(row, name) row "." name " = r.n AND " row ".environment = r.e"
-/* An SQL statement that deletes obsolete rows for the names in a batch. If the batch gives version
- * 0, the config or flag was deleted, and all its rows go. Otherwise only its newest row is kept. A
- * name can have several rows if another application filled the table. */
+/* An SQL statement that deletes the obsolete rows of the configs or flags in a batch of changes.
+ * Version 0 in the batch marks a deleted config or flag, and all its rows are deleted. For any
+ * other, all rows but the newest are deleted. There can be several rows for one name if another
+ * application filled the table. */
 #define DELETE(table, name) \
     "DELETE FROM " table " t USING unnest($1::text[], $2::text[], $3::bigint[]) AS r(n, e, v) " \
     "WHERE " SAME_NAME("t", name) " AND (r.v = 0 OR EXISTS (SELECT FROM " table " o WHERE " \
@@ -250,9 +251,12 @@ static void build_statement(const struct plan *p, const struct feed_change **row
         out->parameters[k] = arena_take(arena, &columns[k]);
 }
 
-/* Finds the changes in a batch that later ones supersede. newest[i] is set if change i is the last
- * for its name. reused[i] is set if a later change uses its version number again. The caller must
- * skip those, because one INSERT ... ON CONFLICT cannot update a row twice. */
+/* Finds the changes in a batch that later changes supersede.
+ * - newest[i] is set if change i is the last one for its name.
+ * - reused[i] is set if a later change for that name uses the same version number again.
+ *
+ * The caller must skip the changes marked in `reused`, because one INSERT ... ON CONFLICT cannot
+ * update a row twice. */
 static void mark_duplicates(const struct feed_change *changes, size_t n, bool *newest, bool *reused,
                             struct alloc *alloc)
 {

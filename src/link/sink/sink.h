@@ -124,9 +124,11 @@ uint64_t sink_postgres_expected_row_digest(const struct feed_change *c,
 /* ---- Redis ---- */
 
 /* Appends the Redis commands that store and publish the changes, and returns the number of
- * commands. If `publish` is false, nothing is published, and the commands serve to refresh the
- * keys' expiry. If the sink has a TTL, they write each key again. Otherwise they create missing
- * keys, and remove the expiry of existing ones. */
+ * commands.
+ *
+ * If `publish` is false, the commands publish nothing and serve to refresh the keys' expiry:
+ * - If the sink has a TTL, they write each key again.
+ * - If it has none, they create the missing keys and remove the expiry of the existing ones. */
 size_t sink_redis_encode_commands_for_changes(const struct sink_settings *s,
                                               const struct feed_change *changes, size_t n,
                                               bool publish, struct buf *out);

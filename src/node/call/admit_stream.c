@@ -24,9 +24,10 @@ enum { WATCH_ITERATION_BYTES = 16 << 20, SUBSCRIPTION_ITERATION_BYTES = 128 << 2
 
 /* True if the send queues use at most `percent` of --queue-bytes-max.
  *
- * The queues' size is estimated as all network memory minus non_queue_bytes. Counting the other
- * memory could keep the streams paused forever, even with empty queues. non_queue_bytes is updated
- * only once per tick, so until the next tick any growth counts as queue memory. */
+ * The queues' size is estimated as all network memory minus non_queue_bytes, the part that serves
+ * other purposes. If that part counted too, the streams could stay paused forever, even with empty
+ * queues. non_queue_bytes is updated only once per tick, so until the next tick any growth counts
+ * as queue memory. */
 static bool queues_are_below(const struct serve *s, size_t percent)
 {
     return net_memory_used_bytes(s->net) <= s->non_queue_bytes + s->queue_bytes_max * percent / 100;
@@ -110,8 +111,8 @@ inline void admit_record_stream_send_queue_size(struct call *call)
 }
 
 /* Returns the memory that a push stream's send queue holds. A queue releases no memory until it is
- * completely empty, so this is its peak size. A queue can hold memory even after its call has
- * ended. */
+ * completely empty, so the result is the peak size that the queue has reached, not its current
+ * size. The queue may still hold that memory after its call has ended. */
 static size_t held_by_call(const struct call *call)
 {
     return call->pushes && call->conn && own_queued_bytes(call) ? call->queue_peak_bytes : 0;

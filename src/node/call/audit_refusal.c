@@ -47,8 +47,8 @@ void call_audit_refusal(struct call *call, enum err e)
     call_save_forwarded_error_for_audit(call, e);
     if (call->audited || !call->node->params.audit_log[0])
         return;
-    /* Audit a denied read of a secret. For a gRPC call that fails authentication, this is the only
-     * place that does so. */
+    /* If the refused call reads a secret, audit the denial. A gRPC call that fails authentication
+     * would otherwise get no such audit record. */
     audit_log_if_secret_denied(call, e);
     if (call->writes || is_rest_write(call)) {
         log_refused_write(call, e);

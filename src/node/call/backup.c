@@ -164,7 +164,8 @@ static void trim_done(struct job *job)
  * delete backups, because they may have some from their time as leader, and need the space as the
  * store grows.
  *
- * The store's memory use serves as an upper bound for the size of the next checkpoint or backup. */
+ * To estimate the disk space needed, it assumes that the next checkpoint or backup is no larger
+ * than the store in memory. */
 static void backups_tick(struct node *n)
 {
     struct backups *b = n->state.serve->backups;

@@ -269,9 +269,11 @@ void call_refuse_http(struct call *call, enum err e, const char *detail);
  * call_message_end. */
 struct buf *call_message_begin(struct call *call);
 void call_message_end(struct call *call);
-/* Use this for a message that may be a large response in etcd's JSON API. If it is one, a worker
- * thread converts it and the call ends later, so do not call call_message_end or call_end. For any
- * other message, this returns false and does nothing. */
+/* Call this before call_message_end if the message may be a large response in etcd's JSON API.
+ *
+ * If it is one, this returns true, a worker thread converts the message to JSON, and the call ends
+ * later. Do not call call_message_end or call_end then. Otherwise this returns false and does
+ * nothing. */
 bool call_try_finish_large_gateway_response(struct call *call);
 /* Returns an arena for a response that a network thread will encode later. The arena is valid for
  * this loop iteration. Returns NULL if the core thread has to encode the response itself. */

@@ -106,8 +106,8 @@ struct serve {
     size_t queue_bytes_max; /* limit on the memory of all connection queues */
     size_t non_queue_bytes; /* memory outside stream queues; 0 if not measured */
     bool status_is_public;  /* true if --listen-metrics has a non-loopback address */
-    /* True if authentication must be enabled, because it is the only protection of a listener on a
-     * non-loopback address. */
+    /* True if a listener on a non-loopback address has no protection other than authentication.
+     * Authentication must then not be disabled. */
     bool auth_needed;
     size_t body_bytes_max; /* request body limit, except for imports */
     char body_limit[200];  /* error text that states the body size limit */
@@ -117,9 +117,9 @@ struct serve {
     size_t watch_change_bytes, subscription_change_bytes;
     struct gateway_access access;
     struct gateway_cache gateway_cache;
-    /* `answering` is the call whose REST response is being encoded. `secret_withheld` is set if
-     * that response needs a secret, but the call has not yet waited for the read index that reading
-     * a secret requires. The call then waits for a read index and repeats its read. */
+    /* `answering` is the call whose REST response is being encoded. A call may read a secret only
+     * after it has waited for a read index. If this response needs a secret and the call has not
+     * waited yet, `secret_withheld` is set. The call then waits, and repeats its read. */
     struct call *answering;
     bool secret_withheld;
     bool told_ready;
@@ -150,8 +150,8 @@ struct listener {
     struct tcp_address address; /* as configured */
     bool tls, local;            /* local is true for a unix socket */
     bool both;                  /* accepts TLS and plain text, told apart by the first byte */
-    /* True if the listener is safe only while authentication is enabled, because it is not on
-     * loopback and requires no client certificates. */
+    /* True if the listener is not on loopback and requires no client certificates. Such a listener
+     * is safe only while authentication is enabled. */
     bool asks;
     unsigned serves;
     const struct subsystem *own; /* the subsystem that owns this listener, or NULL */

@@ -149,8 +149,8 @@ static void on_list_encoded(struct call *call, void *context, const struct encod
 /* Hands a large Configs/List response to an encoder that can run on a worker thread. Returns false
  * if the caller must convert and send the response itself.
  *
- * Only the protocol handler's responses can be delayed like this. Other work items expect the call
- * to end as soon as they respond. */
+ * The encoder delays the response, so it is used only if the call's current work item is the
+ * protocol handler. Other work items expect the call to end as soon as they respond. */
 static bool convert_on_worker(struct call *call, struct span json)
 {
     if (json.len <= LARGE_LIST_BYTES || call->work != &call->handler ||

@@ -34,8 +34,9 @@ void listen_set_mesh_ca_roots(struct node *n, struct span roots)
     for (struct conn *c = n->state.serve->conns; c; c = c->next) {
         c->from.predates_mesh_ca |= is_first;
         close_if_revoked(c);
-        /* The connection's mesh certificate is scheduled for verification below. Also mark the
-         * connection, so that a request which arrives earlier triggers the verification at once. */
+        /* Verification of the connection's mesh certificate is scheduled below, for a later time. A
+         * request may arrive before then. This flag makes such a request verify the certificate at
+         * once. */
         c->from.mesh_changed = c->from.mesh;
         if (c->from.mesh && c->mesh_until_ms > at_ms) {
             c->mesh_until_ms = at_ms;

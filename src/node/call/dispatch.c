@@ -111,9 +111,9 @@ bool call_buffer_message_until_read_index(struct call *call, struct span message
 /* Waits for a read index, and then retries a gRPC message that was denied. The wait lets this
  * member apply a newly granted permission. A second denial is final.
  *
- * Lease keep-alives may have arrived on the stream during the wait, and are handled next. They are
- * newer than the read index, so they may rely on a permission that this member still lacks. A
- * denied keep-alive therefore gets its own retry, after a new read index. */
+ * Lease keep-alives that arrived on the stream during the wait are handled next. They may rely on a
+ * permission that was granted after the read index, and that this member has not applied. So if one
+ * of them is denied, it is retried too, after a new read index. */
 static void run_denied_messages(struct call_request *request)
 {
     struct call *call = request->call;
@@ -152,8 +152,8 @@ static bool retry_after_catching_up(struct call *call, const struct request *r, 
     held->request = (struct call_request){
         .ops = &ops, .consistency = CALL_LOCAL, .unmetered = true, .runs_if_corrupt = true
     };
-    /* Force a new read index. One that the stream got earlier may predate the permission that the
-     * caller needs. */
+    /* Force a new read index. The stream may already have got one, but the permission that the
+     * caller needs may have been granted since then. */
     call->current = false;
     call_submit(call, &held->request);
     return true;
@@ -194,8 +194,8 @@ static bool reads_state(const struct request *r)
 static bool store_is_ready(const struct call *call, const struct request *r)
 {
     const struct node *n = call->node;
-    /* Detect an unseal request. It has no request type of its own and uses REQUEST_AUTH_STATUS,
-     * which no other request on the seal route does. */
+    /* Detect an unseal request. It has no request type of its own, and borrows REQUEST_AUTH_STATUS.
+     * No other request on the seal route has that type. */
     if (r->type == REQUEST_AUTH_STATUS && call->rest && call->rest->route == ROUTE_SEAL_ACTION)
         return member_can_handle_unseal_request(n);
     if (r->type == REQUEST_STATUS || r->type == REQUEST_HEALTH)
@@ -205,9 +205,9 @@ static bool store_is_ready(const struct call *call, const struct request *r)
     return r->serializable || is_watch(r) ? cluster_can_serve_reads(n) : cluster_auth_is_loaded(n);
 }
 
-/* Checks that authentication may be disabled. It must stay enabled if --initial-root-password-file
- * is set, or if it is the only protection of a public listener. This member would otherwise stop
- * serving, or refuse to restart. */
+/* Returns an error if authentication must stay enabled. That is the case if
+ * --initial-root-password-file is set, or if authentication is the only protection of a public
+ * listener. Disabling it would then make this member stop serving, or refuse to restart. */
 static enum err check_auth_is_optional(const struct node *n)
 {
     if (n->params.initial_root_password_file[0])
@@ -226,9 +226,9 @@ static enum err store_check_stalled(struct call *call, const struct request *r)
     return local || r->type == REQUEST_WATCH_ADD ? ERR_UNHEALTHY : ERR_OK;
 }
 
-/* Validates a request to the store. Usually the state machine authorizes the request later, when it
- * is read or applied. Anonymous requests, and writes in a single-server cluster, are always
- * authorized here.
+/* Validates a request to the store, and in some cases authorizes it. Usually the state machine
+ * checks permissions later, when it serves the read or applies the write. Anonymous requests, and
+ * writes in a single-server cluster, are always authorized here.
  *
  * Errors are reported in etcd's order: invalid keys, then permissions, then all others. */
 static enum err store_authorize(struct call *call, const struct request *r)
@@ -274,10 +274,10 @@ static void store_read(struct call *call, const struct request *r, struct span m
         store_barrier(call, message);
 }
 
-/* Starts a write to the store. This member checks a raw write (one through the key-value API)
- * itself if it is a dry run or if a guard could cover it. The check must see every guard and
- * reference that was committed before the write arrived, so such a write first waits for a read
- * index. */
+/* Starts a write to the store. A raw write is one through the key-value API. If it is a dry run, or
+ * if a guard could cover it, this member checks it before proposing it. That check must see every
+ * guard and reference that was committed before the write arrived, so such a write first waits for
+ * a read index. */
 static void store_write(struct call *call, const struct request *r, struct span message)
 {
     struct node *n = call->node;
@@ -359,10 +359,10 @@ void call_on_leader_lease_ttl(struct call *call, enum err e, int64_t ttl_ms)
         return;
     }
     call->looked_ms = e == ERR_OK ? ttl_ms : -1;
-    /* The leader's "not found" does not prove that the lease has expired, because a leader with a
-     * slow disk can apply a lease grant later than its followers. So wait for another read index.
-     * If this member still has the lease after that, the lease was only just granted and has its
-     * full TTL. */
+    /* The leader did not find the lease, but the lease may be new rather than expired: a leader
+     * with a slow disk can apply a lease grant later than its followers. So wait for another read
+     * index. If this member still has the lease after that, the lease was only just granted and has
+     * its full TTL. */
     if (e == ERR_LEASE_NOT_FOUND) {
         forward_await_read_index(call->node, &call->waiter, 0);
         return;
@@ -471,9 +471,9 @@ static void dispatch(struct call *call, struct request *r, struct span message, 
     e = login_set_request_author(call, r);
     r->plain = is_raw(call);
     if (is_watch(r) && err_http(e) != 429 && err_http(e) < 500) {
-        /* A permanent error cancels only this watch. Temporary errors (429 and 5xx) skip this
-         * branch and end the whole stream, because clients retry a failed stream but not a canceled
-         * watch. */
+        /* A permanent error cancels only this watch. A temporary error (429 or 5xx) is handled
+         * further down, where it ends the whole stream. That makes clients retry, which they would
+         * not do for a canceled watch. */
         n->subsystems.hooks->watch_request(call->watch, r, e);
         return;
     }

@@ -41,7 +41,8 @@ static bool takes_several_steps(const struct call *call, const struct request *r
 {
     int route = rest_route(call);
     /* If a secret's encryption keys do not exist yet, writing the secret takes two proposals: one
-     * creates the keys, and one writes the secret. Only the first has REQUEST_BY_NODE. */
+     * creates the keys, and one writes the secret. We recognize the first because it is made in the
+     * node's own name (REQUEST_BY_NODE). */
     if (route == ROUTE_SECRET || route == ROUTE_SECRETS)
         return r->auth_revision == REQUEST_BY_NODE;
     if (route == ROUTE_ACCOUNT || route == ROUTE_ROLE)

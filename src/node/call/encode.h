@@ -22,8 +22,8 @@ typedef void call_store_encoded_fn(struct node *n, void *context, const struct e
  * and finally `done`. `store` is called even if the client has disconnected, so that the client's
  * retry finds the result.
  *
- * The encoder's input does not count against the memory budget, so each API must run only one such
- * encoder at a time. */
+ * Each API must run only one such encoder at a time. This limits the memory that the encoders'
+ * input uses, which does not count against the memory budget. */
 void call_run_response_encoder_and_cache_result(struct call *call, struct encoder *encoder,
                                                 call_store_encoded_fn *store, call_encoded_fn *done,
                                                 void *context);

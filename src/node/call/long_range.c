@@ -71,8 +71,8 @@ static bool is_large(const struct node *n, size_t keys)
     return keys > READING_KEYS || (keys > READING_KEYS / 10 && !loop_left(n->loop));
 }
 
-/* Returns the ops of the branch that the transaction takes, or NULL unless all of them are
- * ranges. */
+/* Returns the ops of the branch that the transaction takes. Returns NULL if any of them is not a
+ * range. */
 static const struct kv_op *ranges_of(const struct node *n, const struct kv_txn *t, bool *succeeded,
                                      size_t *count)
 {
@@ -115,8 +115,9 @@ bool chunked_range_is_needed_for_reply(const struct call *call, const struct rep
 
 /* ---- scanning ---- */
 
-/* Starts a scan for each range of the request. For a transaction, the compares are evaluated now to
- * choose the branch. If that branch has any operation other than a range, no scan is started. */
+/* Starts a scan for each range of the request. For a transaction, first evaluates its compares to
+ * choose the success or failure branch. Starts no scan unless that branch consists of ranges
+ * alone. */
 static enum err open_parts(struct long_range *x, const struct request *r)
 {
     struct node *n = x->call->node;
@@ -189,8 +190,8 @@ static bool scan_step(struct long_range *x, enum err *e)
     CHECK(!x->found && x->at < x->n_parts);
     struct range_part *p = &x->parts[x->at];
     bool more = kv_range_cursor_step(p->work, READING_STEP_KEYS);
-    /* Do not add up the response's size yet. Which key-value pairs fall within the request's limit
-     * is known only after sorting. */
+    /* The results still have to be sorted, so do not add up the response's size yet. Only the
+     * sorted order shows which key-value pairs fall within the request's limit. */
     if (more && p->measured > kv_range_cursor_result(p->work)->n)
         return true;
     more = measure(x, p, e) || more;
@@ -238,7 +239,8 @@ static struct span move_to_arena(struct long_range *x, struct buf *b)
     return out;
 }
 
-/* Computes the total size first, because a gRPC message starts with its length. */
+/* Starts the response. A gRPC message begins with its length, so the sizes of all parts are added
+ * up first. */
 static void begin_message(struct long_range *x)
 {
     struct call *call = x->call;

@@ -192,8 +192,8 @@ enum err call_check_corrupt_alarm(const struct call *call)
  * only if the caller has some permission on or under the key, so that nobody can use up another
  * team's limit.
  *
- * Most requests need no permission lookup here:
- * - The pipeline has already authorized all verbs except CALL_ANYONE and CALL_USER.
+ * Most requests are already known to have such a permission, and need no lookup here:
+ * - The pipeline has authorized the item, unless its verb is CALL_ANYONE or CALL_USER.
  * - A request with credential_optional was authorized by its own API. */
 static bool counts_against_prefix(const struct call_request *request, struct call_resource item)
 {
@@ -232,8 +232,9 @@ enum err call_charge_write_to_rate_limits(struct call_request *request,
     return request->conflicts ? ERR_OK : admit_more_keys(request->call, counted, r);
 }
 
-/* Applies only the rate limits, not the overload check, because requests must still be forwarded to
- * other regions while this one has no leader. */
+/* Applies the rate limits to a request that is about to be forwarded to another region. It skips
+ * the overload check, which could refuse the request while this region has no leader. Forwarding
+ * must keep working then. */
 enum err call_rate_limit_forwarded_request(struct call *call)
 {
     struct request who = { .type = REQUEST_TXN };
@@ -299,8 +300,8 @@ static void on_alarm_raised(struct call *call, const struct reply *reply)
     call_end(call, ERR_NOSPACE);
 }
 
-/* Counts a write that exceeds the backend quota, and proposes the alarm unless it is already
- * raised. Returns true if the alarm was proposed. */
+/* Called for a write that exceeds the backend quota. Counts it in the metrics, and proposes the
+ * NOSPACE alarm unless it is already raised. Returns true if the alarm was proposed. */
 static bool raise_quota_alarm(struct call *call)
 {
     struct node *n = call->node;
@@ -531,8 +532,8 @@ static void on_read_index(struct call *call, enum err e)
         call_refuse(request, e);
 }
 
-/* Discards the request's read index, so that it is not reused when the request runs again. This
- * applies to strict requests, and to requests with a maximum staleness. */
+/* Discards the read index of a strict request, or of a request with a maximum staleness, so that it
+ * is not reused when the request runs again. Does nothing for other requests. */
 static void expire_read_index(struct call_request *request)
 {
     if (request->consistency == CALL_STRICT || request->call->bounded)
@@ -576,9 +577,9 @@ void call_yield(struct call_request *request)
 
 void call_resume(struct call_request *request)
 {
-    /* A suspended request is normally woken by a commit, and then stays linearizable without a new
-     * read index. But if there is no leader, something else must have woken it. It then needs a new
-     * read index. */
+    /* A suspended request is normally woken by a commit. It is then still linearizable, and needs
+     * no new read index. If there is no leader, the wake-up cannot have come from a commit, so the
+     * request must obtain a new read index. */
     if (request->stage == CALL_WAITING && !replica_leader_id(request->call->node))
         expire_read_index(request);
     if (request->stage == CALL_RUNNING || request->stage == CALL_WAITING)

@@ -1,9 +1,9 @@
 /* regional: hooks through which a call interacts with other regions. node/routing implements them.
  *
- * Most hooks are called only if this member has a region table, or if call->regional is set. These
- * are called even without either: `head`, `rest`, `message`, `local_read`, `may_subscribe`,
- * `may_stream` and `moved`. The reason is that a lagging member may not know yet that its cluster
- * has joined other regions. */
+ * Most hooks are called only if this member has a region table, or if call->regional is set. But a
+ * lagging member may not know yet that its cluster has joined other regions. So the following hooks
+ * are called even if neither condition holds: `head`, `rest`, `message`, `local_read`,
+ * `may_subscribe`, `may_stream` and `moved`. */
 #pragma once
 #include <stdbool.h>
 #include "base/err.h"

@@ -1,7 +1,8 @@
 /* retry_queue: lets writes that keep conflicting on one key retry one at a time.
  *
- * If n such writes all retried at once, one would win each round and the log would take n * n / 2
- * entries. Each queue is a ring of requests, found by request->queue, the hash of the key. */
+ * If n such writes all retried at once, only one would win in each round, and together they would
+ * add n * n / 2 entries to the log. Each key has its own queue, a circular list of requests.
+ * request->queue is the hash of the key, by which the queue is looked up. */
 #pragma once
 #include <stdbool.h>
 #include "base/map.h"

@@ -21,8 +21,8 @@ struct postponed {
     struct call *call;
     void (*resume)(struct call *call, enum err e);
     enum err e;
-    /* The queue of this call's caller. The connection waits there for its turn while this is its
-     * first postponed call. */
+    /* The queue of the user or host that made this call. While this call is the first postponed
+     * call of its connection, the connection waits for its turn in this queue. */
     struct share_queue *queue;
 };
 

@@ -13,7 +13,8 @@ enum { TXN_REPEATED_BYTES_MAX = 64 << 20 };
 bool txn_result_is_too_large(const struct kv *kv, const struct kv_txn_result *result,
                              struct alloc *alloc);
 /* Predicts, before a transaction runs, whether it would read the same keys too often (see
- * TXN_REPEATED_BYTES_MAX). The prediction ignores the transaction's own writes. Sorting a range by
- * value reads every value in it, so all of them count towards the limit. */
+ * TXN_REPEATED_BYTES_MAX). The prediction ignores the transaction's own writes. If a range is
+ * sorted by value, all of its values count towards the limit, because the sort must read them
+ * all. */
 bool txn_result_would_be_too_large(const struct kv *kv, const struct kv_txn *txn,
                                    struct alloc *alloc);

@@ -28,8 +28,8 @@ struct flight {
 };
 
 struct running {
-    /* True if the batch's last proposed step writes the fence key. The next step has a compare on
-     * the fence key, so it must wait until the last step is applied. */
+    /* True if the batch's most recently proposed step writes the fence key. The next step has a
+     * compare on that key, so it cannot be proposed until this write has been applied. */
     bool fenced;
     bool step_failed; /* A step was not written, and must be repeated before the batch goes on. */
     int64_t id;

@@ -71,7 +71,9 @@ struct draft_scheduler {
     struct buf
         cursor;       /* The key at which the scan for due drafts continues; empty between scans. */
     int64_t retry_ms; /* Earliest time of the next scan. */
-    struct buf failure; /* Log fields, if the pending proposal marks its draft as failed. */
+    /* If the pending proposal marks its draft as failed, the fields of the warning to log once it
+     * commits. Otherwise empty. */
+    struct buf failure;
 };
 
 struct config {
@@ -114,5 +116,6 @@ void audit_submit_pending_lines(struct node *n);
 /* ---- schedule.c ---- */
 
 void schedule_publish_due_drafts(struct node *n); /* on the leader, starts a scan for due drafts */
-void schedule_publish_next_draft(struct node *n); /* continues that scan after a commit */
-void schedule_remove_old_drafts(struct node *n);  /* on the leader, removes old drafts */
+/* Proposes the next due draft, if a scan for due drafts is running. */
+void schedule_publish_next_draft(struct node *n);
+void schedule_remove_old_drafts(struct node *n); /* on the leader, removes old drafts */

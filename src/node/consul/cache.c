@@ -169,9 +169,9 @@ static void respond_with_large_list(struct call_request *request)
 }
 
 /* Starts to answer a query whose large response will be encoded on the worker thread. If that
- * thread is busy, the query is suspended and later resumed through its `run` callback. The normal
- * callback could make a blocking query wait for yet another catalog change, so it is replaced here
- * with one that only responds. */
+ * thread is busy, the query is suspended, and its `run` callback is called again later. The usual
+ * callback could then make a blocking query wait for yet another catalog change. So this function
+ * replaces it with a callback that only responds. */
 static void begin_large_list(struct consul_query *q, uint64_t index)
 {
     static const struct call_ops ops = { .run = respond_with_large_list };
@@ -193,8 +193,8 @@ static bool encode_on_core_thread(struct consul_query *q, const struct catalog *
     struct consul_view view = consul_catalog_view_for_caller(q, c);
     view.first_attempt = true;
     consul_build_read_response(&q->call, &view, body, &q->owner->arena, out);
-    /* Status 400 can only mean here that ?filter exceeded the few evaluation steps allowed on the
-     * core thread. The worker thread must then build the response. */
+    /* On the core thread, ?filter may use only a few evaluation steps. Here, status 400 can only
+     * mean that the filter needed more. The worker thread must then build the response. */
     return out->status != 400;
 }
 

@@ -164,8 +164,11 @@ static void respond_with_entries(const struct config_query *c, const struct conf
 /* Responds to a blocking query if the configs have changed or the wait has expired.
  *
  * X-Consul-Index is the revision of the last write that may have changed the result, or the
- * client's ?index if that is higher. If ?index exceeds the store's revision even after a read
- * barrier, the cluster must have been restored from a backup, and ?index is ignored. */
+ * client's ?index if that is higher.
+ *
+ * An ?index above the store's revision first makes this member wait for a read barrier. If ?index
+ * is still too high afterwards, the cluster must have been restored from a backup, and ?index is
+ * ignored. */
 static bool respond(struct config_poll *p, const struct config_poll_result *r)
 {
     struct config_query *c = (struct config_query *)p;
@@ -183,10 +186,11 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
     int64_t index = config_poll_last_change_revision(p, r),
             known = ahead ? 0 : (int64_t)request->index;
     /* A restore with --bump-revision brings back old values without recording a change. A client
-     * that read a newer value before the restore would never learn that the value is gone. The
-     * index of such a client (`known`) lies between the configs' last change and the revision of
-     * the loaded checkpoint. So report the configs as changed to any client whose index is in that
-     * range. */
+     * that read a newer value before the restore would never learn that the value is gone.
+     *
+     * Such a client can be recognized by its index, `known`. That index is higher than the revision
+     * of the configs' last change, but lower than the revision of the loaded checkpoint. Report the
+     * configs as changed to such a client. */
     int64_t loaded = call->node->state.consul->waits.loaded;
     if (!c->has_waited && index < known && known < loaded)
         index = loaded;

@@ -191,12 +191,12 @@ static void wait_for_change(struct consul_query *q, int64_t wait_ms)
                                   wait_ms);
 }
 
-/* Records that a client has read the catalog. After the first read, the next rise of X-Consul-Index
- * wakes all blocking queries.
+/* Records that a client has read the catalog. The first read also arranges that all blocking
+ * queries are woken the next time that a member raises X-Consul-Index.
  *
- * When the catalog node of a cluster member changes, some member raises the index, and blocking
- * queries must then wake. If the change happened just before this member started, this member has
- * not seen it, but the rise of the index may still be to come. */
+ * A member raises the index after the catalog node of a cluster member has changed, and blocking
+ * queries must then wake. This member normally knows that because it saw the change. But the change
+ * may have happened just before this member started, with the index yet to be raised. */
 static void record_catalog_read(struct node *n)
 {
     if (!n->state.consul->catalog_was_read)
@@ -308,7 +308,9 @@ static void wait_for_catalog(struct consul_query *q)
     consul_suspend_blocking_query(q, CONSUL_OF_NODES, SPAN_NONE, SPAN_NONE, CONSUL_UNREADY_STEP_MS);
 }
 
-/* Time spent waiting for the catalog to be built does not count as the client's wait time. */
+/* Called when a query no longer has to wait for the catalog to be built. If it did wait, this
+ * clears its timeout flag, so that the wait is not mistaken for the end of the client's own wait
+ * time. */
 static void end_wait_for_catalog(struct consul_query *q)
 {
     if (q->unready_ms)
@@ -555,8 +557,9 @@ static void describe_lookup(struct consul_query *q)
 /* Fills in q->request for a registration. Normally each instance is authorized and rate-limited
  * later, when it is written.
  *
- * For /v1/catalog/register, the service's rate limit is checked in advance. That endpoint writes
- * the node before the service, so a later refusal would leave the node changed. */
+ * For /v1/catalog/register, the service's rate limit is checked in advance. That endpoint first
+ * writes the node and then the service. If the service were refused only at its own write, the node
+ * would already be changed. */
 static void describe_registration(struct consul_query *q)
 {
     bool service = q->call.entry && q->call.entry->has_service;
@@ -571,10 +574,10 @@ static void describe_registration(struct consul_query *q)
     q->request.consistency = q->call.entry ? CALL_STRICT : CALL_LOCAL;
 }
 
-/* True for the reads that an agent uses to compare its registrations with the catalog. These reads
- * get the same priority under rate limits as registry writes, because they can hold up health
- * reports. An agent that has just started, or whose cluster was restored from a backup, sends no
- * check results until a comparison has succeeded. */
+/* True for the reads with which an agent compares its registrations with the catalog. After an
+ * agent starts, or its cluster is restored from a backup, the agent sends no check results until
+ * that comparison has succeeded. Refusing these reads could thus hold up health reports, so rate
+ * limits give them the same priority as registry writes. */
 static bool is_agent_sync_read(enum consul_op op)
 {
     return op == CONSUL_HEALTH_NODE || op == CONSUL_AGENT_SERVICES || op == CONSUL_AGENT_SERVICE ||
@@ -900,10 +903,9 @@ static void installed(struct node *n)
 
 /* Wakes the blocking queries that a catalog change affects.
  *
- * A change to the catalog node of a cluster member needs more: this function then also clears the
- * response cache and answers all blocking catalog queries. The cache and the queries detect changes
- * by X-Consul-Index, but for such a change the index is raised only later, and only if there is a
- * quorum. */
+ * If the catalog node of a cluster member has changed, this also clears the response cache and
+ * answers all blocking catalog queries. Both normally detect changes by X-Consul-Index. But after
+ * this kind of change, the index is raised only later, and only if there is a quorum. */
 static void on_catalog_changed(struct node *n, const struct catalog *c)
 {
     uint64_t changes = catalog_member_list_change_count(registry_mutable_catalog(n));

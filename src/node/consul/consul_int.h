@@ -57,8 +57,9 @@ struct consul_query {
     /* Hashes of the caller's permissions (auth_permissions_stamp), taken when the query began to
      * wait and when it was last checked. They reveal a change of permissions. */
     uint64_t first_permissions, last_permissions;
-    /* The catalog's X-Consul-Index when this query became ready to respond. A large cached response
-     * with a lower index is too old for this query. */
+    /* The catalog's X-Consul-Index at the time when this query became ready to respond. The query
+     * may be answered with a cached large response only if that response has at least this
+     * index. */
     uint64_t min_list_index;
     struct consul_registration *entering;
     /* The remaining fields are used by key, session and event requests. */
@@ -154,21 +155,23 @@ void consul_wake_queries_on_kv_changes(struct node *n, const struct machine_done
 void consul_wake_affected_queries(struct node *n, const struct catalog *c);
 /* Returns the X-Consul-Index for a read of catalog `c`. For the local catalog that is `index`. For
  * a copy of another region's catalog, `index` is clamped so that blocking queries miss no change:
- * - The upper limit is the index for the store's current revision. The copy's own revision rises
- *   with every loaded key and can run ahead of the store's. Another member could later return the
- *   same high index for different data, and the client would not notice the change.
- * - For the list of services, the lower limit is the index at which the copy was loaded, because a
- *   service may have been deleted at any time before the load. */
+ *
+ * - It may not exceed the index of the store's current revision. The copy has its own revision,
+ *   which rises with every loaded key and can run ahead of the store's. If we returned such a high
+ *   index, another member could later return the same one for different data, and the client would
+ *   not notice the change.
+ * - For the list of services, it may not be below the index at which the copy was loaded. A service
+ *   may have been deleted at any time before the load, and the copy has no record of when. */
 uint64_t consul_clamp_index_for_remote_region_read(const struct consul_query *q,
                                                    const struct catalog *c, uint64_t index);
 /* Shortens the wait of a blocking query if this member has recently installed a checkpoint. Returns
- * `wait_ms`, capped at the time since the installation. The cap is at least 1 s. As a result, a
- * client's successive waits roughly double.
+ * `wait_ms`, capped at the time since the installation, but with a cap of at least 1 s. A client's
+ * successive waits therefore roughly double in length.
  *
- * A checkpoint can change a client's permissions, and thus its query's result, without changing
- * X-Consul-Index. Installing a checkpoint ends all blocking queries, and the clients retry. A retry
- * sees the same index and blocks. Without the cap, it would return the new result only after its
- * full wait time. */
+ * The cap is needed because a checkpoint can change a client's permissions. The query's result then
+ * changes, but its X-Consul-Index does not. The installation ends all blocking queries, and each
+ * client retries with the same index as before, so the retry blocks. Without the cap, the client
+ * would get the new result only after its full wait time. */
 int64_t consul_cap_blocking_wait_after_checkpoint_load(struct node *n, int64_t wait_ms);
 /* Wakes the blocking queries of users whose permissions have changed. Results are filtered by
  * permission, so they may differ now even though the data has not changed. */
@@ -207,8 +210,8 @@ struct consul_sessions {
     /* The Raft term in which the leader last scanned for Consul keys that need cleanup. Set it to 0
      * to request another scan. */
     uint64_t swept_term;
-    /* The key at which the running scan continues, in allocated memory; empty if no scan is
-     * running. */
+    /* The leader scans for Consul keys that need cleanup in steps. This is the key at which the
+     * next step starts, or empty if no scan is running. The span owns its memory. */
     struct span sweep_from;
 };
 
@@ -240,11 +243,12 @@ struct consul_api {
     /* The catalog's count of changes to the member list, as last seen. A different count means that
      * the catalog node of a cluster member has changed. */
     uint64_t member_changes;
-    /* The store's revision at the later of two events: the last change to a cluster member's
-     * catalog node, and this member's first catalog query.
+    /* When the catalog node of a cluster member changes, some member raises X-Consul-Index, and the
+     * blocking queries must then be woken. This is the store's revision at the last such change.
+     * Once the index rises above it, the queries are woken and this field is reset to 0.
      *
-     * Once X-Consul-Index rises above this revision, the blocking queries are woken and this field
-     * is reset to 0. */
+     * This member's first catalog query also sets the field, because the member may have missed a
+     * change just before it started. */
     int64_t member_change_revision;
     bool catalog_was_read; /* a client has sent this member a catalog or health query */
     /* True if this member must propose a write that raises X-Consul-Index, because the catalog node

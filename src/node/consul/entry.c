@@ -15,7 +15,8 @@ struct consul_registration {
     /* When a node's address changes, the instances that inherit that address must be updated too.
      * This is the index at which the search for those instances resumes. */
     uint32_t follower;
-    /* While a node is being deregistered: the session lease that was revoked last. */
+    /* Deregistering a node ends its sessions, by revoking their leases one at a time. This is the
+     * ID of the lease that was revoked last. */
     int64_t revoked;
     struct span agent;
     struct catalog_record record;
@@ -281,12 +282,12 @@ static bool put_check(struct call *call)
     return false;
 }
 
-/* The Consul node of instance `i` has the new address `address`. Returns true if this request may
- * give the instance that address too. The caller needs write permission on the instance.
+/* True if this request may copy `address`, the new address of a Consul node, to the node's instance
+ * `i`. The caller needs write permission on the instance.
  *
- * The address may have been set by another user's concurrent request. In that case, check here that
- * the other user has write permission on the instance too. The instance may not have existed yet
- * when that user's request was authorized. */
+ * The node may have got this address from another user's concurrent request. That user then needs
+ * write permission on the instance too. We must check this here, because the instance may not have
+ * existed yet when that user's request was authorized. */
 static bool may_follow(struct call *call, const struct catalog_instance *i, struct span address)
 {
     const struct consul_query *q = consul_of(call);
@@ -381,9 +382,9 @@ static void next_stage(struct call *call, enum err e)
 static void on_removed(struct call *call, enum err e)
 {
     bool none = e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND;
-    /* Deregistering something that does not exist normally succeeds. But every node is treated as
-     * having the check "serfHealth", even if that check is not stored. So deregistering
-     * "serfHealth" fails unless the caller has write permission on the node. */
+    /* Deregistering something that does not exist normally succeeds. The check "serfHealth" is an
+     * exception, because every node counts as having it even if it is not stored. Deregistering it
+     * therefore requires write permission on the node, and is denied otherwise. */
     if (none && span_is(consul_of(call)->call.entry->check_id, CONSUL_HOST_CHECK) &&
         !may_write_node(call))
         finish(call, ERR_PERMISSION_DENIED);
@@ -506,7 +507,8 @@ static bool moves_foreign_instances(struct call *call)
            !span_equal(now, entry->facts.address) && !may_write_instances(call);
 }
 
-/* True if the caller may write this instance, and the stored one that it would replace. */
+/* True if the caller is allowed to write the instance `id` as `record` describes it. If that would
+ * replace a stored instance, the caller must be allowed to write the stored one too. */
 static bool may_put(struct call *call, struct span id, const struct catalog_record *record)
 {
     const struct call_request *request = &consul_of(call)->request;
@@ -528,9 +530,9 @@ static bool may_put(struct call *call, struct span id, const struct catalog_reco
                                                                 p.agent, p.id, turn)));
 }
 
-/* True if the caller may write all the instances that the registration affects. A registration
- * writes the Consul node first and the instances afterwards. So this is checked before any write,
- * or a refused request would still have changed the node. */
+/* True if the caller may write all the instances that the registration affects. Check this before
+ * any write. A registration writes the Consul node before the instances, so a later refusal would
+ * leave the node changed. */
 static bool may_put_instances(struct call *call)
 {
     const struct consul_call *c = &consul_of(call)->call;
@@ -544,10 +546,10 @@ static bool may_put_instances(struct call *call)
 
 /* Authorizes a registration and starts its writes.
  *
- * The permission on the Consul node must be checked last. That check passes even without the
- * permission if the request only repeats the node's stored address and metadata. If a later check
- * then failed with a different error, the caller would learn that it had guessed those secret
- * values correctly. */
+ * The permission on the Consul node must be checked last. A caller without that permission still
+ * passes the check if the request only repeats the node's stored address and metadata, which are
+ * secret. If another check came later and failed with a different error, the caller would learn
+ * that it had guessed those values correctly. */
 static void register_if_allowed(struct call *call)
 {
     struct http_answer a;

@@ -7,9 +7,9 @@
  * newest LISTED_MAX events are listed. The remaining keys are spare, so that concurrent writers can
  * each pick a different key without overwriting a listed event. */
 enum { LISTED_MAX = 256, SLOTS = LISTED_MAX + 64 };
-/* When the event list is full, a new event evicts the oldest. There is one exception, for a user
- * who owns at least half of the list: that user may evict another user's event only once it is this
- * old. */
+/* When the event list is full, a new event evicts the oldest. But if the new event's user already
+ * owns at least half of the list, it may not evict another user's event that is younger than
+ * this. */
 enum { PROTECTED_MS = 60 * 1000 };
 
 /* Returns "confman/event/NAME/", or the prefix of all events if name is empty. */
@@ -58,8 +58,8 @@ static void on_fired(struct consul_query *q, const struct reply *reply)
     consul_respond(q->owner, &a);
 }
 
-/* Picks the store key for a new event: a random one of the SLOTS keys under `root` that holds no
- * event in `listed`. */
+/* Picks the store key for a new event. There are SLOTS possible keys under `root`, and the events
+ * in `listed` occupy some of them. Returns one of the others at random. */
 static struct span free_slot(struct consul_query *q, struct span root,
                              const struct kv_range_result *listed)
 {

@@ -265,8 +265,9 @@ static void respond_to_read(struct consul_query *q)
     consul_respond(q->owner, &a);
 }
 
-/* True if the query reads a single key that does not exist, and any Consul key has changed since
- * the client's index. Such a query is answered at once instead of blocking. */
+/* True if the query reads a single key that does not exist, and some Consul key has changed since
+ * the client's ?index. The changed key need not be the queried one. Such a query is answered at
+ * once instead of blocking. */
 static bool is_stale_miss(const struct consul_query *q)
 {
     return !is_session_query(q) && !is_tree(q) && any_key_is_newer(q) &&
@@ -494,8 +495,8 @@ static enum check_state_kind check_state(struct consul_query *q, struct span id)
                : CHECK_GOOD;
 }
 
-/* A session requires all its checks to exist and not be critical. Responds with an error and
- * returns false otherwise. Also sets the session's has_heartbeat. */
+/* Checks that each health check of the session exists and is not critical. If not, responds with an
+ * error and returns false. Also sets the session's has_heartbeat. */
 static bool validate_session_checks(struct consul_query *q)
 {
     struct http_answer a;

@@ -228,8 +228,8 @@ static bool has_failed(struct node *n, const struct session_check *c)
     arena_reset(&index_of(n)->scratch);
     const struct catalog_instance *i =
         consul_find_instance_by_session_check_id(n, a, c->id, &at, &index_of(n)->scratch);
-    /* A missing check counts as failed, except for the "serfHealth" check of a node that never had
-     * one. */
+    /* A missing check counts as failed. The exception is "serfHealth", which counts as failed only
+     * if it is known to have existed. */
     if (!i)
         return c->was_stored || !span_is(c->id, CONSUL_HOST_CHECK);
     return catalog_get_check_status(i, at) == CATALOG_CRITICAL;

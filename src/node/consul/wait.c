@@ -107,9 +107,9 @@ void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kin
     q->prev = t->last;
     *(t->last ? &t->last->next : &t->first) = q;
     t->last = q;
-    /* Make a linearizable catalog query wait for a new read index when it wakes up. The catalog can
-     * change without a Raft commit, so a wakeup does not prove that this member still has a
-     * quorum. */
+    /* A linearizable catalog query must get a new read index when it wakes up. The change that
+     * wakes it may not have gone through Raft, so this member may have lost its quorum in the
+     * meantime. */
     if (q->call.kind != CONSUL_KEYS && q->request.consistency == CALL_STRICT)
         call->current = false;
     call_suspend(&q->request,
@@ -310,12 +310,12 @@ void consul_wake_queries_on_remote_catalog_reload(struct node *n)
     consul_recheck_all_queries(n);
 }
 
-/* Wakes a blocking query if its user's permissions have changed. It does so only once two
- * consecutive calls of this function have seen the same new permissions.
+/* Wakes a blocking query if its user's permissions have changed, but only once two consecutive
+ * calls of this function have seen the same new permissions.
  *
- * The delay avoids waking the query in the middle of a role update, when it could wrongly return an
- * empty list. Below cluster version MACHINE_LEVEL_AUTH_UPDATE, such an update first revokes the old
- * permissions and then grants the new ones. */
+ * The reason for the delay is that, below cluster version MACHINE_LEVEL_AUTH_UPDATE, a role update
+ * first revokes the old permissions and then grants the new ones. A query that woke in between
+ * could wrongly return an empty list. */
 static void check_permissions(struct node *n, struct consul_query *q)
 {
     uint64_t stamp = auth_permissions_stamp(n->machine.auth, q->request.user);

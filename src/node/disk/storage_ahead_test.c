@@ -11,7 +11,9 @@ enum {
     ENTRIES = 40,
     ENTRY_BYTES = 12 << 10,
     CHECKPOINT_INDEX = 14,
-    PIECES = 21, /* sized so that only four segments are read ahead */
+    /* The checkpoint's number of pieces. Its size is chosen so that only four log segments are read
+     * ahead. */
+    PIECES = 21,
     PIECE_BYTES = 8 << 10,
 };
 

@@ -176,9 +176,9 @@ static bool on_iteration(struct node *n)
 /* Returns the state to report for a member that does not answer the doctor's request for its
  * status. That is normally "down".
  *
- * Older releases do not support the request. Such a member counts as up if it has recently sent
- * Raft messages. An open connection is not enough, because a frozen process keeps its
- * connections. */
+ * A member of an older release cannot answer, because it does not support the request. It counts as
+ * up if it has recently sent Raft messages. An open connection is not enough, because a frozen
+ * process keeps its connections. */
 static enum doctor_state state_before_answer(const struct node *n, const struct member *member,
                                              const struct doctor_member *m)
 {

@@ -368,9 +368,9 @@ static const char *advise_on_certificate(struct doctor_report *r, const struct d
 }
 
 /* True if member `m` is expected to renew its certificate automatically before it expires at
- * `end_s`. The doctor then does not warn about a near expiry. A near expiry may only mean that `m`
- * has a shorter --managed-tls-ttl than this member, and `m` would have reported a failing
- * renewal. */
+ * `end_s`. The doctor then does not warn that the expiry is near. It may look near only because `m`
+ * has a shorter --managed-tls-ttl than this member. If the renewal were failing, `m` would have
+ * reported that. */
 static bool will_renew(const struct doctor_cluster *c, const struct doctor_member *m, int64_t end_s)
 {
     return m != c->self && end_s == m->managed_end_s && end_s < m->facts.peer_ca_end_s &&

@@ -95,8 +95,9 @@ struct doctor_cluster {
     int64_t managed_ttl_s; /* lifetime of automatically renewed certificates, or 0 */
     unsigned version;
     int64_t revision;
-    /* Expiry times of the current and the former cluster CA, or 0. They also identify the CAs: a
-     * certificate that a member reports with one of these expiry times is assumed to be that CA. */
+    /* Expiry times of the current and the former cluster CA, or 0. These times also serve to
+     * identify the two CAs. If a member reports a certificate with the same expiry time as one of
+     * them, that certificate is assumed to be that CA's. */
     int64_t ca_end_s, former_ca_end_s;
     bool auth_enabled;
     /* Whether the cluster CA, which `confman init` creates, exists, and whether it is being

@@ -289,9 +289,9 @@ static char *list_known_hosts(struct node *n, struct arena *arena)
     struct enroll_pending_join a;
     struct buf b;
     buf_open(&b, arena->alloc);
-    /* Put localhost first. If the CA can issue certificates for none of the hosts, the error
-     * message then names localhost. Naming a member's address would wrongly suggest that this
-     * address is the problem. */
+    /* Put localhost first, for the sake of the error message, which names a host that the CA cannot
+     * issue a certificate for. If that is true of all hosts, the message should name localhost.
+     * Naming a member's address would wrongly suggest that this address is the problem. */
     buf_format(&b, "localhost,%s", enroll_list_hosts_required_in_own_cert(n, arena));
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
         enroll_append_hosts_from_addresses(m->info.peer_url, arena, &b);
@@ -318,9 +318,10 @@ static const char *try_hosts(struct enroll_call *c, const struct new_ca *fresh, 
                            : "it is not a valid host";
 }
 
-/* Checks that TLS accepts the new CA's certificates for all known hosts. Signing blocks the event
- * loop, so a single test certificate covers all hosts. If the test handshake fails, the list is
- * bisected to find a host to name in the error. */
+/* Checks that a certificate from the new CA passes TLS verification for every known host. Signing
+ * blocks the event loop, so only one test certificate is signed, which lists all the hosts. If it
+ * fails, the list of hosts is bisected to find one that causes the failure, and the error names
+ * that host. */
 static enum err check_known_hosts(struct enroll_call *c, const struct new_ca *fresh,
                                   struct span csr)
 {

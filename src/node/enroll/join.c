@@ -62,8 +62,10 @@ static enum err find_replaced(struct enroll_call *c, uint64_t *out)
 }
 
 /* Refuses the join if the running voters would no longer be a majority once another voter is added.
- * The leader checks this too when the new server starts, but by then the join token has been used
- * up. A member that is still joining counts as running, because machines may join in parallel. */
+ * A member that is still joining counts as running, because machines may join in parallel.
+ *
+ * The leader makes the same check when the new server starts. It is made here too, so that a
+ * refusal does not use up the join token. */
 static enum err check_quorum(struct enroll_call *c, uint64_t replaced)
 {
     const struct cluster *cluster = replica_members(c->node);

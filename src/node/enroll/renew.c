@@ -14,9 +14,11 @@
 
 enum { CHECK_MS_MAX = 60000, CHECKS_PER_TTL = 10, LOG_INTERVAL_MS = 600000 };
 /* If a certificate's remaining lifetime exceeds --managed-tls-ttl plus this margin, it is assumed
- * to have been issued with a wrong clock. The margin is large because a joining member gets its
- * first certificate from another member. That member applies its own --managed-tls-ttl, which is 90
- * days by default. */
+ * to have been issued with a wrong clock.
+ *
+ * The margin is large because a correct certificate can also outlast our --managed-tls-ttl. A
+ * joining member's first certificate is issued by another member, under that member's setting,
+ * which is 90 days by default. */
 enum { EXCESS_LIFETIME_S_MAX = 91 * 86400 };
 
 struct renewal {
@@ -69,12 +71,12 @@ const char *enroll_list_hosts_required_in_own_cert(struct node *n, struct arena 
 }
 
 /* True if the certificate is due for renewal, because at most a third of --managed-tls-ttl remains.
- * A certificate that already lasts as long as the CA is never due, since renewing could not extend
- * it.
+ * There are two exceptions:
+ * - The certificate already lasts as long as the CA, so renewing could not extend it.
+ * - Our clock has jumped, and there is no other voter to compare it with.
  *
- * Returns false if our clock has jumped and there is no other voter to compare it with. A mere
- * disagreement between the members' clocks does not stop renewal, because an expired certificate
- * would lock this member out. */
+ * If the members' clocks merely disagree, the certificate is still renewed, because an expired
+ * certificate would lock this member out. */
 static bool expires_soon(struct renewal *r, const struct x509_cert_info *certificate)
 {
     struct x509_cert_info ca;
@@ -86,9 +88,9 @@ static bool expires_soon(struct renewal *r, const struct x509_cert_info *certifi
 
 /* True if the certificate expires so late that it must have been issued while the clock was ahead.
  *
- * A good certificate looks the same to a member whose own clock is behind. That member would
- * replace it with one that has already expired. So the result is false until another voter has
- * confirmed our current time. */
+ * If our own clock is behind, a good certificate also seems to expire too late. We would then
+ * replace it with a certificate that has in fact already expired. So the result is false until
+ * another voter has confirmed our current time. */
 static bool lasts_too_long(struct node *n, const struct x509_cert_info *certificate)
 {
     size_t other_voters = 0;
@@ -106,8 +108,9 @@ static bool has_chain(struct renewal *r, struct span file)
     return file.len >= chain.len && span_equal(span_from(file, file.len - chain.len), chain);
 }
 
-/* Issues a new certificate for this member. If the new certificate does not work, an existing one
- * is kept, so that the member can still restart. */
+/* Issues a new certificate for this member. If it `replaces` an existing one, it must first pass a
+ * test TLS handshake. Otherwise the existing certificate is kept, so that the member can still
+ * restart. */
 static bool renew(struct renewal *r, const char *hosts, bool replaces)
 {
     char why[TLS_WHY_MAX];
@@ -217,9 +220,10 @@ static bool is_rejected(struct renewal *r, struct span file, struct span trusted
     return r->ca.previous.len && !tls_test_handshake_with_cert(file, trusted, why);
 }
 
-/* Renews this member's certificate if it has expired, so that the member can reconnect and catch
- * up. Called when the certificate chain in `file` does not match the stored CA. There are two
- * causes of such a mismatch:
+/* Called when the certificate chain in `file` does not match the stored CA. If this member's
+ * certificate has expired, renews it, so that the member can reconnect and catch up.
+ *
+ * There are two causes of such a mismatch:
  * - The member crashed at the end of a CA rotation.
  * - The member was sealed or stopped when a rotation began, so its certificate is still from the
  *   previous CA. */
@@ -240,9 +244,9 @@ static void renew_if_expired(struct renewal *r, struct span file, const char *ho
 /* Returns the comma-separated hosts to put in this member's renewed certificate. `file` is the
  * current certificate.
  *
- * After --advertise-peer changes, other members still dial the old host stored in the membership,
- * so the list includes it. The old host is left out if the current certificate does not cover it,
- * because it may then be a typo that the CA would reject. */
+ * After --advertise-peer changes, the membership still has the old host, and other members still
+ * dial it. So the list also includes the old host, provided that the current certificate covers it.
+ * An old host that is not covered may be a typo, which the CA would reject. */
 static const char *needed_hosts(struct renewal *r, struct span file)
 {
     const struct member *self = cluster_find_member(r->node, r->node->header.member_id);
@@ -281,8 +285,8 @@ static bool update_files(struct renewal *r)
     bool new_trust = !span_equal(enroll_read_tls_file(n, ENROLL_TRUST_FILE, &r->arena), trusted);
     if (new_trust && !replace_file(r, ENROLL_TRUST_FILE, trusted))
         return false;
-    /* After writing new files, wait until the next periodic check to record the certificate in the
-     * store. By then it is known whether the TLS listeners could load the files. */
+    /* If we have just written new files, do not record the certificate in the store yet. The next
+     * periodic check does that, when we know whether the TLS listeners could load the files. */
     if ((due && renew(r, hosts, file.len != 0)) || new_trust)
         return false;
     if (n->state.enroll->reload_failing || (ours && !check_configured_files(r))) {

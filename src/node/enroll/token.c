@@ -31,8 +31,10 @@ static struct trusted_cas read_trusted_cas(struct enroll_call *c)
 
 /* True if the join token's CA is no longer trusted, or the cluster was restored since the token was
  * created. A restore revokes all tokens, because they may have been used or revoked after the
- * backup. The CA fingerprint is taken from the stored record, because a caller can alter the one in
- * the token. */
+ * backup.
+ *
+ * Both the token and its stored record `t` have the CA's fingerprint. This uses the stored one,
+ * because a caller can alter the token. */
 static bool is_revoked(const struct node *n, struct trusted_cas cas,
                        const struct enroll_stored_token *t)
 {
@@ -219,8 +221,9 @@ enum err enroll_create_join_token(struct enroll_call *c)
     return enroll_commit_and_respond(c, &t);
 }
 
-/* Revokes the record that allows a machine or region to join. A region's record is only marked as
- * expired. The leader deletes it after withdrawing any proposal to add that region. */
+/* Revokes the record that allows a machine or region to join. A machine's record is deleted. A
+ * region's record is only marked as expired, because the leader must first withdraw any proposal to
+ * add that region. The leader then deletes the record. */
 static void revoke_pending_join(struct node *n, struct txn *t, const struct kv_version *v,
                                 struct enroll_pending_join a)
 {

@@ -267,10 +267,12 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
                                          : (int64_t)list_revision(n, c)),
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
-    /* Provisional writes create no revision, but must still invalidate the cached response. So mix
-     * the blocking index for revision 0 into the cache's `state`, because that index depends only
-     * on provisional writes. If provisional writes are dropped, that index does not return to an
-     * earlier value until the namespace's revision advances. */
+    /* A provisional write creates no revision, but it must still invalidate the cached response. So
+     * add a number to `state` that depends only on provisional writes: the namespace's blocking
+     * index, computed as if the store were at revision 0.
+     *
+     * Dropping provisional writes does not take this number back to an earlier value. That happens
+     * only after the namespace's revision has advanced. */
     state[1] ^= catalog_blocking_query_index(c, SPAN(CATALOG_NS), SPAN_NONE, 0) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);

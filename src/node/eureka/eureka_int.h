@@ -16,8 +16,8 @@ enum {
      * encoding a large list. The result is served from the cache for a while, even if it is
      * stale. */
     EUREKA_LONG_BYTES = 4 << 20,
-    /* A large service list is served from the cache for this many times as long as it took to
-     * encode. */
+    /* Sets how long a large service list is served from the cache: the time that it took to encode,
+     * multiplied by this factor. */
     EUREKA_FREEZE_FACTOR = 20,
     /* A large cached service list is served for at most this long after it was last known to be up
      * to date. */
@@ -66,11 +66,11 @@ struct eureka_query {
      * registered from several hosts has one catalog entry (copy) for each. */
     struct span *copies;
     size_t n_copies;
-    /* An instance that is registered from several hosts is updated one host at a time. This is the
-     * current host; it is empty during the request's first write. */
+    /* The host on which the request is now updating the instance, taken from `copies`. It is empty
+     * during the request's first write, which comes before the updates on those hosts. */
     struct span copy;
-    /* The host to which a status override is applied first, if the instance is registered from
-     * several hosts. */
+    /* If the instance is registered from several hosts, a status override is written to one of them
+     * first, and then to the others. This is that first host. */
     struct span first_host;
     /* These flags prevent recursion in change_copies, which updates the instance on one host after
      * another. `changing_copies` is true while its loop runs, and `next_copy_due` requests another

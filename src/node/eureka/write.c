@@ -1,5 +1,5 @@
-/* Eureka registrations, heartbeats and status overrides. Each is one or two registry writes for
- * each host from which the instance is registered. */
+/* Handles Eureka's registrations, heartbeats and status overrides. One instance can be registered
+ * from several hosts. A request takes one or two registry writes per host. */
 #include "base/check.h"
 #include "base/format.h"
 #include "node/eureka/eureka_int.h"
@@ -16,8 +16,9 @@ static const struct catalog_instance *find_instance(struct eureka_query *q)
 /* Finds other registrations of the request's instance: those with the catalog ID `id` on a host
  * other than `host`. Stores their hosts in q->copies.
  *
- * The host is part of an instance's key, so each host can have its own copy. Two hosts both succeed
- * in registering one if they do so concurrently, or on different sides of a partition. */
+ * The host is part of an instance's key, so each host can have its own copy of the instance. Such
+ * copies arise if two hosts register the same instance concurrently, or on different sides of a
+ * partition. */
 static void find_copies(struct eureka_query *q, struct span id, struct span host)
 {
     struct node *n = q->owner->node;
@@ -25,8 +26,9 @@ static void find_copies(struct eureka_query *q, struct span id, struct span host
     const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
     struct catalog_record r;
     q->n_copies = 0;
-    /* Skip the search if the request's ID has the form HOST:ID, and so already names one host. That
-     * form is recognized by its length: it is longer than the stored `id`. */
+    /* A request ID of the form HOST:ID already names one host, so skip the search for copies on
+     * other hosts. The request's ID has that form if it is longer than `id`, the ID under which the
+     * instance is stored. */
     if (!s || q->call.id.len > id.len)
         return;
     struct catalog_list all = catalog_service_instances_with_id(s, id, SPAN_NONE);
@@ -51,12 +53,12 @@ static struct catalog_write make_write(struct eureka_query *q, const struct cata
 static void change_copies(struct eureka_query *q);
 
 /* Called after an instance's status override was written on one host, with result `e`. Finds the
- * other hosts from which the instance is registered. If there are any, a "not found" in `e` is
- * ignored.
+ * other hosts from which the instance is registered, so that they get the override too. If there
+ * are any, a "not found" in `e` is ignored.
  *
- * The search comes after the write so that a concurrent registration from a new host cannot miss
- * the override. If the registration commits before the write, the search finds it. If it commits
- * after the write, it inherits the override (see moved_from). */
+ * We search for these hosts after the write, so that a concurrent registration from a new host
+ * cannot miss the override. If that registration commits before the write, the search finds it. If
+ * it commits after the write, it inherits the override (see moved_from). */
 static enum err find_copies_after_override(struct eureka_query *q, enum err e)
 {
     if (e != ERR_OK && e != ERR_INSTANCE_NOT_FOUND)
@@ -68,8 +70,8 @@ static enum err find_copies_after_override(struct eureka_query *q, enum err e)
 }
 
 /* True if the request has set the status UP, but a health check or node maintenance keeps the
- * instance down. An instance that is down because of a status override does not count: a concurrent
- * request must have set that override. */
+ * instance down. The result is false if a status override keeps it down. This request has replaced
+ * any earlier override, so that one must come from a concurrent request. */
 static bool stays_down(struct eureka_query *q)
 {
     struct arena *arena = &q->owner->arena;
@@ -125,9 +127,9 @@ static void explain_foreign_vip(struct eureka_query *q, struct span vip)
                           SPAN_ARG(vip));
 }
 
-/* Called after a registration has committed. True if another service claimed one of its VIP
- * addresses (Eureka's virtual host names) first, in which case q->why is set. Services that the
- * caller is also allowed to register do not count as rivals.
+/* Called after a registration has committed, to detect a race for a VIP address (Eureka's virtual
+ * host name). Returns true, and sets q->why, if another service claimed one of the registration's
+ * VIP addresses first. That other service is ignored if the caller is allowed to register it too.
  *
  * A compare in the transaction could not detect this race, because a VIP address has no key in the
  * store. */
@@ -242,12 +244,12 @@ static bool owns_vip(struct node *n, const struct catalog_service *s, struct spa
     return owns;
 }
 
-/* Returns the index of the first VIP address in `set` that is taken, or set->n if none is. Sets
- * q->claimed to the addresses that are new to the caller's service.
+/* Returns the index of the first VIP address in `set` that is taken by another service, or set->n
+ * if none is. Sets q->claimed to the addresses that the caller's service does not use yet.
  *
- * Only a service that the caller is not allowed to register can make an address taken:
- * - A new address is taken if such a service uses it.
- * - An address that the caller's service already uses is taken only if such a service has a
+ * Services that the caller is allowed to register are ignored. For any other service:
+ * - An address that is new to the caller's service is taken if the other service uses it.
+ * - An address that the caller's service already uses is taken only if the other service has a
  *   rightful claim to it (see owns_vip). */
 static size_t find_taken_vip(struct eureka_query *q, const struct eureka_vip_set *set)
 {
@@ -269,9 +271,10 @@ static size_t find_taken_vip(struct eureka_query *q, const struct eureka_vip_set
     }
     arena_open(&scratch, &n->alloc);
     catalog_iterate_services(c, SPAN(CATALOG_NS), &walk);
-    /* Searching every service's records for the VIP addresses is slow. Skip that search in the
-     * usual case: the registration has only a few addresses, and its own service already uses them
-     * all. The loop then calls only owns_vip, which rarely has to read a record. */
+    /* The loop looks for other services that use the registration's VIP addresses. Searching each
+     * service's records for them is slow, so skip that in the usual case: there are only a few
+     * addresses, and the registering service already uses all of them. It is then enough to ask
+     * owns_vip whether another service has a rightful claim, which rarely has to read a record. */
     bool search_records = q->claimed.len || set->n > FEW_VIPS;
     while (first && (s = catalog_next_service(&walk)) != NULL) {
         uint64_t used =
@@ -288,11 +291,12 @@ static size_t find_taken_vip(struct eureka_query *q, const struct eureka_vip_set
     return first;
 }
 
-/* Adds to `set` the VIP addresses in `list` that need a further check. An address needs none if the
- * caller may register a service of that name.
- *
- * Returns false if `list` has too many addresses. Also returns false if an address that needs a
- * check is the name of an existing service, and sets *taken to that address. */
+/* Makes a first check of whether the caller may use the VIP addresses in `list`. For each address:
+ * - If the caller may register a service of that name, the address is allowed.
+ * - Otherwise, if a service of that name has instances, sets *taken to the address and returns
+ *   false.
+ * - Otherwise the address is added to `set`, for a further check.
+ * Also returns false if `list` has too many addresses. */
 static bool collect_vips(struct eureka_query *q, struct span list, struct eureka_vip_set *set,
                          struct span *taken)
 {
@@ -399,9 +403,9 @@ static void begin_register(struct eureka_query *q)
 
 /* ---- changing an existing instance ---- */
 
-/* Answers a heartbeat with "not found", which makes the client register again. But the client may
- * just have registered through another member, and this member may not have applied that yet. So
- * the request first waits for a read index and runs once more. */
+/* Answers a heartbeat with "not found", which makes the client register again. Before that, the
+ * request waits for a read index and runs once more. The client may just have registered through
+ * another member, and this member may not have applied that yet. */
 static void refuse_renewal(struct eureka_query *q, const char *why)
 {
     if (call_pass_or_await_read_barrier(&q->request, CALL_AVAILABLE))
@@ -473,9 +477,9 @@ static bool changes_override_up(struct eureka_query *q, const struct catalog_ins
     return eureka_stored_status_override_is_up(i, &q->owner->arena);
 }
 
-/* Stores or removes Eureka's status override "UP", which lets an operator force an instance to
- * count as up. If the request sets the status "UP" and the instance itself reports another status,
- * the override is stored. If the request does not set "UP", the override is removed. */
+/* Updates Eureka's status override "UP", which lets an operator force an instance to count as up.
+ * If the request asks for "UP", the override is stored, unless the instance itself already reports
+ * "UP". For any other request, a stored "UP" override is removed. */
 static void override_up(struct call *call, enum err e)
 {
     struct eureka_query *q = eureka_of(call);
@@ -495,9 +499,9 @@ static void override(struct eureka_query *q, const struct catalog_instance *i)
     request.on = q->call.op == EUREKA_OVERRIDE && q->call.status != EUREKA_UP;
     if (request.on)
         request.text = span_text(eureka_status_text(q->call.status));
-    /* If the status override UP must be set or cleared, a second write follows this one. The second
-     * write cannot be accepted without a quorum, so in that case require a quorum for this one
-     * too. */
+    /* This write changes the maintenance mode. If the request also sets or clears a status override
+     * to UP, that takes a second write, which needs a quorum. In that case require a quorum for
+     * this write too, so that the request is not left half done. */
     request.strict = !request.on && changes_override_up(q, i);
     registry_submit_catalog_write(q->owner, &request, request.on ? finish : override_up);
 }

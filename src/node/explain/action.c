@@ -110,10 +110,11 @@ static void build_secret(struct can_i_evaluation *x)
         add_resource(x, call_acl_resource_for_key(CALL_PUT, read->range.key));
 }
 
-/* Lists the permissions needed to read or change a service. A change is checked as a write to a
- * dummy instance whose host and ID are "-". It needs both read and write permission on the
- * instance's three keys (record, health, maintenance), because a real write compares each key
- * first. */
+/* Lists the permissions needed to read or change a service.
+ *
+ * A change is checked as a write to a dummy instance whose host and ID are "-". An instance has
+ * three keys: record, health and maintenance. A real write compares each key before it writes it,
+ * so a change needs both read and write permission on all three. */
 static void build_service(struct can_i_evaluation *x)
 {
     const struct can_i_query *q = x->query;

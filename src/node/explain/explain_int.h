@@ -36,6 +36,6 @@ enum err can_i_resolve_action_to_authorize(struct can_i_evaluation *evaluation,
                                            const char **detail) MUST_CHECK;
 /* roles.c: sets evaluation->result from the user's roles. Authentication must be enabled. */
 void can_i_evaluate_roles(struct can_i_evaluation *evaluation);
-/* guards.c: for an action that the roles allow, updates evaluation->result if a guard refuses the
- * action or the user would override a guard. */
+/* guards.c: call this for an action that the user's roles allow. It updates evaluation->result in
+ * two cases: a guard refuses the action, or the action would override a guard. */
 void can_i_evaluate_guards_for_action(struct can_i_evaluation *evaluation);

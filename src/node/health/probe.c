@@ -218,10 +218,11 @@ static void dial_redirect(void *context)
 {
     struct probe *p = context;
     const char *why = probe_resolve_target(p);
-    /* With `status_only`, the check's output must not quote the target's responses, and that
-     * includes a redirect's destination. If probe_resolve_target succeeded, it has set
-     * `status_only` for the destination. If it failed, `status_only` still has its value for the
-     * host that sent the redirect. */
+    /* `status_only` forbids quoting the target's responses in the check's output. A redirect's
+     * destination comes from such a response, so it is hidden too.
+     *
+     * If probe_resolve_target succeeded, `status_only` now applies to the destination. If it
+     * failed, `status_only` still applies to the host that sent the redirect. */
     struct span to = p->words.status_only ? SPAN("another address") : p->target.authority;
     if (p->resolving)
         loop_timer_set(p->node->loop, &p->lookup,

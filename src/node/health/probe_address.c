@@ -19,8 +19,8 @@ static bool is_loopback(const struct catalog_address *a)
                : a->host == CATALOG_IPV6 && memcmp(a->bytes, ipv6, sizeof(ipv6)) == 0;
 }
 
-/* True for the addresses by which a host refers to itself. Debian's /etc/hosts gives the host's own
- * name the address 127.0.1.1. */
+/* True for the addresses by which a host refers to itself. They include 127.0.1.1, which Debian's
+ * /etc/hosts assigns to the host's own name. */
 static bool means_this_host(const struct catalog_address *a)
 {
     static const struct catalog_address all[] = {
@@ -191,9 +191,9 @@ static bool target_was_chosen_by_root(const struct probe *p)
 
 /* True if the check's output may quote the response from address `a`.
  *
- * Quoting is restricted so that a user cannot register a check in order to read any server that
- * this member can reach. It is allowed for the address from which the check was registered. It is
- * not enough that the user declared `a` as the address of the instance or node. */
+ * Without a restriction, a user could register a check in order to read from any server that this
+ * member can reach. Quoting is allowed if the registration of the check came from `a`. It is not
+ * enough that the registration names `a` as the address of the instance or node. */
 static bool may_show_response(const struct probe *p, const struct catalog_address *a)
 {
     struct catalog_address source;

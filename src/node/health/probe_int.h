@@ -20,8 +20,8 @@ struct probe_owner {
      * loopback or link-local. */
     bool trusts_home;
     bool is_local; /* true if the instance was registered from this member's host */
-    /* True if the instance's Consul node is identified by a name, not by its IP address. A later
-     * registration of that node can then change its address, `home`. */
+    /* True if the instance's Consul node is identified by a name, not by its IP address.
+     * Registering such a node again can change the node's address (the field `home`). */
     bool is_named;
 };
 
@@ -36,8 +36,8 @@ struct probe {
     struct probe_options words;
     struct probe_owner owner;
     struct tcp_address address;
-    /* If the root user chose the address to probe, this is that address, and the check's output may
-     * quote its responses. Otherwise this is all zeros. */
+    /* The address to probe, if the root user chose it; otherwise all zeros. The check's output may
+     * quote the responses from this address. */
     struct catalog_address root_choice;
     struct arena arena;
     struct loop_timer timer;

@@ -11,8 +11,8 @@
 enum {
     PROBERS_US = 2000,         /* time budget per loop iteration */
     PROBERS_LIVENESS_MS = 250, /* interval between checks of which members are alive */
-    /* A member's checks are reassigned after it has been silent for this long. Including the
-     * polling interval, reassignment takes at most 2 s. */
+    /* A member's health checks are reassigned after it has been silent for this long. Noticing the
+     * silence can take another PROBERS_LIVENESS_MS, so the total is at most 2 s. */
     PROBERS_SILENT_MS = 1750,
     /* How long a member must stay in contact before it is assigned checks again. */
     PROBERS_STEADY_MS = 10000,
@@ -322,9 +322,11 @@ static void move_from(struct node *n, const struct catalog_agent *a, struct span
                               "from=%.*s to=%.*s", SPAN_ARG(a->text), SPAN_ARG(to));
 }
 
-/* True if no cluster member has the address `a`. When a member changes its address, the instances
- * registered from its old address are moved to the new one. That is safe only if no other member
- * has the old address, because the instances might belong to that other member. */
+/* True if no cluster member has the address `a`.
+ *
+ * After a member's address changes, the service instances that were registered from its old address
+ * are moved to the new one. If another member has the old address, the instances might be that
+ * member's, so they must not be moved. */
 static bool is_vacated(struct node *n, const struct catalog_address *a)
 {
     struct catalog_member m;

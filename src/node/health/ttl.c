@@ -18,8 +18,9 @@ enum {
      * share one key, so simultaneous writes would conflict. */
     HEARTBEAT_STAGGER_MS = 30,
     HEARTBEAT_PROBE_MS = 2000, /* time allowed for a TCP probe of an instance's port */
-    /* If a network problem may explain an overdue TTL check (see may_expire_now), its expiry is
-     * postponed while the instance's port accepts connections, but for at most this long. */
+    /* The longest time that the expiry of an overdue TTL check can be postponed. The expiry is
+     * postponed if a network problem may explain the missing heartbeat (see may_expire_now) and the
+     * instance's port still accepts connections. */
     HEARTBEAT_HELD_MS = 10 * 60 * 1000,
     HEARTBEAT_EXPIRE_US = 2000, /* time budget per loop iteration for expiry */
     HEARTBEAT_PAGE = 2000,      /* instances scanned per message of heartbeat ages */
@@ -236,9 +237,10 @@ static void propose_expiry(struct node *n, const struct catalog_check_timer *t)
 }
 
 /* True if the leader may mark an overdue TTL check critical at once, without probing the port or
- * waiting. To rule out a network problem, both of these must hold:
- * - The member that received the check's heartbeats is reachable.
- * - Few of the service's instances are overdue, or the service has only one instance. */
+ * waiting. That is safe if a network problem is unlikely to be the cause of the missing heartbeats.
+ * Both of these must hold:
+ * - The member that last received the check's heartbeats is reachable.
+ * - Only a few of the service's instances are overdue, or the service has only one instance. */
 static bool may_expire_now(struct node *n, const struct catalog_check_timer *t)
 {
     struct health_checks *d = n->state.health;
@@ -266,7 +268,8 @@ static int64_t held_ms(struct node *n, const struct catalog_check_timer *t)
     return ms > 0 ? ms : ms < 0 ? HEARTBEAT_HELD_MS : 1;
 }
 
-/* Leaves the check's status unchanged for now and records the failure as unconfirmed. */
+/* Postpones the expiry of an overdue TTL check. The check keeps its status for now, and the missed
+ * heartbeat is stored as a failure that is not confirmed yet. */
 static enum err postpone_expiry(struct node *n, const struct catalog_instance *i,
                                 struct catalog_check_timer *t)
 {
@@ -301,9 +304,9 @@ static void handle_overdue(struct node *n, struct catalog_check_timer *t)
     } else if (!i->port) {
         if (!held)
             (void)postpone_expiry(n, i, t);
-        /* postpone_expiry proposes a write, which may be refused or lost. So if it was just called,
-         * examine this check again after HEARTBEAT_RETRY_MS. Otherwise wait until the postponement
-         * ends. */
+        /* If we have just called postpone_expiry, the write that it proposed may still be refused
+         * or lost. So examine this check again after HEARTBEAT_RETRY_MS. If the expiry was
+         * postponed earlier, wait until the postponement ends. */
         bool rechecks = !held && most > HEARTBEAT_RETRY_MS;
         catalog_timer_postpone(d->catalog, t, now + (rechecks ? HEARTBEAT_RETRY_MS : most - held));
     } else {

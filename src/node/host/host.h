@@ -103,8 +103,9 @@ struct subsystem {
     void (*measure)(struct node *n, struct gauges *g); /* sets gauges for /metrics */
     void (*series)(struct node *n, struct buf *out);   /* writes labeled series for /metrics */
     void (*health)(struct node *n, struct buf *out);   /* may add lines to /health/ready */
-    /* Handles complete HTTP requests for an API that has its own listeners. `listens` is the offset
-     * of its address parameter in struct params, and `serves` is the API's name in the log. */
+    /* These three fields are for a subsystem whose API has its own listeners. `request` handles a
+     * complete HTTP request. `listens` is the offset, in struct params, of the parameter that holds
+     * the listen addresses. `serves` is the API's name in the log. */
     void (*request)(struct call *call, const struct http_request *r);
     size_t listens;
     const char *serves;

@@ -25,8 +25,11 @@ static bool is_marked_since(struct node *n, struct span root, struct span name, 
 }
 
 /* Returns "auth:approle" or "auth:userpass" if that built-in auth method issued the Vault token,
- * and an empty span otherwise. A token obtained with a confman user's password belongs to no auth
- * method. Like Vault's root token, it stays valid when auth methods are disabled. */
+ * and an empty span otherwise.
+ *
+ * The span is empty for a token that was obtained with a confman user's password, because no auth
+ * method issued it. Disabling an auth method therefore leaves such a token valid, like Vault's root
+ * token. */
 static struct span built_in_store(const struct bearer_token *t)
 {
     if (span_starts(t->role, SPAN(BEARER_ROLES)) ||
@@ -43,8 +46,10 @@ static bool mount_was_disabled(struct node *n, const struct bearer_token *t, int
            (store.len && is_marked_since(n, SPAN(BEARER_MOUNT_MARKERS), store, created));
 }
 
-/* True if the token's user was deleted, or its service account's tokens were revoked, after the
- * revision `created`. A missing or deleted user is ignored while authentication is disabled. */
+/* True if a token that was created at the revision `created` is no longer valid because of its
+ * user. There are two cases:
+ * - The user is a service account whose tokens have been revoked since then.
+ * - Authentication is enabled, and the user does not exist or has been deleted since then. */
 static bool user_was_revoked(struct node *n, struct span user, int64_t created)
 {
     const struct auth *auth = n->machine.auth;
@@ -241,10 +246,10 @@ static bool flush(struct node *n, struct txn *txn)
     return accepted;
 }
 
-/* True if an ancestor of the token has expired but is still stored. A renewal of that ancestor may
- * be about to commit, which would make the token valid again. So the token must not be deleted
- * before the ancestor. The ancestor's deletion has a compare that detects such a renewal, but the
- * token's own deletion does not. */
+/* True if an ancestor of the token has expired but is still stored. The token must then not be
+ * deleted yet, because a renewal of that ancestor may be about to commit, which would make the
+ * token valid again. The transaction that deletes the ancestor has a compare that detects such a
+ * renewal. The one that deletes the token has none, so it must come later. */
 static bool awaits_deletion_of_ancestor(struct node *n, struct bearer_token t)
 {
     for (int i = 0; i < CLIENT_TOKEN_GENERATIONS_MAX; i++) {

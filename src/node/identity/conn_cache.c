@@ -14,8 +14,9 @@ void login_cache_credential_on_conn(struct call *call, struct span credential, i
 {
     struct node *n = call->node;
     struct proven *p = &call->from->proven;
-    /* Cache the credential for at most a quarter of the token TTL. Hits in this cache do not extend
-     * a simple token's TTL, so the token needs regular full lookups. */
+    /* A simple token's TTL is extended by a full lookup, but not by a hit in this cache. So cache
+     * the credential for at most a quarter of the TTL, to make sure that a token in use gets
+     * regular full lookups. */
     int64_t quarter = n->state.identity->logins.ttl_ms / 4;
     int64_t trust = loop_now_ms(n->loop) + (quarter < LOGIN_TRUST_MS ? quarter : LOGIN_TRUST_MS);
     login_clear_conn_cache(call->from);
@@ -52,9 +53,9 @@ enum err login_require_reconnect_for_mesh_cert(struct call *call, const struct r
     from->must_reconnect = true;
     /* Refuse the request, so that the client reconnects and can present a mesh certificate. Two
      * kinds of request are let through:
-     * - A Vault request, because its token is checked later.
-     * - A request of type REQUEST_AUTH_STATUS, because it needs no login. Unsealing and /v1/me also
-     *   have this type. A request for /v1/me must not be refused here, because the web UI needs a
-     *   401 from it to show the sign-in dialog. */
+     * - Vault requests, because their token is checked later.
+     * - Requests of type REQUEST_AUTH_STATUS, because they need no login. These include unsealing
+     *   and /v1/me. The web UI shows its sign-in dialog when /v1/me returns 401, so /v1/me must not
+     *   get a different error here. */
     return call_vault(call) || r->type == REQUEST_AUTH_STATUS ? ERR_OK : ERR_UNHEALTHY;
 }

@@ -1,6 +1,6 @@
-/* Records which credential a caller presented, and checks later whether it is still valid. Vault
- * tokens and signed event stream URLs carry such a record, so that they cannot outlive the
- * credential that they were obtained with. So do provisional writes to the service registry. */
+/* Records which credential a caller presented, and checks later whether it is still valid. Such a
+ * record is kept with Vault tokens, signed event stream URLs and provisional writes to the service
+ * registry. It keeps them from outliving the credential that they were obtained with. */
 #include "node/identity/login_int.h"
 #include "core/account/account.h"
 #include "wire/oidc/oidc.h"

@@ -38,10 +38,10 @@ static bool journal_covers_token_lifetime(const struct node *n)
 /* Returns an upper bound on the auth revision at which authentication was last disabled, or 0 if it
  * has not been disabled.
  *
- * The journal of auth changes does not store auth revisions. So this starts at the current
- * revision, walks the journal backwards, and subtracts 1 for each change that always raises the
- * revision. Nothing is subtracted for granting a role, which does not raise the revision if the
- * user already had the role. */
+ * The journal of auth changes does not store auth revisions. So this function starts at the current
+ * revision, walks the journal backwards, and subtracts 1 for each change that is certain to have
+ * raised the revision. Granting a role is not such a change, because the user may have had the role
+ * already. That is why the result can be too high. */
 static uint64_t find_disabled_revision(const struct node *n)
 {
     uint64_t revision = auth_revision(n->machine.auth);

@@ -1,11 +1,13 @@
 /* identity: authenticates callers by token, password, client certificate or OIDC issuer.
  *
- * A verified token or password is cached for a while, both by the node (token.h) and by the
- * connection that last presented it. Any change to users or roles invalidates the connections'
- * entries, which are cheap to refill. The node's entries survive changes to other users and roles.
+ * A verified token or password is cached for a while in two places:
+ * - On the connection that last presented it. Any change to users or roles invalidates these
+ *   entries, which are cheap to refill.
+ * - On the node (token.h). A user's entries there survive changes to other users and roles.
  *
- * etcd's "simple" tokens (--auth-token simple) survive such changes. They are revoked when their
- * user is deleted, the password changes or auth is disabled (as in etcd's server/auth/store.go).
+ * etcd's "simple" tokens (--auth-token simple) also survive changes to other users and roles. They
+ * are revoked when their user is deleted, the password changes or auth is disabled (as in etcd's
+ * server/auth/store.go).
  *
  * bcrypt and token signing run on worker threads, which start on first use and have a bounded
  * queue. */
@@ -42,7 +44,8 @@ enum {
     LOGIN_WAIT_MAX = 1000,
     /* How long a call with an unknown service account key waits for this member to catch up. */
     LOGIN_CATCH_UP_MS = 1000,
-    /* Maximum attempts of a password check that is repeated because users or roles have changed. */
+    /* A login's password check is repeated if users or roles change meanwhile. This limits the
+     * number of attempts. */
     LOGIN_TRIES = 5,
     LOGIN_TRUST_MS = 1000, /* lifetime of a connection's cached credential */
     /* The longest time that a verified signed token stays cached. A verified password stays cached
@@ -209,8 +212,9 @@ bool login_stream_credential_is_no_longer_valid(struct call *call, struct span u
 /* Ends the streams and waiting requests that have lost their credential. Must be called on every
  * tick, with all open calls. */
 void login_recheck_streams_if_due(struct node *n, struct call *const *calls, size_t count);
-/* Finds the user of an HTTP request that is refused before authentication, for the audit log. It
- * never waits, so it does not check a password or an OIDC token. */
+/* An HTTP request can be refused before it has been authenticated. This function then tries to
+ * identify its user, for the audit log. It never waits, so it skips the credentials whose check may
+ * have to wait: passwords and OIDC tokens. */
 void login_identify_refused_caller(struct call *call);
 /* Checks the credential again when a gRPC call's first message arrives, and makes the request fail
  * if it is no longer valid. The call was authenticated from its headers, and a client can send the
@@ -299,12 +303,14 @@ struct span credential_encode_id_for_revocation_check(struct call *call);
  * that expired only after that time does not count as revoked. */
 bool credential_id_is_revoked(struct node *n, struct span user, struct span reference,
                               int64_t presented_at_ms);
-/* Like credential_encode_id_for_revocation_check, for the check by the home region. Empty for Vault
- * tokens and certificates, which only the region that accepted them can verify. */
+/* Returns the ID of the call's credential, to send with a forwarded request. The home region uses
+ * it to check whether the credential was revoked (see credential_encode_id_for_revocation_check).
+ * The ID is empty for Vault tokens and certificates, because only the region that accepted them can
+ * verify them. */
 struct span credential_id_for_forwarding(struct call *call);
-/* While `keep` is true, the leader does not delete a token's revocation record when the token
- * expires, unless there are too many records. credential_id_is_revoked uses such a record to tell
- * whether an expired token had been revoked first. */
+/* The leader normally deletes a token's revocation record once the token has expired. While `keep`
+ * is true, it keeps such records, unless there are too many. credential_id_is_revoked needs them to
+ * tell whether a token was revoked before it expired. */
 void revocations_keep_expired(struct node *n, bool keep);
 
 /* ---- client_token.c: Vault tokens (core/bearer) ---- */
@@ -318,9 +324,10 @@ enum err client_token_load_if_valid(struct node *n, struct span key,
                                     struct bearer_token *out) MUST_CHECK;
 /* Returns the number of ancestors (parent, grandparent and so on) of the Vault token t. */
 int client_token_count_ancestors(struct node *n, const struct bearer_token *t);
-/* Returns the credential of the login from which `vault_token` descends. It is found by following
- * the token's parents up to the token that the login created. A new child token depends on the same
- * credential. The result is valid for this event loop iteration. */
+/* Returns the credential that was used for the login from which `vault_token` descends. It is found
+ * by following the token's parents up to the token that the login created. If `vault_token` creates
+ * a child token, the child depends on this credential too. The result is valid for this event loop
+ * iteration. */
 struct bearer_origin
 client_token_get_original_login_credential(struct node *n, const struct bearer_token *vault_token);
 enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };

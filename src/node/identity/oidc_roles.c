@@ -2,8 +2,8 @@
  *
  * A user has one set of roles, but can hold several valid tokens whose claims disagree. To decide
  * between them, the key "confman/revoked/USER" records which rules the newest token matched. This
- * record can stop a token from granting or revoking a role. It never grants a role by itself,
- * because it may be outdated if a write to it has failed.
+ * record can stop a token from granting or revoking a role. However, a role is never granted on the
+ * basis of the record alone, because a failed write may have left the record outdated.
  *
  * The record starts with its expiry in Unix milliseconds. For each rule, a space and
  * "RULE,ISSUED,UNTIL" follow (see struct rule_state). Earlier releases read and write only the
@@ -21,9 +21,11 @@ enum { REFRESH_S = OIDC_SKEW_S };
 
 struct rule_state {
     int64_t id;
-    int64_t issued_s; /* "iat" of the newest token that had the rule's claim; 0 if none had */
-    /* When the last token that matched the rule expires. It is 0 if the newest token that has the
-     * rule's claim did not match. */
+    /* The issue time ("iat") of the newest token that contained the claim which this rule tests; 0
+     * if no token did. */
+    int64_t issued_s;
+    /* The expiry time of the last token that matched the rule. It is reset to 0 if a newer token
+     * has the claim that the rule tests, but does not match the rule. */
     int64_t until_s;
 };
 
@@ -59,9 +61,9 @@ static void load_record(const struct oidc *o, struct span user, struct record *r
     struct span rest = v ? kv_value(v) : SPAN("0");
     r->expires_ms = cut_number(&rest, ' ');
     for (size_t i = 0; i < o->n_rules; i++) {
-        /* A record written by an earlier release has only an expiry, and no state for each rule. In
-         * that case, assume that a rule has matched if the user currently has the role that it
-         * grants. */
+        /* An earlier release stored only an expiry in this record, and did not store which rules
+         * had matched. For such a record, assume that a rule has matched if the user currently has
+         * the rule's role. */
         bool covered = !rest.len && auth_has_role(n->machine.auth, user, o->rules[i].role);
         r->rules[i] = (struct rule_state){ .id = rule_id(n, &o->rules[i]),
                                            .until_s = covered ? r->expires_ms / 1000 : 0 };
@@ -97,8 +99,9 @@ static void propose_record(const struct oidc *o, const struct record *r)
 /* Records in `s` whether an OIDC token's claims `c` match role mapping rule `i`. Returns true if
  * `s` must be stored.
  *
- * `s` may already hold the opposite result from a newer token. That result is kept, unless
- * `decides` is set or the claim came from the userinfo endpoint. */
+ * If `s` holds the opposite result from a newer token, the newer token normally wins. This token
+ * wins instead if the caller sets `decides`, as for an interactive login. It also wins if the claim
+ * came from the userinfo endpoint, whose claims are always current. */
 static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t i, bool decides,
                        int64_t now_s)
 {
@@ -111,9 +114,10 @@ static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t
          * userinfo endpoint. Userinfo claims are current, however old the token is. */
         if (!decides && !c->from_userinfo[i])
             return false;
-        /* This older token is about to override the result of a newer token. The stored issue time
-         * is still the newer token's "iat". Add a second to it, so that the newer token counts as
-         * outdated on its next use and cannot undo this change. */
+        /* This token is older than the token that set the stored result, but is about to override
+         * that result. The newer token must not undo the change when it is used again. So add a
+         * second to the stored issue time, which is the newer token's "iat". The newer token then
+         * counts as outdated too. */
         if (s->issued_s < now_s)
             s->issued_s++;
     }
@@ -149,9 +153,10 @@ static bool drop_assumed_matches(const struct oidc *o, struct record *r, struct 
 /* Updates the record of which role mapping rules the user matches, using a token's claims. Returns
  * true if the record must be stored.
  *
- * The token may lack the claim that a rule tests. In an interactive login, this means that the user
- * has no value for the claim. In a bearer token it proves nothing, because issuers omit claims for
- * some clients. The rule then keeps its recorded state. */
+ * The token may lack the claim that a rule tests:
+ * - In an interactive login, this means that the user has no value for the claim.
+ * - In a bearer token it proves nothing, because issuers omit claims for some clients. The record
+ *   for that rule is therefore left as it is. */
 static bool merge_token(const struct oidc *o, struct record *r, const struct oidc_claims *c,
                         bool by_login)
 {

@@ -8,7 +8,8 @@
 /* Rechecking the credentials of open streams may use at most 1/RECHECK_TIME_DIVISOR of the event
  * loop's time. */
 enum { RECHECK_TIME_DIVISOR = 20 };
-/* A member whose state is at least this stale may have missed the renewal of a token. */
+/* If this member's state is at least this stale, a token that looks expired here may in fact have
+ * been renewed. */
 enum { HEALTHY_STALENESS_MS = 500 };
 
 /* Returns when a stream must end because its signed token expires. Returns 0 (never) for etcd's
@@ -26,9 +27,9 @@ static int64_t signed_token_expiry_ms(struct call *call)
     return *end_ms;
 }
 
-/* True if a stream's password or simple token is no longer valid. Also true if authentication was
- * disabled at any time after the login. The password may have changed during that time without the
- * stream noticing. */
+/* True if the password or simple token with which a stream logged in is no longer valid. Also true
+ * if authentication has been disabled at any time since the login, because the stream would not
+ * have noticed a password change made while it was disabled. */
 static bool password_login_is_revoked(const struct call *call, struct span user)
 {
     const struct logins *l = &call->node->state.identity->logins;
@@ -88,9 +89,9 @@ bool login_credential_is_revoked(struct call *call, struct span user)
     c->maybe_renewed = c->lost && !c->basic && !c->ticket &&
                        replica_staleness_ms(n) >= HEALTHY_STALENESS_MS &&
                        credential_may_have_been_renewed(n, c->said);
-    /* Schedule the next recheck for when the credential expires. If `user` is empty, the expiry of
-     * a signed token was not considered, so expiry_ms may be later than the real expiry. It is then
-     * used only if the credential is already invalid. */
+    /* Schedule the next recheck for when the credential expires. But if `user` is empty, expiry_ms
+     * ignores the expiry of a signed token, and so may be too late. In that case, leave the
+     * schedule unchanged, unless the credential is already invalid. */
     if (user.len || c->lost)
         c->recheck_at_ms = expiry_ms ? expiry_ms : INT64_MAX;
     if (c->lost && c->long_lived)
@@ -120,9 +121,9 @@ static bool shortens_vault_token(const struct kv_change *change)
            bearer_sooner(before.expires_ms, after.expires_ms) != before.expires_ms;
 }
 
-/* True if this change to a store key can invalidate a credential, or make it expire sooner. A
- * change to a Vault policy can, because a token with a "deny" rule is not accepted outside Vault's
- * API. */
+/* True if this change to a store key can invalidate a credential, or make it expire sooner. That
+ * includes changes to Vault policies: if a token's policy gains a "deny" rule, the token is no
+ * longer accepted outside Vault's API. */
 static bool may_revoke(const struct node *n, const struct kv_change *change)
 {
     const struct kv_version *v = change->now;

@@ -117,16 +117,16 @@ static int64_t origin_expiry_ms(struct call *call, struct span user, struct span
     return idle ? BEARER_ENDED : end_ms;
 }
 
-/* Verifies a ticket and sets *user. Returns when its stream must end: 0 if never, BEARER_ENDED if
- * the ticket is invalid.
+/* Verifies a ticket and sets *user. Returns the time at which the ticket's stream must end. That is
+ * 0 if the stream has no time limit, and BEARER_ENDED if the ticket is invalid.
  *
- * A stream normally lasts as long as the credential that obtained the ticket, even after the ticket
- * expires. If it ended with the ticket, the client would reconnect with the expired ticket and be
- * refused. OpenFeature's web provider would then stay STALE and, if it has a polling interval,
- * never open another stream.
+ * A stream normally outlives its ticket, and lasts as long as the credential that obtained the
+ * ticket. If the stream ended when the ticket expired, the client would reconnect with that ticket
+ * and be refused. OpenFeature's web provider would then stay STALE and, if it has a polling
+ * interval, never open another stream.
  *
- * Some tickets do not identify their credential. Their streams end when the ticket expires, so that
- * they cannot outlive the credential indefinitely. */
+ * Some tickets do not identify their credential. Their streams do end when the ticket expires, so
+ * that they cannot outlive the credential indefinitely. */
 static int64_t verify_ticket(struct call *call, struct span ticket, struct span environment,
                              bool opening, struct span *user)
 {

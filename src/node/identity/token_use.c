@@ -3,8 +3,9 @@
  * contacts every member. */
 #include "node/identity/login_int.h"
 
-/* A member tells the others that a token is in use at most this many times per token TTL, to limit
- * traffic. They may therefore expire the token up to a tenth of its TTL early. */
+/* Limits how often a member tells the others that a token is in use: at most this many times per
+ * token TTL, to save traffic. The others may therefore not learn of the token's last use, and
+ * expire it up to a tenth of its TTL early. */
 enum { REPORTS_PER_TTL = 10 };
 
 void login_update_last_caught_up_time(struct node *n)

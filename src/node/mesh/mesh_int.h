@@ -47,8 +47,9 @@ struct mesh {
     struct arena memory;
     int64_t upkeep_ms, laggards_ms, warn_ms, tokens_ms; /* next due time of each periodic task */
 
-    /* The value that the counter of xDS client status changes had when this member last stored its
-     * summary of those clients. */
+    /* Each member stores a summary of its xDS clients, and a counter rises when their status
+     * changes. This is the counter's value when the stored summary was last found to be up to
+     * date. */
     uint64_t seen_version;
     int64_t seen_ms;
     struct map invalid; /* invalid configs, by hash of their key */

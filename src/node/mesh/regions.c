@@ -117,9 +117,9 @@ struct span mesh_get_current_crls(struct node *n, struct arena *wiped)
         all.items[i] = m->regions.items[i];
         complete &= sign_lists(n, &all.items[i], serials, wiped) == ERR_OK;
     }
-    /* Sign new revocation lists for the shared issuers too, if the shared CA record lacks some
-     * revoked serial numbers. That happens when a region has revoked a certificate, and the home
-     * region has not yet copied the revocation into that record. */
+    /* A region may have revoked a certificate that the home region has not yet copied into the
+     * shared CA record. The revocation lists of the shared issuers then lack that serial number, so
+     * sign new lists for those issuers too. */
     struct ca_state ca = m->authority;
     for (size_t i = 0; serials.n > ca.n_revoked && i < ca_signer_count(&ca); i++)
         complete &= mesh_sign_crl(n, &ca.signers[i], serials, ca.version + 1, wiped) == ERR_OK;
@@ -153,9 +153,9 @@ static struct ca_region_record *update_begin(struct region_update *u, struct nod
     return u->all.items;
 }
 
-/* Creates the regional issuers (intermediate CAs) that this region lacks. It needs one for each
- * shared issuer, under the same root. They are signed with `root_key`, or with the stored root keys
- * if `root_key` is empty. */
+/* Creates the regional issuers (intermediate CAs) that this region lacks. The region needs one
+ * regional issuer for each shared issuer, and both must have the same root certificate. The new
+ * issuers are signed with `root_key`, or with the stored root keys if `root_key` is empty. */
 static enum err make_issuers(struct region_update *u, struct span root_key, size_t *made)
 {
     const struct ca_state *a = &u->node->state.mesh->authority;
@@ -166,8 +166,8 @@ static enum err make_issuers(struct region_update *u, struct span root_key, size
             continue;
         enum err e =
             mesh_create_intermediate_ca(u->node, a->domain, own->name, root_key, u->arena, &s);
-        /* root_key does not match this root. That is expected during a rotation, when there are two
-         * roots. */
+        /* ERR_BAD_REQUEST means that root_key is not the key of this signer's root certificate.
+         * That is expected during a rotation, when there are two roots. */
         if (e == ERR_BAD_REQUEST)
             continue;
         if (e != ERR_OK)

@@ -46,9 +46,9 @@ static bool adopt_key(void *context, struct span key, const struct kv_version *v
     struct span serial = span_from(key, keys_prefix(KEYS_MESH_REVOKED).len);
     if (ca_is_serial_revoked(a->authority, serial))
         return true;
-    /* This serial number is revoked, but is missing from the CA's revocation list, so add it. Add
-     * even a revocation that seems to have expired, because the clock may be wrong. The exception
-     * is a full list: an expired revocation is then deleted from the store instead. */
+    /* This serial number is revoked, but is missing from the CA's revocation list, so add it. Do so
+     * even if the revocation seems to have expired, because the clock may be wrong. But if the list
+     * is full, delete an expired revocation from the store instead of adding it. */
     if (number_read(kv_value(v), &until_ms) &&
         (until_ms / 1000 > now_s || a->authority->n_revoked < AUTHORITY_REVOKED_MAX)) {
         a->added += ca_revoke_serial(a->authority, serial, now_s, true);

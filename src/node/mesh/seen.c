@@ -9,8 +9,8 @@
 
 enum {
     SEEN_BYTES_MAX = 256 << 10,
-    /* Limits how often this member writes the summary of its xDS clients through Raft. After each
-     * write, the member pauses for the summary's size divided by this number, in milliseconds. */
+    /* Limits the rate at which this member writes the summary of its xDS clients through Raft. For
+     * example, after writing a summary of 4,000 bytes, it pauses for 1,000 ms. */
     SEEN_BYTES_PER_MS = 4,
 };
 

@@ -34,9 +34,9 @@ static void send(void *context, struct span message)
     call->node->metrics.xds_bytes += message.len;
 }
 
-/* Checks the xDS client's permission on a service. Read access is enough unless `rules` is set,
- * which requires permission to register the service. `rules` is set when the client acts as the
- * service's sidecar, or reports who calls the service. */
+/* Checks the xDS client's permission on a service. Normally read access is enough. If `rules` is
+ * set, the client needs permission to register the service. That applies when the client acts as
+ * the service's sidecar, or reports who calls the service. */
 static bool is_allowed(void *context, struct mesh_name name, bool rules)
 {
     const struct mesh_stream *s = context;

@@ -23,8 +23,8 @@ struct net_batch *net_batches_get_or_create_current(struct net_batches *b)
 
 void net_batch_post_to_mailbox(struct net_batches *b, struct mailbox *to)
 {
-    /* Use the getter instead of b->open, because it also refreshes the batch's setting for wiping
-     * freed memory. */
+    /* Get the batch from net_batches_get_or_create_current instead of reading b->open. That
+     * function also updates whether the batch wipes the memory that it frees. */
     if (b->open)
         mailbox_post(to, &net_batches_get_or_create_current(b)->letter);
     b->open = NULL;

@@ -1,8 +1,8 @@
 #include "base/test.h"
 #include "node/net/net_thread.h"
 
-/* Tests batch accounting. Back-pressure depends on a batch's cost, so a reused batch must count its
- * request headers again. */
+/* The size of a request's headers counts once toward the cost of a batch, and that cost controls
+ * back-pressure. When the batch is emptied and reused, the same headers must be counted again. */
 TEST(batch_counts_each_head_once_also_when_it_is_reused)
 {
     static const uint8_t value[3000];

@@ -113,8 +113,9 @@ void net_notify_when_output_drained(struct net_conn *c)
         transport_mark_dirty(c->transport);
     } else if (c->thread) {
         net_thread_add_command(c, ORDER_AWAIT_DRAIN);
-        /* Count one dummy byte as written, so that the network thread reports sent bytes even if no
-         * output is queued. Only such a report triggers the `drained` callback. */
+        /* The `drained` callback runs only when the network thread reports that it has sent bytes.
+         * Count one dummy byte as written, so that there is such a report even if no output is
+         * queued. */
         c->written++;
     }
 }

@@ -240,8 +240,9 @@ void io_thread_report_sent_bytes_to_core_thread(struct net_conn *c)
     }
     /* Report how many bytes were sent, so that the core thread can compute how many are unsent.
      *
-     * `c->written` is 0 for a connection that carries only HTTP/2 streams or complete HTTP/1.1
-     * responses. To save events, such a connection reports its unsent bytes only in two cases:
+     * A connection that carries only HTTP/2 streams or complete HTTP/1.1 responses does not count
+     * its output, so its `c->written` is 0. To send fewer events to the core thread, such a
+     * connection reports its unsent bytes only in two cases:
      * - The output buffer is full.
      * - The socket is full. The client is then not reading, so its unsent bytes must count against
      *   the memory limit of streams. */

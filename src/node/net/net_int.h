@@ -94,8 +94,9 @@ struct transport {
      * advances `stall_clock` by one second. */
     bool stall_check_pending;
     bool socket_full; /* the last attempt to send would have blocked */
-    /* A clock, in seconds, for timing out clients that do not read. It advances by at most one
-     * second per attempt to send, so a pause of this thread does not count against the client. */
+    /* A clock, in seconds, for timing out clients that do not read. It advances only when this
+     * thread tries to send, and then by at most one second. If the thread is paused, the clock thus
+     * stops too, and the pause does not count against the client. */
     uint32_t stall_clock;
     /* Two times on `stall_clock`, used to detect a client that does not read:
      * - socket_progress_at: when the socket last accepted data, or had nothing to send.

@@ -17,9 +17,9 @@ enum {
      * thread. Each event counts as RECORD_COST bytes plus its data. */
     NET_BACKLOG_BYTES_MAX = 1 << 20,
     RECORD_COST = 256,
-    /* If a response has at most this size, the core thread frees its side of the stream as soon as
-     * it has queued the response for the network thread. For a larger response it waits until the
-     * response is sent, so that the memory counts toward --answer-bytes-max until then. */
+    /* For a response of up to this size, the core thread frees its state of the stream as soon as
+     * it has handed the response to the network thread. For a larger response, it keeps that state
+     * until the response is sent, so that the memory still counts toward --answer-bytes-max. */
     NET_EARLY_CLOSE_BYTES_MAX = 16 << 10,
 };
 
@@ -133,14 +133,13 @@ struct net_batches {
     struct net_batch *open; /* the batch being filled; NULL if there is nothing to send */
     struct net_batch *spares;
     int n_spares;
-    /* This allocator serves only as a setting: if it wipes freed memory, the batches do too.
-     * Nothing is allocated from it. */
+    /* The batches copy one setting from this allocator: whether freed memory is wiped. Nothing is
+     * allocated from it. */
     const struct alloc *like;
 };
 
 /* Returns the open batch, creating it if needed. */
-struct net_batch *
-net_batches_get_or_create_current(struct net_batches *b);
+struct net_batch *net_batches_get_or_create_current(struct net_batches *b);
 void net_batch_post_to_mailbox(struct net_batches *b, struct mailbox *to);
 void net_batch_recycle(struct net_batches *b, struct net_batch *spent);
 void net_batches_close(struct net_batches *b);
@@ -219,8 +218,9 @@ struct net {
     struct net_thread *threads;
     int n_threads;
     int64_t adopted;
-    /* `room` is set when a network thread reports that it has sent output. Each net_flush copies
-     * `room` to `sent` and clears it. */
+    /* These two flags track whether the network threads have sent output. `room` is true if one has
+     * reported doing so since the last net_flush. `sent` is the value that `room` had at that
+     * flush. */
     bool room, sent;
     bool ended;
     size_t threads_used, preparsed_bytes;

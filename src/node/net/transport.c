@@ -161,7 +161,8 @@ static void feed_tls(struct transport *t, struct span in)
     buf_open(&clear, t->on->alloc);
     enum err e = tls_feed(t->tls, in, &clear, &t->out, &ended);
     on_decrypted(t, e, buf_all(&clear), ended);
-    /* Always wipe the plaintext: a network thread learns only later whether it held a secret. */
+    /* Always wipe the plaintext, because it may hold a secret. At this point a network thread does
+     * not yet know whether it does. */
     mem_wipe(clear.data, clear.len);
     buf_close(&clear);
 }
@@ -273,8 +274,8 @@ static bool send_output(struct transport *t, size_t most)
 {
     bool was_full = t->events & LOOP_WRITE, full = false;
     size_t done = 0, all = t->out.len - t->out_sent;
-    /* Send `most` bytes, or everything if less than twice that is queued. HTTP/2 output can
-     * slightly exceed `most`, and the few extra bytes should not need another send. */
+    /* Send `most` bytes, but send everything if less than twice that is queued. HTTP/2 can queue
+     * slightly more than `most`, and this avoids a second send for the few extra bytes. */
     size_t end = all < 2 * most ? all : most;
     while (done < end) {
         long sent = tcp_write(t->fd, span_of(t->out.data + t->out_sent + done, end - done));
@@ -287,8 +288,8 @@ static bool send_output(struct transport *t, size_t most)
         }
         done += (size_t)sent;
         t->unproven = true;
-        /* The send succeeded, so the peer is reading and must be alive. This also works while we
-         * have paused reading from it. */
+        /* If the socket was full before this send succeeded, the peer has read some data and must
+         * be alive. We get this sign of life even while we have paused reading from the peer. */
         if (was_full && (t->ws || t->h2))
             transport_restart_keepalive_timeout(t);
     }

@@ -14,7 +14,8 @@ bool database_is_etcd(const char *path);
 
 struct database {
     const char *path;
-    bool bare;      /* from a data directory, so no checksum is expected */
+    /* The file is from etcd's data directory and not a snapshot, so no checksum is expected. */
+    bool bare;
     bool skip_hash; /* ignore a wrong checksum */
     /* Optional. Validates the loaded state and its applied index, while the file is locked. */
     enum err (*check)(void *context, uint64_t index);

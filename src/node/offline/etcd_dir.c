@@ -115,8 +115,9 @@ static bool is_revoked_later(const struct reader *r, size_t at, int64_t lease, s
 /* True if applying the log entry at position `at` would leave the database unchanged. Such an entry
  * does not count as a change that the database is missing.
  *
- * etcd 3.4 advances the database's applied index only when a key or a user changes. So even an
- * up-to-date database can have entries without effect after that index. */
+ * This matters for etcd 3.4, which advances the database's applied index only when a key or a user
+ * changes. Even if the database is up to date, the log can therefore have entries after that index,
+ * all of them without effect. */
 static bool has_no_effect(const struct reader *r, size_t at, struct arena *arena)
 {
     struct request q;

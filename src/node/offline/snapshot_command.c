@@ -168,8 +168,8 @@ enum err snapshot_parse_options(int *argc, char **argv, struct restore_options *
         wrong = "--copy, --dry-run, --mark-compacted and --skip-hash-check are true or false";
     else if (bump && !parse_bump(bump, &out->bump))
         wrong = "--bump-revision must be a number: the revisions to add to the restored store";
-    /* With only one of --bump-revision and --mark-compacted, watchers would silently miss
-     * events. */
+    /* Require --bump-revision and --mark-compacted together. If a restore used just one of them,
+     * watchers would silently miss events. */
     else if ((out->bump > 0) != mark)
         wrong = "--bump-revision and --mark-compacted go together: give both, or neither";
     snprintf(why, STORAGE_WHY_MAX, "%s", wrong ? wrong : "");
@@ -324,9 +324,8 @@ static bool is_given(int argc, char **argv, const char *option)
 /* When restoring a test copy, clears the peer addresses that come from the settings file or the
  * environment, since those may be production's. Addresses from the command line are kept.
  *
- * The exception is --initial-cluster. If it were cleared, each restored member would form a cluster
- * of its own. So if it is set but does not come from the command line, this returns false
- * instead. */
+ * --initial-cluster cannot be cleared, because each restored member would then form a cluster of
+ * its own. So this returns false if that option is set anywhere but on the command line. */
 static bool drop_production_peers(struct params *p, int argc, char **argv)
 {
     if (p->settings_for_copy)

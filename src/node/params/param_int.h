@@ -39,9 +39,9 @@ bool param_is_list(const struct param *param);
 enum err param_set_value(struct params *p, const struct param *param, const char *value,
                          const char *source, char *why) MUST_CHECK;
 void param_set_default(struct params *p, const struct param *param);
-/* Resets a parameter to its default, because its value `null_text` means "not set", as YAML's null
- * does. There is one exception: if the parameter is a path and a file named `null_text` exists,
- * that file is used (keep_literal_path). */
+/* Resets a parameter to its default. Call it if the given value, `null_text`, is a word that means
+ * "not set", such as YAML's "null". There is one exception: if the parameter is a path and a file
+ * with that name exists, the word is used as the path (keep_literal_path). */
 void param_reset_to_default_for_null_value(struct params *p, const struct param *param,
                                            const char *null_text, const char *source);
 

@@ -39,8 +39,8 @@ static size_t padded(size_t size)
 static size_t load_batch(struct node *n, struct span in)
 {
     const uint8_t *batch = in.data;
-    /* Read the clock directly. The loop's cached time is from before the Raft log was read, and
-     * would make the entries look newer than they are. */
+    /* Read the clock directly. The loop's cached time dates from before startup read the Raft log,
+     * so it would understate the age of the journal's entries. */
     struct loop_clocks clocks = loop_read_clocks(n->loop);
     uint64_t written_ms, now = (uint64_t)clocks.system_ms;
     uint32_t crc, size;

@@ -43,11 +43,13 @@ static void on_replied(struct waiter *t, const struct reply *reply)
 
 /* Lets a merge of provisional writes exceed quotas and use a full store's space reserve.
  *
- * A merge must not be refused, because its writes were already acknowledged. Also, an instance with
- * unmerged writes gets no health results and cannot be deregistered by other members.
+ * A merge must not be refused, for two reasons. Its writes were already acknowledged to the
+ * clients. And until an instance's writes are merged, the instance gets no health results, and
+ * other members cannot deregister it.
  *
- * If the merge's writes have no priority of their own in the reserve, they get the lowest
- * (RESERVE_LOGIN). That leaves space for health changes and emergency writes. */
+ * The reserve admits writes by priority. A merge whose writes would normally not be admitted gets
+ * the lowest priority (RESERVE_LOGIN). That leaves space for health changes and emergency
+ * writes. */
 static struct request_reserve reserve_for_merge(struct node *n, const struct request *r)
 {
     enum reserve_class class = space_reserve_compute_write_priority(&n->machine, r, &n->turn).class;
@@ -222,11 +224,11 @@ static int64_t transit_ms(const struct peer_arrivals_dated *reply, struct loop_c
                                                             : (int64_t)round_trip_ms;
 }
 
-/* Processes a peer's reply, which says how long ago the peer accepted the writes that conflict with
- * our provisional writes. `since_ms` is the reply's transit time.
+/* Processes a peer's reply about the writes that conflict with our provisional writes. The reply
+ * says how long ago the peer accepted each of them. `since_ms` is the reply's transit time.
  *
- * The reply is ignored if the round trip took more than `limit_ms`. The caller passes a lower limit
- * for a reply without a timestamp, whose transit time is unknown. */
+ * The reply is ignored if the round trip took more than `limit_ms`. If the reply has no timestamp,
+ * its transit time is unknown, and the caller passes a lower limit. */
 static void receive_ages(struct node *n, uint64_t from, const struct peer_arrivals *a,
                          struct loop_clocks now, int64_t since_ms, uint64_t limit_ms)
 {

@@ -170,9 +170,9 @@ static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
  * This concerns only a peer's unsolicited report of a write's age ("I accepted this write 1 s
  * ago"). A delayed report makes the write look newer than it is.
  *
- * We also query the peers for these ages before we merge our provisional writes. A report is
- * dropped only if that query can replace it: the query includes this write, or is still to be
- * sent. */
+ * We drop such a report only if we will learn the age in another way. Before we merge our
+ * provisional writes, we query the peers for these ages. So the report is dropped if that query
+ * asks about this write, or has not been sent yet. */
 static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)
@@ -232,13 +232,13 @@ static bool lacks_a_member(struct node *n)
 }
 
 /* Records when a client reported a TTL check's status. Another member may have accepted a different
- * status without a quorum. Before that member merges its write, it queries us for the recorded
- * time, to decide which status is newer.
+ * status without a quorum. Before that member merges its write, it asks us for the recorded time,
+ * to decide which status is newer.
  *
- * This member may stop before that query arrives. So while any member is unreachable, we also
- * broadcast the time at once, but only for a warning or critical status. For a passing status a
- * broadcast is unsafe: if the message were delayed, the status would look newer than it is, and
- * could override a later failure. */
+ * We may have stopped by then. So while any member is unreachable, we also broadcast the time of a
+ * warning or critical status at once. The time of a passing status is not broadcast. If that
+ * message were delayed, the passing status would look newer than it is, and could override a later
+ * failure. */
 void registry_record_ttl_check_update_time(struct node *n, const struct catalog_write *w,
                                            const struct catalog_key_parts *key_parts,
                                            int64_t accepted_ms)
@@ -341,9 +341,9 @@ static void each_second(struct node *n)
 
 /* ---- state changes ---- */
 
-/* True if a slow link makes this member apply writes long after they were committed. The member
- * must then not use a write's arrival time as the time at which it was made. Otherwise the write
- * would look newer than provisional writes that were really made after it. */
+/* True if a slow link makes this member apply writes long after they were committed. Normally a
+ * member assumes that a write was made when it arrived. A late member must not, or the write would
+ * look newer than provisional writes that were really made after it. */
 static bool applies_late(struct node *n)
 {
     return !registry_provisional_write_queue_is_empty(n) &&

@@ -27,10 +27,10 @@ struct registry_journal {
     struct node *node;
     struct worker *worker; /* NULL after shutdown */
     struct journal_wait *waits;
-    /* What the journal file will contain once any disk write in progress has finished. `newest` is
-     * the sequence number of the last provisional write in the file, and `merges` is the number of
-     * merges that the file reflects. The file needs updating if either differs from its counterpart
-     * in provisional_stats. */
+    /* These two counters describe the journal file as it will be after the current disk write, if
+     * any. `newest` is the sequence number of the last provisional write in the file. `merges` is
+     * the number of merges that the file reflects. provisional_stats has the current values of both
+     * counters; if either differs, the file needs updating. */
     uint64_t newest, merges;
     uint64_t size; /* file size; 0 makes the next job replace the file */
     struct buf batch;
@@ -54,11 +54,11 @@ struct merging {
     struct node *node;
     enum { MERGE_IDLE, MERGE_AWAITS_INDEX, MERGE_AWAITS_AGES } phase;
     struct buf question;
-    /* If committed writes conflict with our provisional writes, the merge asks the other members
-     * how old those writes are. This is the time at which it asked. */
+    /* A committed write may conflict with one of our provisional writes. The merge then asks the
+     * other members how old the committed write is. This is when it asked. */
     int64_t since_ms;
-    /* This member's applied Raft index when it asked the other members for the ages of conflicting
-     * writes. */
+    /* This member's applied Raft index at `since_ms`, when it asked the other members how old the
+     * conflicting writes are. */
     uint64_t applied;
     size_t proposals; /* proposals in flight */
 };
@@ -108,8 +108,8 @@ struct partition {
 /* True if the cluster has other members and its version supports provisional writes. */
 bool registry_supports_writes_without_quorum(const struct node *n);
 struct provisional *registry_get_provisional_writes(struct node *n);
-/* Like registry_get_provisional_writes, for a caller that stores or sends the writes' ages together
- * with a timestamp. The ages are relative to `now`. */
+/* Like registry_get_provisional_writes, but the age of each write is measured at the time `now`.
+ * Use it when the ages are stored or sent together with that timestamp. */
 struct provisional *registry_get_provisional_writes_at(struct node *n, struct loop_clocks now);
 /* Returns the provisional writes, for an operation that changes the catalog. Afterwards, call
  * registry_notify_watchers_of_provisional_writes. */

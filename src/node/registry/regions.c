@@ -173,8 +173,9 @@ static void free_stale(struct tree_node *node, void *alloc)
     mem_free(alloc, s, sizeof(*s) + s->ns.len + s->service.len);
 }
 
-/* Publishes one service to the other regions. The service stays marked as stale until a later pass
- * finds its published copy up to date. A lost write is therefore retried. */
+/* Publishes one service to the other regions. If that needs any writes, the service is marked as
+ * stale again, so that a later pass checks its published copy. That pass repeats any write that was
+ * lost. */
 static void publish_one(struct remote *r)
 {
     struct node *n = r->node;
@@ -333,8 +334,9 @@ static void rank(struct remote *r)
         enum region_health health = region_health_status(r->node, name).health;
         int64_t silence = region_ms_since_heartbeat(r->node, name);
         int64_t age = longer(silence, age_of_copy_ms(r, &r->mirrors[i]));
-        /* Treat the region as away only if it is silent or its catalog is read-only. Replication
-         * lag does not count, because our own region may be the cause. */
+        /* `away` is how long the other region has been silent, or how long its catalog has been
+         * read-only, whichever is longer. Replication lag is left out, because our own region may
+         * be the cause of the lag. */
         int64_t away = longer(silence, region_ms_since_catalog_became_read_only(r->node, name));
         int64_t distance =
             away > CATALOG_AWAY_MS ? away : region_round_trip_us(r->node, name) / DISTANCE_STEP_US;
@@ -440,8 +442,8 @@ static void follow_table(struct remote *r, const struct region_table *t)
         catalog_remote_region_mirror_open(&m->of, &n->state.registry->alloc);
     }
     r->was_current = replica_staleness_ms(n) <= CATALOG_AWAY_MS;
-    /* Start a load even if regions were only removed, because finishing the load is what notifies
-     * subscribers and blocking queries of the removal. */
+    /* Start loading the remote catalogs even if regions were only removed. Subscribers and blocking
+     * queries are notified of a removal when that loading finishes. */
     if (!r->loaded || kept < before || kept < r->n_mirrors)
         buf_text(&r->loading, CATALOG_PIECES);
 }

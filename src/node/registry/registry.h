@@ -25,9 +25,9 @@ const struct catalog_regions *registry_remote_catalogs(const struct node *n);
  * from them may still exist. That is the case while this member loads the copies, and while this
  * region is joining and has not received all their data. */
 bool registry_is_loading_remote_catalogs(const struct node *n);
-/* True while this region's leader is publishing the region's services for the first time. This
- * applies only if the federation has no other region yet. The result becomes false after 10 s at
- * the latest, because the publishing would never complete if services kept changing. */
+/* True while this region's leader is publishing the region's services for the first time, and the
+ * federation has no other region yet. If services keep changing, the publishing never completes, so
+ * the result becomes false after 10 s in any case. */
 bool registry_is_publishing_services_for_first_time(const struct node *n);
 /* Returns how stale the local copy of a region's catalog may be, in milliseconds. For example, 3000
  * means that the copy has everything that the region published more than 3 s ago. If the region has
@@ -151,5 +151,6 @@ extern const struct subsystem services_subsystem;  /* the REST API for services 
 extern const struct subsystem partition_subsystem; /* must directly follow registry_subsystem */
 
 void services_handle_rest(struct call *call); /* registrations and lookups over REST */
-/* Adds the registry changes of a transaction to call->rest->change, before each write attempt. */
+/* Adds the registry changes of a REST transaction to call->rest->change. Call it before each
+ * attempt to write the transaction. */
 void services_add_registrations_to_change_set(struct call *call);

@@ -142,8 +142,8 @@ static void refresh_feed(struct node *n, struct feed *f)
      * - The service needs other regions' catalogs, and this member is loading them. No change is
      *   lost, because all feeds are refreshed after the load.
      *
-     * A joining region does send updates before it has received those catalogs. Joining can take
-     * long, and subscribers must learn when local instances are gone. */
+     * We do not skip it in a joining region that is still waiting to receive those catalogs.
+     * Joining can take long, and meanwhile subscribers must learn when local instances are gone. */
     if (!f->has_sent || (!registry_remote_catalogs(n) && awaits_remote_catalogs(n, f)))
         return;
     buf_open(&b, &n->alloc);
@@ -225,9 +225,9 @@ static void refresh_due_feeds(struct node *n)
 
 /* Sends waiting subscribers the full state of their service, until the time budget is used up.
  *
- * The first subscriber's time is not charged to the budget. Serving it encodes the service's state,
- * and other subscribers can reuse that encoding only until the next write. They should therefore
- * get their turn now, even if the encoding was slow. */
+ * The budget starts only after the first subscriber is served. Serving that subscriber encodes the
+ * service's state, which can be slow. Other subscribers can reuse the encoding, but only until the
+ * next write, so they should be served now too. */
 static void continue_pass(struct node *n)
 {
     struct service_feeds *all = feeds_of(n);

@@ -159,9 +159,9 @@ static void on_registered(struct call *call, enum err e)
     call_answer_http(call, &a);
 }
 
-/* Makes the second write of a registration, which sets the TTL check to passing, or removes the
- * check if the registration has no TTL. The first write cannot do this, because it keeps the
- * results of existing checks and does not remove checks that the registration omits. */
+/* Makes the second write of a registration. It sets the TTL check to passing, or removes that check
+ * if the registration has no TTL. The first write, which stores the instance, does neither: it
+ * keeps the results of existing checks, and keeps the checks that the registration omits. */
 static void reset_ttl_check(struct call *call, enum err e)
 {
     const struct service_request *s = call->rest->service;

@@ -99,8 +99,8 @@ static bool is_duplicate(const struct service_changes *c, size_t at)
     return false;
 }
 
-/* The compares and operations collected for the transaction. No more are collected once they exceed
- * the limit for one transaction, which change_set_build_txn then reports as an error. */
+/* The compares and operations collected for the transaction. Collecting stops once there are more
+ * than one transaction allows. change_set_build_txn later reports that excess as an error. */
 struct plan {
     struct kv_compare *compares;
     struct kv_op *ops;

@@ -28,7 +28,7 @@ struct registry_work {
     /* The later phases follow a successful write; see resolve_duplicates. */
     enum { WRITING, REMOVING_DUPLICATES, REVERTING } phase;
     bool was_reverted;
-    /* The revision at which the write has committed, or 0 if it has changed nothing. */
+    /* The revision at which the write was committed, or 0 if it changed nothing. */
     int64_t revision;
     /* The keys that the write changes, or none if it must not be reverted. */
     struct span *revertible;
@@ -183,11 +183,11 @@ static void add_to_journal(struct registry_work *w)
                                          .extended = n->machine.level >= MACHINE_LEVEL_CALLERS,
                                          .credential =
                                              credential_encode_id_for_revocation_check(w->call) };
-    /* Record the time at which the quorum was missing. A short partition may leave no other trace,
-     * because this member can keep its leader throughout.
+    /* Record that the quorum was missing at this time. This may be our only sign of a short
+     * partition, because the member can keep its leader throughout.
      *
-     * A write can also be provisional although there is a quorum, because it must queue behind the
-     * instance's earlier provisional writes. Record nothing in that case. */
+     * Record nothing if there is a quorum, and the write is provisional only because it must queue
+     * behind the instance's earlier provisional writes. */
     if (!provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->write) ||
         !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
@@ -243,8 +243,9 @@ static enum err check_provisional(struct registry_work *w, const struct txn *t)
                                 n->machine.limit);
 }
 
-/* True if a check update that repeats the current status should still be journaled. Normally it
- * should, because members across the partition may have a different status. The exceptions are:
+/* Decides whether to journal a check update that only repeats the check's current status. Normally
+ * the answer is true, because members on the other side of the partition may have a different
+ * status. It is false in two cases:
  * - The journal is at least a tenth full, so space must be saved.
  * - The status is "passing" and the TTL is short, so the client will soon send it again. */
 static bool journals_repeat(const struct registry_work *w)
@@ -362,9 +363,9 @@ static bool must_be_provisional(const struct registry_work *w)
 /* True if the error `e` means that there is no quorum, so that the write can be accepted
  * provisionally.
  *
- * ERR_NOSPACE qualifies only if other members' full disks prevent all commits. It does not qualify
- * if the store is full. Provisional writes may use the store's space reserve, so accepting new
- * registrations that way would use up the reserve. */
+ * ERR_NOSPACE counts only if other members' full disks prevent all commits. If the store itself is
+ * full, the write must be refused. Provisional writes may use the store's space reserve, so new
+ * registrations that were accepted provisionally would use it up. */
 static bool found_no_quorum(const struct node *n, enum err e)
 {
     return e == ERR_NO_LEADER || e == ERR_TIMEOUT || e == ERR_LEADER_FAILED ||
@@ -401,10 +402,10 @@ static void refused(struct call_request *request, enum err e)
 static void succeed(struct registry_work *w)
 {
     struct node *n = w->call->node;
-    /* If the `revise` callback built the instance record, do not pass that record to the conflict
-     * tracking below. The tracking needs only what the client sent, but this record may include
-     * health checks that the client did not send. It may also point into the stored value that this
-     * write has just replaced. */
+    /* Below, the write's time is recorded so that a later merge of provisional writes can resolve
+     * conflicts. That needs only what the client sent. So do not pass a record that the `revise`
+     * callback built: it may include health checks that the client did not send. It may also point
+     * into the stored value that this write has just replaced. */
     if (w->revise)
         w->write.record = NULL;
     if (w->write.op != CATALOG_CHECK_UPDATE && registry_supports_writes_without_quorum(n) &&
@@ -427,20 +428,21 @@ static bool plan_duplicate_removal(const struct registry_work *w, struct txn *ou
     return x.catalog && catalog_build_remove_duplicates_txn(&x, w->place.service, w->place.id, out);
 }
 
-/* Two registrations for the same ID can race. Returns true if this one must then be reverted and
- * planned again. That is needed if it has a `revise` callback: the callback did not see the other
- * instance, and might have refused to replace it. */
+/* True if this write must be reverted and planned again when it has raced with another registration
+ * of the same ID. That applies to a registration that was built by a `revise` callback (a
+ * read-modify-write). The callback did not see the other instance, and might have refused to
+ * replace it. */
 static bool replans_after_race(const struct registry_work *w)
 {
     return w->revise && w->write.op == CATALOG_REGISTER && !w->was_reverted;
 }
 
-/* Saves the keys that `t` changes, so that resolve_duplicates can revert the write if it has
- * created a duplicate.
+/* Saves the keys that `t` changes. If the write turns out to have created a duplicate (two
+ * instances on one host with the same ID), resolve_duplicates needs these keys to revert it.
  *
- * If a duplicate already exists before this write, nothing is saved, so the write is not reverted.
- * Otherwise every write to either copy would be reverted, and neither owner could ever update their
- * instance. */
+ * If the duplicate already exists before this write, nothing is saved, and the write cannot be
+ * reverted. Reverting would hit every write to either instance, so neither owner could ever update
+ * their instance. */
 static void save_revertible_keys(struct registry_work *w, const struct txn *t)
 {
     struct txn removal;
@@ -453,13 +455,14 @@ static void save_revertible_keys(struct registry_work *w, const struct txn *t)
         w->revertible[w->n_revertible++] = op->type == KV_OP_PUT ? op->put.key : op->del.key;
 }
 
-/* Completes a successful write. Instance IDs and check IDs must be unique on a host. But two
- * concurrent registrations of one ID can write different keys, so both commit. A compare cannot
- * prevent this: it would have to cover the whole namespace, and then all registrations would
- * conflict.
+/* Completes a successful write by removing any duplicate IDs that it has created.
  *
- * Instead, the later request removes the duplicates before it responds. If its caller is not
- * allowed to remove them, its own write is reverted and refused. */
+ * Instance IDs and check IDs must be unique on a host. But two concurrent registrations of one ID
+ * can write different keys, so both commit. A compare cannot prevent this: it would have to cover
+ * the whole namespace, and then all registrations would conflict.
+ *
+ * So the later request removes the duplicates before it responds. If its caller is not allowed to
+ * remove them, its own write is reverted and refused. */
 static void resolve_duplicates(struct registry_work *w)
 {
     struct txn t;
@@ -512,8 +515,10 @@ static void committed(struct call_request *request, const struct reply *reply)
 }
 
 /* Called when the transaction's compares have failed. This attempt can never take effect, and the
- * write will be retried. The reply proves that the cluster has a quorum, so the write must not be
- * accepted provisionally in the meantime. This stops the timer that would do that. */
+ * write will be retried.
+ *
+ * A timer would accept the write provisionally if no quorum answered in time. This stops that
+ * timer, because the reply proves that the cluster has a quorum. */
 static bool on_conflict(struct call_request *request, const struct reply *reply)
 {
     struct registry_work *w = request->context;
@@ -528,9 +533,9 @@ static void commit(struct registry_work *w, const struct txn *t)
 {
     struct node *n = w->call->node;
     struct request r = txn_to_request(t, false);
-    /* When a rate limit refuses a call that has `maintains_registry` set, it reserves capacity for
-     * the retry. A write that only updates a check's output is optional, so it must not use that
-     * reserved capacity. */
+    /* If a rate limit refuses a call that has `maintains_registry` set, the limiter sets capacity
+     * aside for the call's retry. Do not set the flag for a write that only updates a check's
+     * output. Such a write is optional, and must not use that capacity. */
     w->call->maintains_registry = !w->output_only;
     enum err e = call_apply_rate_limits(&w->commit);
     if (e != ERR_OK) {
@@ -547,9 +552,9 @@ static void commit(struct registry_work *w, const struct txn *t)
 
 /* Completes a write that would change nothing, normally without a commit.
  *
- * A commit is needed if the instance has a duplicate, because a concurrent request may be about to
- * revert the instance's record (see resolve_duplicates). The unchanged record is then written
- * again. That makes this write conflict with the revert, so only one of the two can commit. */
+ * The exception is an instance that has a duplicate. A concurrent request may then be about to
+ * revert the instance's record (see resolve_duplicates). So the record is written again, unchanged.
+ * This write then conflicts with the revert, and only one of the two can commit. */
 static void complete_unchanged(struct registry_work *w)
 {
     struct txn t;
@@ -579,9 +584,10 @@ static bool heartbeat_is_current(struct registry_work *w)
     struct node *n = w->call->node;
     if (w->call->current || (w->write.status == CATALOG_PASSING && read_barrier_is_unnecessary(n)))
         return true;
-    /* A stalled member refuses heartbeats, but the client may know no other member. So a "passing"
-     * heartbeat still extends the TTL. A heartbeat that reports a failure does not: its status is
-     * refused, so a longer TTL would only keep the check passing. */
+    /* A stalled member refuses heartbeats, but the client may know no other member to send them to.
+     * So a "passing" heartbeat extends the TTL even though it is refused. A heartbeat that reports
+     * a failure does not. The failure is not stored, so extending the TTL would only keep the check
+     * passing for longer. */
     bool extends_ttl =
         w->write.status == CATALOG_PASSING || !replica_is_stalled_but_quorum_is_not(n);
     if (extends_ttl && authorize_instance(w) == ERR_OK && !w->call->waiter.dry_run)
@@ -630,9 +636,9 @@ static bool must_await_merge(const struct registry_work *w)
 
 /* Suspends a write until its instance's provisional writes are merged.
  *
- * The merge may in turn be waiting for a heartbeat that proves that the instance is alive, so the
- * two could wait for each other. To prevent that, the merge accepts the suspended write in place of
- * the heartbeat. */
+ * The merge may itself be waiting for a heartbeat, as proof that the instance is alive. The write
+ * and the merge could then wait for each other. To prevent that, the merge accepts the suspended
+ * write as that proof. */
 static void await_merge_of_instance(struct registry_work *w)
 {
     enum err e = authorize_instance(w);

@@ -1,9 +1,9 @@
 /* Tracks how stale this member's state may be: the time since the last moment at which it is known
  * to have applied every committed entry.
  *
- * A follower cannot tell how long a message from the leader was in transit, so a heartbeat does not
- * limit its staleness. A read index does, without synchronized clocks: it covers every entry that
- * was committed before the follower sent the request. */
+ * A follower cannot measure this from the leader's heartbeats, because it cannot tell how long one
+ * was in transit. It uses read indexes instead, which need no synchronized clocks. If it requests
+ * one at time T, the result covers every entry that was committed before T. */
 #include "node/replica/replica_int.h"
 
 /* A follower requests a read index at least this often, to measure how stale its state is. A
@@ -12,8 +12,8 @@
  * copies of our data look older. */
 enum { CONFIRM_INTERVAL_MS = 200 };
 
-/* Updates t->at_ms. This member has applied every entry that was committed up to that time.
- * `known_commit` is a commit index and the time at which it was current.
+/* Updates t->at_ms, the latest time T for which this member is known to have applied every entry
+ * that was committed by T. `known_commit` is a commit index and the time at which it was current.
  *
  * If that index is not applied yet, it is saved in t->due, and higher indexes are ignored until it
  * is applied. Otherwise a member that always lags slightly would chase a moving target, and never
@@ -26,9 +26,10 @@ void staleness_tracker_update_last_caught_up_time(struct staleness_tracker *t,
         t->at_ms = t->due.at_ms;
         t->due.at_ms = 0;
     }
-    /* t->due is the commit index that we are waiting to apply. Stop waiting if a newer report has a
-     * lower index, because t->due may never be reached. This happens if a new leader's read index
-     * names an entry that never commits, and the next leader's log stays shorter than that. */
+    /* t->due is the commit index that we are waiting to apply. If a newer report has a lower commit
+     * index, stop waiting, because the log may never reach t->due. For example, a new leader's read
+     * index can name an entry that never commits. The next leader's log may then end before that
+     * index. */
     if (known_commit.at_ms > t->due.at_ms && known_commit.index < t->due.index)
         t->due.at_ms = 0;
     if (t->due.at_ms || known_commit.at_ms <= t->at_ms)
@@ -97,9 +98,9 @@ bool replica_is_stalled(const struct node *n)
     return n->state.replica->age.stalled && is_behind(n);
 }
 
-/* Detects a leader that cannot commit because its followers respond but store no entries. Such a
- * leader is reported as stalled. It keeps serving reads, because all other members may have stopped
- * serving them. */
+/* Detects that this leader cannot commit, because its followers respond but store no entries. Such
+ * a leader is reported as stalled. Unlike a stalled follower, it keeps serving reads, because it
+ * may be the last member that still does. */
 static void check_commit_progress(struct node *n, int64_t now_ms)
 {
     struct replica *r = n->state.replica;

@@ -119,8 +119,8 @@ static void on_changed(void *context, const struct reconfigured *r)
 }
 
 /* Starts the next membership change for a joining server, and returns a text that says what the
- * server must wait for. The server repeats its request, so a new leader can continue the
- * process. */
+ * server must wait for. Joining can take several changes. The server drives them by repeating its
+ * request, so if the leader changes, the new leader can continue. */
 static const char *change_membership(struct node *n, const struct peer_auto_join *j,
                                      const struct member *old)
 {

@@ -10,9 +10,9 @@ static void on_read_index(struct waiter *t, enum err e)
     CHECK(f->passed < f->requested);
     if (e == ERR_OK)
         f->passed = f->requested;
-    /* The read index request failed. Leaving `wanted` unchanged causes a new request. That is right
-     * after a timeout, because streams are still waiting, and also if a newer barrier has begun
-     * meanwhile. In all other cases, give up on the pending barriers. */
+    /* The read index request failed. As long as `wanted` exceeds `passed`, it is sent again. Allow
+     * that in two cases: after a timeout, because streams are still waiting, and if a newer barrier
+     * has begun meanwhile. Otherwise lower `wanted`, which gives up on the pending barriers. */
     else if (e != ERR_TIMEOUT && f->wanted <= f->requested)
         f->wanted = f->passed;
     node_request_loop_iteration(f->node);

@@ -1,8 +1,9 @@
-/* priority: prefers the member with the highest leader-priority as the leader.
+/* priority: moves the leadership to the member with the highest leader-priority.
  *
- * A voter with a priority reports it to the leader every second (PRIORITY). A leader with a lower
- * priority transfers leadership once the reports have been steady for a while, so that a flapping
- * member does not move the leadership each time. */
+ * A voter that has a priority reports it to the leader every second, in a PRIORITY frame. If the
+ * leader's own priority is lower, it transfers the leadership to that voter. It first waits until
+ * the reports have arrived steadily for a while, so that a flapping member does not become leader
+ * each time it comes back. */
 #pragma once
 #include <stddef.h>
 #include <stdint.h>

@@ -209,9 +209,9 @@ static bool is_replicating(const struct node *n, uint64_t id)
     return cluster_member_is_alive(n, id) && !replica_member_is_stalled(n, id);
 }
 
-/* Refuses a change of peer addresses that would lose the quorum. Each member whose address changes
- * is assumed to be down. Clusters with one or two voters are exempt, because they have no quorum
- * with one voter down, and so could never change an address. */
+/* Refuses a change of peer addresses that would lose the quorum, assuming that each member whose
+ * address changes becomes unreachable. Clusters with one or two voters are exempt. They need every
+ * voter for a quorum, so this check would refuse all their address changes. */
 static enum err check_new_addresses(const struct node *n, const struct raft_member *members,
                                     size_t count)
 {

@@ -49,11 +49,12 @@ enum err replica_propose(struct node *n, const struct request *r, struct waiter 
  * leader delays competing writes while this member retries (write_turn.h). */
 enum err replica_propose_planned(struct node *n, const struct request *r, struct waiter *t,
                                  uint8_t conflicts) MUST_CHECK;
-/* Called when a write from another region has failed its compares here. If this member has a write
- * turn (write_turn.h) and `conflicts` is at least WRITE_TURN_CONFLICTS, the turn is extended, so
- * that the other region has time to retry. The extension ends when the retry arrives
- * (write_turn_on_retried_write_received), or on a timeout. A turn is extended for one write
- * only. `write_id` identifies that write and must not be 0. */
+/* Called when a write from another region has failed its compares here. Extends this member's write
+ * turn (write_turn.h), if it has one, so that the other region has time to retry. The extension
+ * ends when the retry arrives (write_turn_on_retried_write_received), or on a timeout.
+ *
+ * The turn is extended only if `conflicts` is at least WRITE_TURN_CONFLICTS, and only for one
+ * write. `write_id` identifies that write and must not be 0. */
 void replica_extend_write_turn(struct node *n, uint64_t write_id, uint8_t conflicts);
 void write_turn_on_retried_write_received(struct node *n, uint64_t write_id);
 /* True if a retry that takes attempt_ms fits into one write turn, the period in which the leader
@@ -65,9 +66,9 @@ bool replica_retry_fits_in_write_turn(int64_t attempt_ms);
  * Callers retry until they see the transaction applied locally. A lagging follower applies it late,
  * so without this refusal the retries would flood the log. */
 enum err replica_propose_txn(struct node *n, const struct txn *t) MUST_CHECK;
-/* Attaches a waiter to the proposal that has just been accepted without one. Background writes use
- * this to get their result. If they passed the waiter when proposing, they would be treated as
- * client writes, which are refused sooner during an overload. */
+/* Attaches a waiter to the proposal that was just accepted. A background write gets its result this
+ * way: it proposes without a waiter, and then calls this function. A proposal that has a waiter
+ * from the start counts as a client's write, which is refused sooner during an overload. */
 void replica_await_last_proposal(struct node *n, struct waiter *waiter);
 /* Returns the error that the request would get now, without proposing it. Besides the errors of
  * replica_propose, this may be ERR_QUOTA_EXCEEDED or ERR_CORRUPT_CLUSTER. */

@@ -90,8 +90,8 @@ struct age {
     struct staleness_tracker reported;
     /* The last read index received from a leader, and the time at which we requested it. */
     struct raft_known read_index;
-    /* `now_ms` is a cached result of loop_lasting_ms(), and `turn_ms` is the event loop's time at
-     * that call. The cached result is used until the event loop's time changes. */
+    /* `now_ms` caches the result of loop_lasting_ms() for as long as the event loop's own clock
+     * does not advance. `turn_ms` is what the loop's clock showed when the result was cached. */
     int64_t turn_ms, now_ms;
     int64_t behind_ms; /* since when this follower has been behind; 0 if it is not */
     bool stalled;
@@ -115,13 +115,14 @@ struct space {
      * reserve was needed. */
     bool was_needed;
     int64_t reserve_used_bytes;
-    /* The store's smallest size since it became full. Growth beyond this size counts against the
-     * reserve for emergency writes. */
+    /* The smallest size that the store has had since it became full. Emergency writes may make a
+     * full store grow; the bytes above this size count as used space reserve. */
     int64_t floor_bytes;
     /* Unused space in the newest log segment after the last append. */
     uint32_t unused_segment_bytes;
-    /* An estimate of the log bytes that each follower has written. It grows only while the voters
-     * with enough free disk space are too few to form a quorum. */
+    /* An estimate of the log bytes that each follower has written, used to predict when followers
+     * with full disks run out of log space. It is increased only while too few voters have enough
+     * free disk space to form a quorum. */
     int64_t follower_log_bytes;
 };
 
@@ -130,9 +131,9 @@ struct space {
 struct member_vitals {
     uint64_t id;
     int64_t at_ms, clock_base_ms;
-    /* The leader's counter follower_log_bytes, as it stood when the member last reported having a
-     * preallocated log segment. The leader estimates how much of that segment is used up from how
-     * much the counter has grown since then. */
+    /* The value of the leader's counter follower_log_bytes when this member last reported having a
+     * preallocated log segment. The counter's growth since then is the leader's estimate of how
+     * much of that segment is used up. */
     int64_t log_bytes_at;
     uint8_t fitness;
     bool disk_low;
@@ -167,7 +168,9 @@ struct replica {
     struct raft *raft;
     struct log_memory log_memory;
     struct age age;
-    uint64_t backup_cluster; /* the backup's cluster id at the first start after a restore */
+    /* At the first start after a restore, the ID of the cluster that the backup was taken from.
+     * Otherwise 0. */
+    uint64_t backup_cluster;
     /* This node counts down lease TTLs: it is the leader and has applied all entries of earlier
      * terms. */
     bool counting;
@@ -236,8 +239,9 @@ struct replica {
     uint64_t ready_index;    /* index of the last log entry that this member had at startup */
     uint64_t log_bytes_read; /* size of the entries after the checkpoint at startup */
     struct compactor compactor;
-    /* Lease renewals that must wait until the lease's pending revocation is applied, or until its
-     * checkpointed remaining TTL is cleared. */
+    /* Lease renewals that are waiting. A renewal waits if the lease's revocation has been proposed
+     * but not yet applied. It also waits if the lease has a checkpoint of its remaining TTL, until
+     * that checkpoint is cleared. */
     VEC(struct renewal) renewals;
     bool renewals_due;                      /* a waiting lease renewal may be able to proceed */
     VEC(struct reconfigure *) reconfigures; /* membership requests in progress */
@@ -313,8 +317,8 @@ void proposer_fail_all(struct node *n); /* at shutdown, fails all pending reques
 void proposer_on_checkpoint_installed(
     struct node *n); /* called after a received checkpoint replaced the state */
 /* Reports ERR_TIMEOUT as the final outcome of proposal `p`, to both its waiter and its observer.
- * Neither is called again if the proposal commits later. The observer does not wait for the real
- * outcome, because the process may be killed before that is known. */
+ * Neither is called again if the proposal commits later. The observer could instead wait for the
+ * real outcome, but would then never be called if the process were killed first. */
 void proposal_time_out(struct node *n, struct proposal *p);
 void proposer_expire_requests(struct node *n);
 void proposer_on_raft_timer(void *context);
@@ -341,9 +345,9 @@ void store_space_update_usage(struct node *n, bool segment_alloc_failed);
 void store_space_check_disk_after_log_append(struct node *n, size_t bytes);
 /* True if writes are refused for any space-related reason, including the NOSPACE alarm. */
 bool store_space_is_exhausted(const struct node *n);
-/* True if the store is over its size limit, and tombstones take more than 5% of that limit. Only
- * tombstones at the compact revision are counted; freeing them needs a compaction at a later
- * revision. */
+/* True if the store is over its size limit, and the tombstones at the compact revision take more
+ * than 5% of that limit. The last compaction has kept these tombstones. Freeing them takes another
+ * compaction, at a later revision. */
 bool store_is_full_of_tombstones(const struct node *n);
 /* Returns the write's priority for the space reserve, which decides whether a full store accepts
  * the write. A priority that is already set in `r` is kept. */
@@ -371,9 +375,9 @@ void member_health_compare_clock_to_peers_if_unknown(struct node *n);
 void member_health_handle_peer_message(struct node *n, uint64_t from, const struct peer_frame *f);
 bool member_health_clock_is_suspect(const struct node *n);
 bool member_health_is_fit_to_lead(const struct node *n);
-/* Returns a reason not to transfer the leadership to member `id`, such as "its disk is full". Such
- * a member would give up the leadership at once. Returns NULL if it is at least as fit to lead as
- * this member. */
+/* Returns a reason not to transfer the leadership to member `id`, such as "its disk is full". A
+ * member with such a problem would give up the leadership again at once. Returns NULL if member
+ * `id` is at least as fit to lead as the local member. */
 const char *replica_explain_why_member_cannot_lead(const struct node *n, uint64_t id);
 bool replica_member_has_full_disk(const struct node *n, uint64_t id);
 /* True if so many voting followers have full disks that the rest cannot form a quorum. */

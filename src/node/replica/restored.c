@@ -23,8 +23,10 @@ static bool decode(const struct raft_member *members, size_t count, struct membe
 }
 
 /* Returns this member's entry in the stored membership if the cluster was restored from a backup
- * and has not run since, and NULL otherwise. A freshly restored membership has no data directory
- * IDs (incarnations), because only the first leader records them. */
+ * and has not run since, and NULL otherwise.
+ *
+ * Such a cluster is recognized by its membership, in which no member has a data directory ID
+ * (incarnation) yet. Those IDs are recorded only once the cluster has had a leader. */
 static const struct peer_info *fresh_self(const struct raft_start *start, uint64_t self,
                                           struct membership *stored)
 {

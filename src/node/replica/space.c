@@ -13,9 +13,9 @@ bool replica_is_out_of_disk_or_memory(const struct node *n)
     return space_of(n)->disk_low || space_of(n)->store_full;
 }
 
-/* True if this member is a follower that leaves the space check for writes to the leader. A
- * follower does so for as long as it can write its log. It would save no space by refusing its own
- * clients' writes, because its log receives all of the cluster's writes anyway. Also, only the
+/* True if this member is a follower that lets the leader decide whether there is space for a write.
+ * A follower does so for as long as it can write its log. Refusing its own clients' writes would
+ * save it no space, because its log receives all of the cluster's writes anyway. Also, only the
  * leader knows whether a quorum has space. */
 static bool defers_to_leader(const struct node *n)
 {
@@ -26,18 +26,18 @@ static bool defers_to_leader(const struct node *n)
 
 /* True if this member refuses writes for lack of space.
  *
- * The leader also refuses writes if too few members have free disk space to form a quorum. Every
- * commit would then need a member whose disk is full. Ordinary writes would use up that member's
- * remaining log space, which is needed for deletes and emergency writes. */
+ * The leader also refuses writes if the members with free disk space are too few for a quorum.
+ * Every commit would then need a member whose disk is full. That member has only a little log space
+ * left, which must be saved for deletes and emergency writes. */
 bool replica_refuses_writes_for_lack_of_space(const struct node *n)
 {
     return (replica_is_out_of_disk_or_memory(n) || space_of(n)->quorum_low) && !defers_to_leader(n);
 }
 
 /* Returns the size that counts towards the store's limits. It excludes the tombstones at the
- * compact revision. Only a compaction at a later revision frees them, and there is no later
- * revision until the store accepts another write. If they counted, a full store could refuse that
- * write and stay full forever. */
+ * compact revision, which could otherwise keep a full store full forever. Freeing them takes a
+ * compaction at a later revision. A later revision takes another write, which the full store could
+ * refuse. */
 static int64_t counted_bytes(const struct node *n)
 {
     return (int64_t)kv_used_bytes(n->machine.kv) - (int64_t)kv_held_deletion_bytes(n->machine.kv);
@@ -145,10 +145,13 @@ void store_space_charge_write_to_reserve(struct node *n, const struct request *r
 /* The log's space is preallocated, so when a disk becomes full, the log can still grow by about one
  * segment or more. The functions below track how much of this space remains.
  *
- * Each member measures its own log, so a restart or an election does not reset the amount. The
- * leader must also know the space of followers with full disks, if it has no quorum without them.
- * But a follower reports only whether it has a spare segment. So the leader estimates the space
- * from the bytes that it has sent since the follower last had one. */
+ * Each member measures the space left in its own log, so a restart or an election does not reset
+ * the amount.
+ *
+ * If the leader needs followers with full disks for its quorum, it must also know how much space
+ * they have left. A follower reports only whether it has a spare segment. So the leader estimates
+ * the remaining space from the bytes that it has sent since the follower last had a spare
+ * segment. */
 
 void store_space_update_estimate_of_follower_log_size(struct node *n, size_t bytes)
 {

@@ -13,15 +13,15 @@ void replica_on_joined(struct node *n, uint64_t cluster, uint64_t member)
 }
 
 /* Called when peer `id` reports that this member was removed or replaced. Returns true if we must
- * believe the report. One report is not always enough. Clusters that were restored from one backup
- * have the same ids, so the peer may belong to another cluster.
+ * believe the report and stop. The peer may be wrong: clusters that were restored from the same
+ * backup have the same ids, so it may belong to another cluster.
  *
  * We believe the report in three cases:
  * - A majority of members makes the same report.
- * - The peer reports a removal, and the membership lists a data directory ID for the peer.
- * - The membership does not list our own data directory ID, as when we started with an empty
- *   directory. Such members must stop at the first report. Otherwise several of them could outvote
- *   the last member that still has the data. */
+ * - The peer reports a removal, and the membership records the ID of the peer's data directory.
+ * - The membership does not record the ID of our own data directory, for example because we started
+ *   with an empty one. A member in that state must stop at the first report. Otherwise several such
+ *   members could outvote the last member that still has the data. */
 static bool must_yield(const struct node *n, uint64_t id, unsigned reason)
 {
     const struct member *self = cluster_find_member(n, n->header.member_id);

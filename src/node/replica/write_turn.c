@@ -69,9 +69,11 @@ static void release_write(struct node *n, struct held_write *w)
         proposal_report_failure(n, &w->proposal, e);
 }
 
-/* Proposes the writes that were held back and need not wait any longer. `member` is the member that
- * has the write turn, or 0 if none has. Its writes that have conflicted repeatedly are always
- * proposed now. A held write whose `refused` error is set fails with that error instead. */
+/* Proposes the held-back writes that need not wait any longer. If a member has the write turn, its
+ * writes that have conflicted repeatedly are always among them. `member` is that member's ID, or 0
+ * if no member has the turn.
+ *
+ * A held write whose `refused` error is set is not proposed, and fails with that error. */
 static void release_writes(struct node *n, uint64_t member)
 {
     struct write_turns *t = &n->state.replica->turns;
@@ -130,8 +132,9 @@ static void end_turn(struct node *n)
     for (size_t i = 1; i < RAFT_MEMBERS_MAX; i++)
         if (t->backoffs[i].until_ms < oldest->until_ms)
             oldest = &t->backoffs[i];
-    /* Make the member back off before its next write turn. The leader normally does not back off.
-     * It does if it extended its turn to wait for another region to retry a write. */
+    /* Make the member wait before its next write turn. The leader normally need not wait after its
+     * own turn. The exception is a turn that it extended so that another region could retry a
+     * write. */
     if (t->extended_for)
         *oldest = (struct turn_backoff){ t->member, now_ms + took_ms };
     else if (t->member != n->header.member_id && delays_other_members(n))

@@ -63,8 +63,9 @@ struct write_turns {
      * `granted_index` before it retries its writes. */
     uint64_t granted_by, granted_index;
 
-    /* A member can extend its write turn to wait for another region to retry a write.
-     * `extended_for` is that write's ID, or 0. `awaits_retry` is true until the retry arrives. */
+    /* If a write that another region sent has conflicted, a member can extend its write turn until
+     * that region retries the write. `extended_for` is the write's ID, or 0. `awaits_retry` is true
+     * until the retry arrives. */
     uint64_t extended_for;
     bool awaits_retry;
 };

@@ -134,8 +134,9 @@ static void raise_seal_alarm(struct replication *r, const struct remote_region *
             r, TROUBLE_SEAL, x->name,
             "%s has another seal key, or its leader has not been unsealed since the seal changed",
             x->channel.name);
-    /* This member is sealed, so raise the alarm about our own region. Followers raise nothing: a
-     * sealed follower cannot tell whether our region or the remote one has the wrong seal key. */
+    /* This member is sealed. If it is the leader, raise the alarm about our own region instead of
+     * the remote one. A sealed follower raises no alarm, because it cannot tell which of the two
+     * regions has the wrong seal key. */
     else if (replica_is_leader(r->n))
         region_alarms_raise(r, TROUBLE_SEAL, self,
                             "The leader of %.*s is sealed: an operator sealed it, or it lacks the "

@@ -54,9 +54,9 @@ struct region_channel *region_fallback_pick_conn_to_untried_member(struct replic
     return NULL;
 }
 
-/* Sends our writer ID in a heartbeat. The peer refuses our requests until this ID shows that we are
- * our region's active cluster. The heartbeat's age is set to REGION_NEVER_MS, which makes the peer
- * ignore the other fields. */
+/* Sends a heartbeat whose only purpose is to carry our writer ID. The peer needs the ID to verify
+ * that we are our region's active cluster, and refuses our requests until then. Setting the age to
+ * REGION_NEVER_MS makes the peer ignore the heartbeat's other fields. */
 static void send_heartbeat(struct replication *r, struct fallback *b)
 {
     struct region_frame_heartbeat h = {

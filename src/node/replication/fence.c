@@ -1,7 +1,9 @@
 /* Protects against clock skew. The leader compares its wall clock with those of its followers and
- * the other regions. If a majority disagrees, it transfers leadership or refuses writes to shared
- * keys. The peers' clocks are stored as offsets from our monotonic clock, so that a jump of our
- * wall clock is detected at the very next write. */
+ * the other regions. If a majority disagrees with it, the leader transfers leadership or refuses
+ * writes to shared keys.
+ *
+ * The peers' clocks are stored as offsets from our monotonic clock, so a jump of our wall clock
+ * does not affect them. The very next write therefore detects such a jump. */
 #include "node/replication/replication_int.h"
 
 enum {

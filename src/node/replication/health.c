@@ -206,8 +206,9 @@ const char *region_explain_why_rollout_reports_are_blocked(const struct node *n,
         return NULL;
     if (region_fault_blocks_writes(x->fault))
         return reported_health(REGION_REPORTED_UP, x->fault).reason;
-    /* A region in the state "joining" does not count as blocked. Either it is new and has no
-     * rollout report yet, or it is only copying an additional prefix. */
+    /* A region in the state "joining" is not treated as unable to write its rollout reports. If the
+     * region is new, it has no report to update yet. Otherwise it is only copying an additional
+     * prefix. */
     if (x->state == REGION_REPORTED_UP || x->state == REGION_REPORTED_JOINING)
         return NULL;
     return reported_health(x->state, x->fault).reason;

@@ -176,10 +176,12 @@ void region_heartbeat_send(struct replication *r, struct region_channel *c)
 
 /* ---- receiving ---- */
 
-/* Returns the remote region whose state we update from this connection's heartbeats, or NULL to
- * ignore them. While our outbound connection to a region works, we ignore its inbound connections.
- * They come from different members, whose reports could make the region's state flip back and
- * forth. */
+/* Returns the remote region whose state is updated from this connection's heartbeats, or NULL if
+ * they must be ignored.
+ *
+ * While our outbound connection to a region works, we ignore the heartbeats on connections from
+ * that region. Those connections come from different members, whose reports could make the region's
+ * state flip back and forth. */
 static struct remote_region *represented_region(const struct replication *r,
                                                 const struct region_channel *c)
 {

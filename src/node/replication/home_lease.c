@@ -33,9 +33,9 @@ enum {
     FIRST_CONTACT_MS = 2000,
 };
 
-/* Returns a hash of the prefixes that have `home` as their home region and are also stored by the
- * region `witness`. Returns 0 if there are none. The witness confirms the home lease, and it can do
- * so only for prefixes that it stores. */
+/* `witness` is a region that confirms the home lease of the region `home`. It can confirm the lease
+ * only for the prefixes that it stores. Returns a hash of those prefixes: the ones that `witness`
+ * stores and whose home region is `home`. Returns 0 if there are none. */
 static uint64_t hash_homes(const struct replication *r, struct span home, struct span witness)
 {
     const struct region_table *t = region_active_table(r);
@@ -70,9 +70,9 @@ static bool failover_is_recorded(const struct replication *r)
     return kv_get(r->n->machine.kv, keys_prefix(KEYS_FAILOVER), 0) != NULL;
 }
 
-/* Records in the store whether any region uses automatic failover. Runs on the leader. A home
- * region that restarts during a partition needs this flag, because it cannot ask the other
- * regions. */
+/* On the leader, records in the store whether any region uses automatic failover. A home region
+ * must know this, because it then needs a home lease. If it restarts during a network partition, it
+ * cannot ask the other regions, and relies on the stored setting. */
 void home_lease_persist_auto_failover_setting(struct replication *r)
 {
     const struct region_table *table = region_active_table(r);
@@ -248,9 +248,10 @@ void home_lease_record_grant_from_region(struct replication *r, const struct reg
         g->sent_ms > (uint64_t)now)
         return;
     int64_t until_ms = (int64_t)g->sent_ms - (int64_t)g->age_ms + HOME_LEASE_MS;
-    /* Ignore a home lease confirmation that has already expired on arrival. Over a slow link, every
-     * confirmation may arrive expired. If they were recorded, the lease would always look recently
-     * held, and this region would never report that it cannot write. */
+    /* Ignore a home lease confirmation that has already expired on arrival. Over a slow link, that
+     * can be true of every confirmation, so this region cannot write. If we recorded such
+     * confirmations, it would always seem to have held the lease recently, and would never report
+     * the problem. */
     if (until_ms <= now)
         return;
     if (until_ms > x->confirmed_until_ms)

@@ -9,8 +9,9 @@
 #include "node/replication/spool.h"
 
 /* With each replication record, the outbox stores a chain hash, which lets regions detect diverged
- * histories. A hash is kept for this many times the records' maximum age, and at least until all
- * regions have the record. It is dropped sooner only if the hashes exceed their size limit. */
+ * histories. The hashes are kept this many times longer than the records' maximum age, and at least
+ * until all regions have the record. They are dropped sooner only if they exceed their size
+ * limit. */
 enum { OUTBOX_CHAINS_LONGER = 10 };
 
 struct outbox_stream {

@@ -111,9 +111,9 @@ static void on_read_index(struct waiter *t, enum err e)
     region_schedule_replication_timer(p->reader.replication, 0);
 }
 
-/* Queues another region's request for our vote in a global quorum (core/region/quorum.h). A
- * first-round vote must list the records that our region has. This member may lag behind its
- * leader, so it waits for a read index before sending that list. */
+/* Queues another region's request for our vote in a global quorum (core/region/quorum.h). In the
+ * first round of voting, our reply must list the records that our region has. This member may lag
+ * behind its leader, so it waits for a read index before it sends that list. */
 void global_quorum_on_vote_request_frame(struct replication *r, const struct region_channel *c,
                                          const struct region_frame_poll *f)
 {

@@ -37,12 +37,12 @@ struct replication_receiver {
     /* `credit` is the flow-control window; `granted` is how many bytes the source may still
      * send. */
     int64_t credit, granted;
-    /* A member that is out of space searches `queue` for emergency writes (core/reserve). These are
-     * record numbers:
+    /* A member that is out of space searches `queue` for emergency writes (core/reserve). The
+     * results are kept as record numbers:
      * - `examined`: the last record searched;
      * - `emergency`: the last record with an emergency write;
-     * - `access_edit`: the last record with a Vault edit that might revoke access, but that a
-     *   client can repeat indefinitely (RESERVE_LOGIN). */
+     * - `access_edit`: the last record with a Vault edit that might revoke access. A client can
+     *   repeat such edits indefinitely, so they get the lower priority RESERVE_LOGIN. */
     uint64_t examined, emergency, access_edit;
     struct replication_source relay;
     enum alarm_kind trouble;
@@ -287,9 +287,9 @@ static bool pause_for(struct replication_receiver *in, enum alarm_kind trouble, 
  * A region that is out of space still accepts records in two cases:
  * - A queued record has an emergency write (core/reserve). That write may depend on records in any
  *   stream, so all records are accepted, up to RESERVE_BYTES in total.
- * - A queued record has a Vault edit that might revoke access. A client can repeat such edits
- *   without end, which could use up the space for emergency writes. So the lower limits for logins
- *   (RESERVE_LOGIN) apply in this case. */
+ * - A queued record has a Vault edit that might revoke access. Records are then accepted only
+ *   within the lower limits that apply to logins (RESERVE_LOGIN). A client can repeat such edits
+ *   without end, and must not use up the space for emergency writes. */
 static bool has_space(const struct replication *r)
 {
     const struct intakes *all = &r->intakes;

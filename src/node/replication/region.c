@@ -48,9 +48,9 @@ enum err region_propose_command_with_seal_fingerprint(struct replication *r,
         c.number = region_sync_find_possibly_diverged_groups(r->sync, c.bytes);
     c.cluster = r->n->header.cluster_id;
     c.proof = secrets_seal_key_fingerprint(r->n, federation_id);
-    /* c.proof is 0 if this cluster has no seal key. But the receiver reads 0 as "unknown", which
-     * passes every check, and regions that have a seal key must refuse a joining cluster that has
-     * none. So a joining cluster sends 1 instead, which matches no key. */
+    /* Regions that have a seal key must refuse a joining cluster that has none. For such a cluster,
+     * c.proof (the fingerprint of the seal key) is 0. But the receiver reads 0 as "unknown", and
+     * lets it pass every check. So a joining cluster sends 1 instead, which matches no key. */
     if (!c.proof && c.kind == REGION_DO_GOSSIP && !region_active_table(r))
         c.proof = 1;
     return region_propose_command(r, &c, waiter);
@@ -127,8 +127,8 @@ static void sync_work(struct replication *r)
     loop_spend(r->n->loop, SYNC_US);
     do {
         if (!replication_persist_data_loss_alarms(r))
-            /* A data loss alarm must be stored before recovery continues. The next tick tries
-             * again. */
+            /* Recovery must not continue until the alarm about lost data is stored. The next tick
+             * tries again to store it. */
             return;
         r->sync_due =
             region_sync_run_leader_tasks(r->sync, region_now_ms(r), loop_wall_ms(r->n->loop));
@@ -150,9 +150,9 @@ static void step_down(struct replication *r)
     replication_receivers_clear(r);
 }
 
-/* Starts or stops the replication work that only the leader does. A new leader first proposes
- * REGION_DO_CLOCK, which carries the cluster id. The state machine compares it with the stored id
- * to detect a restore from a backup. */
+/* Starts or stops the replication work that only the leader does. A new leader first proposes the
+ * command REGION_DO_CLOCK, which carries this cluster's id. If that id differs from the one in the
+ * stored state, the state machine knows that the state was restored from a backup. */
 static void follow_leadership(struct replication *r)
 {
     struct node *n = r->n;
@@ -240,9 +240,9 @@ static bool is_low_on_space(const struct node *n)
  * low on space compacts anyway, so that it can keep accepting writes. From cluster version
  * MACHINE_LEVEL_RECOVERY on, the values that the run needs are also saved outside the history.
  *
- * A run whose start is proposed but not yet applied can be ignored, because it has not proposed any
- * writes yet. A new leader can rely on this only after it has applied all entries of earlier
- * terms. */
+ * This function sees a run only once the command that starts it has been applied. That is normally
+ * enough, because a run proposes no writes before then. But a new leader may have unapplied entries
+ * from earlier terms, so it can rely on this only after it has applied them. */
 static enum err admit_compaction(struct node *n, int64_t revision)
 {
     if (revision > kv_revision(n->machine.kv) && replica_is_leader(n) &&

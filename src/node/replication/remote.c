@@ -10,9 +10,9 @@ enum {
      * removal request can be delivered. */
     FAREWELL_MS = 30000,
     /* If a remote member reports that its state is stale, we wait this long before we dial another
-     * member of its region. The stale member needs one tick to decline the requests that we have
-     * forwarded to it, and the wait allows for that. The value is below REGION_AWAY_MS, so that we
-     * reconnect before the region counts as unreachable. */
+     * member of its region. The wait gives the stale member time to decline the requests that we
+     * have already forwarded to it, which takes it one tick. The value is below REGION_AWAY_MS, so
+     * that we reconnect before the region counts as unreachable. */
     STALE_MS = 2000,
     SILENCE_MS = 10000, /* a silent connection is closed after this, even if TCP is alive */
 };

@@ -37,12 +37,13 @@ int64_t region_ms_since_heartbeat(const struct node *n, struct span name);
  * Returns 0 once the region has accepted writes for long enough to publish its services. Returns
  * REGION_NEVER_MS if this member has never seen the region accept them. */
 int64_t region_ms_since_catalog_became_read_only(const struct node *n, struct span name);
-/* Returns why another region may be unable to write its rollout reports, or NULL. `survives_drain`
- * is true if the region is known to keep writing them while it is drained. */
+/* Returns the reason why another region may be unable to write its rollout reports, or NULL. Set
+ * `survives_drain` if that region is known to keep writing reports while it is drained. */
 const char *region_explain_why_rollout_reports_are_blocked(const struct node *n, struct span name,
                                                            bool survives_drain);
-/* True if this member has applied the writes with which `region` published its services under its
- * current writer id. Publishing is assumed to take at most REPUBLISH_MS. */
+/* True if this member has received the services that `region` published under its current writer
+ * id. This is inferred from time: publishing is assumed to take at most REPUBLISH_MS, so this
+ * member must have applied the region's writes up to that long after publishing could start. */
 bool region_has_published_services(const struct node *n, const struct region_info *region);
 /* Returns how far, in ms, this member may be behind the writes that `source_region` made in a
  * replication group. Every write that is older than that has been applied here. */
@@ -108,8 +109,8 @@ global_quorum_request_open(struct node *n, uint32_t group,
                            global_quorum_callback *callback, void *context);
 void global_quorum_request_mark_executed_locally(struct node *n, struct global_quorum_request *q);
 void global_quorum_request_close(struct node *n, struct global_quorum_request *q);
-/* True if this region, the home of `key`, may be missing GLOBAL_QUORUM writes that were made in the
- * key's previous home region. */
+/* Call this in the home region of `key`. True if this region has not yet caught up after a
+ * failover, and so may lack GLOBAL_QUORUM writes that the previous home region made. */
 bool region_may_lack_writes_after_failover(const struct node *n, struct span key);
 
 /* ---- forwarded requests, on any member ---- */
@@ -209,7 +210,8 @@ struct region_admin_task_run *region_admin_task_start(struct node *n,
 /* Cancels the task's callback, which will then not be called. */
 void region_admin_task_detach_done_callback(struct node *n, struct region_admin_task_run *r);
 /* Stops the task before its next step. The `done` callback still runs, after the task's last
- * proposal has been applied. Its result does not show whether the task took effect. */
+ * proposal has been applied. The result that the callback gets does not show whether the task took
+ * effect. */
 void region_admin_task_request_stop(struct node *n, struct region_admin_task_run *r);
 /* Checks whether the task would be refused, without running it. Uses only checks that any member
  * can make. `is_local` is true if this region would run the task. *detail receives an explanation

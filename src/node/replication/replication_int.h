@@ -58,8 +58,8 @@ struct region_channel {
     uint8_t fault; /* enum region_fault */
     uint64_t origin, sent_ms;
     int64_t up_ms, last_seen_ms, fresh_ms;
-    /* Used only on standby. True if the peer reports that no active cluster of our region has
-     * contacted it for REGION_AWAY_MS. */
+    /* Used only while this cluster is on standby. True if the peer reports that it has had no
+     * contact with any active cluster of our region for REGION_AWAY_MS. */
     bool misses_us;
     /* Used while this cluster is on standby. The time since which the peer has been reporting that
      * another cluster acts as our region, or 0 if it reports no such cluster. */
@@ -79,8 +79,9 @@ struct region_channel {
     bool source_due;
 };
 
-/* To find the records that are at least 10 s old, we sample our newest record number every
- * WRITTEN_SAMPLE_MS, and keep the last WRITTEN_SAMPLES samples. */
+/* A replication record is overdue if another region has not confirmed it within about 10 s. To find
+ * such records, we sample our newest record number every WRITTEN_SAMPLE_MS, and keep the last
+ * WRITTEN_SAMPLES samples. Records up to the oldest sample are at least 10 s old. */
 enum { WRITTEN_SAMPLES = 3, WRITTEN_SAMPLE_MS = 5000 };
 
 /* Another region's replication progress in one group. */
@@ -96,8 +97,9 @@ struct region_group_progress {
     struct region_record_id awaited;
     int64_t awaited_ms;
     int64_t complete_ms; /* everything the region wrote before this time is applied here */
-    /* The number of our region's newest record, sampled every WRITTEN_SAMPLE_MS, oldest sample
-     * first. The records were written under the writer ID `written_origin`. */
+    /* A history of how far our own region has written. Every WRITTEN_SAMPLE_MS, the number of its
+     * newest record is added, so the oldest sample comes first. The record numbers belong to the
+     * writer ID `written_origin`. */
     uint64_t written[WRITTEN_SAMPLES], written_origin;
     int64_t sampled_ms;
 };
@@ -106,8 +108,8 @@ struct smoothed_health {
     struct region_health_status standing;
     enum region_health found; /* the latest observed health, first seen at found_ms */
     int64_t found_ms, not_before_ms;
-    /* True once the region has been healthy enough to receive traffic. Until then, an improvement
-     * of its health takes effect without the delay that normally prevents flapping. */
+    /* True if the region has ever been healthy enough to receive traffic. An improvement of its
+     * health is normally delayed to prevent flapping, but not while this is false. */
     bool served;
 };
 
@@ -125,11 +127,15 @@ struct remote_region {
     int64_t listed_ms;  /* When the region table last listed the remote region. */
     int64_t relayed_ms; /* when a third region last relayed the remote region's gossip, or 0 */
     /* `writable_ms` is when the remote region was last known to accept service catalog writes, or
-     * 0. A region that has refused such writes counts as read-only until `read_only_until_ms`. That
-     * is a while after it accepts them again, so that it has time to publish its services. */
+     * 0.
+     *
+     * A region that has refused such writes counts as read-only until `read_only_until_ms`. That
+     * time is a while after the region starts to accept writes again, so that it can first publish
+     * its services. */
     int64_t writable_ms, read_only_until_ms;
-    /* The remote region became able to publish its services at the time `publishing_ms`, under the
-     * writer ID `publishing_origin`. */
+    /* `publishing_origin` is the writer ID under which the remote region is able to publish its
+     * service catalog to other regions. `publishing_ms` is when this member first saw that it could
+     * do so under that ID. */
     uint64_t publishing_origin;
     int64_t publishing_ms;
     int64_t compared_ms;
@@ -138,8 +144,9 @@ struct remote_region {
      * region was removed. */
     uint64_t lost, left_behind;
     bool had_contact, takes_homes;
-    /* True once we know that this member has all of our region's replication records that the
-     * remote region has. If one were missing here, our disk would have been rolled back. */
+    /* True once we have checked that our disk was not rolled back, as far as the remote region can
+     * show. The check passes if this member has every record of our region that the remote region
+     * has received. */
     bool saw_no_rollback;
     /* This remote region has confirmed our home lease until this time (home_lease.c). */
     int64_t confirmed_until_ms;
@@ -176,14 +183,14 @@ struct intakes {
 };
 
 struct fence {
-    /* True if we know the clocks of enough peers to decide by majority that our own clock is wrong.
-     * Only then are `low_ms` and `high_ms` valid. */
+    /* True if we know the clocks of so many peers that they could outvote our own clock. Only then
+     * are `low_ms` and `high_ms` valid. */
     bool known;
-    /* The lower limit for the offset between our clocks (wall clock minus monotonic clock). A
-     * smaller offset means that our wall clock is too far behind the peers' clocks. */
+    /* If our wall clock minus our monotonic clock is below this value, our wall clock is too far
+     * behind the peers' clocks. */
     int64_t low_ms;
-    /* If our wall clock minus our monotonic clock is above this value, our wall clock is too far
-     * ahead of the peers' clocks. */
+    /* The upper limit for the offset between our clocks (wall clock minus monotonic clock). A
+     * larger offset means that our wall clock is too far ahead of the peers' clocks. */
     int64_t high_ms;
     int64_t handed_ms;
 };
@@ -209,8 +216,8 @@ struct standby {
 
 /* The lease that lets this region write as a home region. All times are from loop_lasting_ms. */
 struct home_lease {
-    /* Identifies the region table from which `homes` was computed: the table's gossip sequence
-     * number plus 1. Set it to 0 to have `homes` recomputed. */
+    /* Shows whether `homes` is up to date. It is 1 plus the gossip sequence number that the region
+     * table had when `homes` was computed. Set it to 0 to have `homes` recomputed. */
     uint64_t version;
     /* Hash of the prefixes that have this region as their home; 0 if it needs no lease. */
     uint64_t homes;
@@ -229,13 +236,13 @@ struct trust {
     /* When our copy of the users and roles was last known to be up to date. The clock is
      * loop_lasting_ms. */
     int64_t current_ms;
-    /* The time up to which this member has applied the other regions' writes, as last seen. It is
-     * kept to detect changes: `current_ms` is recomputed from that time only when the time
-     * changes. */
+    /* The time up to which this member had applied the other regions' writes when we last looked.
+     * `current_ms` is computed from that time, but only when the time has changed. This copy serves
+     * to detect the change. */
     int64_t complete_ms;
-    /* A store key records when our users and roles were last up to date. This is the revision that
-     * the key had when we last read it. `current_ms` is updated from the key only when its revision
-     * changes. */
+    /* There is a store key that records when our users and roles were last up to date. `revision`
+     * is that key's revision when we last read it. It is kept to detect changes: `current_ms` is
+     * updated from the key only when the revision differs. */
     int64_t revision;
 };
 
@@ -526,10 +533,10 @@ bool standby_mode_is_on(const struct replication *r);
  * REGION_FAULT_DUPLICATE if another cluster is known to act as our region, and REGION_FAULT_STANDBY
  * if none is. */
 enum region_fault standby_get_reason(const struct replication *r);
-/* Checks whether the region table received on `c` lists a different writer id for our region, which
- * suggests that another cluster has replaced this one. The cluster goes on standby once this member
- * has ruled out that it merely lags behind its leader. Call this before proposing the received
- * table. */
+/* Detects that another cluster may have replaced this one. The sign is that the region table
+ * received on `c` lists a writer id for our region that is not ours. However, this member may
+ * simply be lagging behind its leader, so the cluster goes on standby only after that is ruled out.
+ * Call this before proposing the received table. */
 void standby_detect_if_this_cluster_was_replaced(struct replication *r,
                                                  const struct region_channel *c);
 /* True if a peer's region table lists a writer ID for our region that is not ours. This suggests
@@ -548,11 +555,9 @@ void standby_persist_state_and_try_takeover(struct replication *r);
  * consents by reporting that no other cluster acts as our region. */
 struct span standby_find_region_that_blocks_takeover(struct replication *r);
 /* True if our standby takeover is waiting for the consent of `region_name`. A region consents by
- * reporting that no other cluster acts as our region.
- *
- * Normally the result is true for every region that has not consented yet. But if any region
- * objects, by reporting such a cluster, the result is true only for the first region that
- * objects. */
+ * reporting that no other cluster acts as our region, and objects by reporting such a cluster.
+ * - If no region objects, we wait for every region that has not consented yet.
+ * - Otherwise the result is true only for the first region that objects. */
 bool standby_awaits_takeover_consent_from(struct replication *r, struct span region_name);
 enum err standby_propose_takeover_of_region(struct replication *r, struct waiter *waiter);
 void standby_raise_alarms(struct replication *r);
@@ -648,9 +653,9 @@ void region_format_unreachable_error(struct replication *r, const char *message_
  * explanation is written to `detail`. */
 bool region_change_both_adds_and_removes_regions(struct replication *r,
                                                  const struct region_change *c, char *detail);
-/* True if the prefix rule change `c` needs --force. That is the case if the prefix's list of
- * regions includes a region that was forcibly removed, and `c` would drop it from the list. Writes
- * the explanation to `detail`. */
+/* True if the prefix rule change `c` needs --force, and then writes the explanation to `detail`.
+ * That is the case if a region was forcibly removed but is still listed for the prefix, and `c`
+ * would drop it from that list. */
 bool region_change_needs_force(struct replication *r, const struct region_change *c, char *detail);
 
 /* ---- loss.c ---- */

@@ -25,8 +25,8 @@ struct region_forwarded_request {
     char from[REGION_NAME_MAX + 1];
     struct region_caller caller; /* where the response to a relayed request goes */
     struct buf frame;
-    /* The first response in which a member said that it could not serve the request, but that
-     * another member might. */
+    /* A member can decline a request, which means that it cannot serve it but another member might.
+     * This holds the first such response. */
     struct buf declined;
     /* Bit i is set if the request was already sent to the target region's i-th address. */
     uint32_t tried;
@@ -86,9 +86,10 @@ static void finish_with_answer(struct replication *r, struct region_forwarded_re
         finish(r, f, a->status == STATUS_UNKNOWN ? ERR_TIMEOUT : ERR_REGION_UNREACHABLE, NULL);
 }
 
-/* Fails a forwarded request that no member has served. If a member declined the request, the caller
- * normally gets that member's response. The exception is when a later attempt is still unanswered.
- * The caller then gets an error, because that attempt may have executed the request. */
+/* Fails a forwarded request that no member has served. If a member has declined the request, the
+ * caller normally gets that member's response, which says that the request had no effect. But a
+ * later attempt may still be unanswered, and may have executed the request. In that case the caller
+ * gets the error f->failed instead. */
 static void finish_failed(struct replication *r, struct region_forwarded_request *f)
 {
     struct region_frame frame;

@@ -359,9 +359,9 @@ void spool_recover_segment(struct spool *s, uint64_t segment)
 
 /* ---- writing ---- */
 
-/* Drops the entries after `last`. Segment files are append-only, so this appends an empty block
- * numbered `last` + 1, from which spool_recover_segment learns of the truncation after a
- * restart. */
+/* Drops the entries after `last`. Segment files are append-only, so the entries cannot be cut off
+ * on disk. Instead this appends an empty block numbered `last` + 1. After a restart, that block
+ * tells spool_recover_segment to drop them again. */
 void spool_truncate(struct spool *s, uint64_t last)
 {
     if (last >= spool_last_entry_number(s))

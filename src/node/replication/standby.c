@@ -160,9 +160,12 @@ static bool has_intact_history(struct replication *r, const struct region_table 
  *
  * We assume a takeover when other regions list a different writer ID for our region. This can be a
  * false alarm: our own cluster may have changed its ID, and this member may not have applied that
- * change yet. The write is then harmless, because it names the old writer ID, and the key has an
- * effect only while the cluster uses the ID that it names. Only a caught-up leader may set
- * `intact`, because it cannot raise such a false alarm. */
+ * change yet. The write is then harmless. It names the old writer ID, and the key has an effect
+ * only while the cluster uses the ID that it names.
+ *
+ * The key's field `intact` says that this cluster has lost none of the records that other regions
+ * accepted from it. Only a caught-up leader may set it, because such a leader cannot raise the
+ * false alarm. */
 static void store_replacement(struct replication *r)
 {
     struct replacement stored = stored_replacement(r);
@@ -276,8 +279,9 @@ static int64_t reported_silence_s(struct replication *r, const struct region_cha
     uint64_t seconds = 0;
     if (!read_tables(r, c, &t, &next))
         t = *region_active_table(r);
-    /* The heartbeat's `silences` has one number for each region, in the order of the sender's
-     * region table. We can find our number only if we have that version of the table.
+    /* The heartbeat's `silences` says how long the sender has had no contact with each region, in
+     * the order of the sender's region table. We can find our own entry only if we have the same
+     * version of the table.
      *
      * A sender on standby never sends its table, so we may never get that version. Assume that such
      * a sender has no contact with our region. Without this assumption, no region could ever leave
@@ -386,9 +390,10 @@ void standby_persist_state_and_try_takeover(struct replication *r)
         s->store_ms = region_now_ms(r) + NODE_TICK_MS;
         store_replacement(r);
     }
-    /* Gossip suggests that another cluster has replaced ours. But it can also look that way if this
-     * member merely lags behind its own cluster. So go on standby only once this member is known to
-     * have been up to date more than RIVAL_MS after the gossip arrived.
+    /* Gossip suggests that another cluster has replaced ours. But a member that merely lags behind
+     * its own cluster can get the same impression. To rule that out, wait until RIVAL_MS after the
+     * gossip arrived. Go on standby only if this member is known to have been up to date at some
+     * later time.
      *
      * Do not wait for REPLACEMENT_KEY to be written, because a full store can block that write. */
     if (standby_peer_reports_this_cluster_replaced(r) &&

@@ -70,11 +70,12 @@ static bool fail_interrupted_drain(struct replication *r, struct region_admin_ta
     return !t->step;
 }
 
-/* A step of a drain: waits until the other regions have confirmed our records up to t->drained_at.
- * Later records need no confirmation, because they carry only service and rollout status.
+/* A step of a drain: waits until the other regions have confirmed our replication records up to the
+ * record t->drained_at. Later records need no confirmation, because they carry only service and
+ * rollout status.
  *
- * t->drained_at is not set while this region may still write records with other data. That is the
- * case while it sends a prefix's existing keys or changes its writer ID. */
+ * While this region sends a prefix's existing keys or changes its writer ID, it may still write
+ * records that do need confirmation. So t->drained_at stays unset until that work is done. */
 static void drain_wait(struct replication *r, struct region_admin_task_run *t)
 {
     if (fail_interrupted_drain(r, t))
@@ -218,8 +219,9 @@ static void rejoin_propose(struct replication *r, struct region_admin_task_run *
         region_admin_task_set_step(r, t, region_admin_task_await_change_in_all_regions);
 }
 
-/* Checks whether `confman region rejoin` would change nothing. If so, finishes the task and returns
- * true. It is called only if we know of no split brain with the region that the command names. */
+/* Finishes the task and returns true if `confman region rejoin` would change nothing. The caller
+ * has already checked that no split brain is known between this region and the one that the command
+ * names. */
 static bool end_needless_rejoin(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *table = region_active_table(r);
@@ -340,8 +342,8 @@ static void restamp_wait(struct replication *r, struct region_admin_task_run *t)
     }
 }
 
-/* Returns a region whose clock is so far behind ours that it would delay applying records with our
- * current timestamp, or NULL if there is none. */
+/* Returns a region whose clock is far behind ours, or NULL if there is none. Such a region would
+ * see our new records as coming from the future, and would wait before it applies them. */
 static const struct remote_region *find_slower_clock(const struct replication *r)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {

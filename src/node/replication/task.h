@@ -23,9 +23,9 @@ struct region_admin_task_run {
     uint64_t epoch, origin, repairs, repaired;
     /* Counts of refused requests, conflicts and unreplicated writes, for an outage drill. */
     uint64_t refused, conflicts, exposed;
-    /* The last replication record of RESERVED_KEYS_GROUP that a drain waits for. The region's later
-     * records only report status. It may keep writing those forever, so waiting for them could keep
-     * the drain from finishing. */
+    /* A drain waits until the other regions have confirmed our records in RESERVED_KEYS_GROUP up to
+     * this one. Later records only report status. This region may keep writing them forever, so a
+     * drain that waited for them might never finish. */
     struct region_record_id drained_at;
     struct span homes;
     struct region_result result;

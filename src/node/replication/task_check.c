@@ -229,8 +229,8 @@ static enum err check_rule(struct replication *r, const struct region_change *c,
         return e;
     e = region_validate_prefix_rule_change(r->n->machine.region, c, &r->n->turn);
     if (!here && (e == ERR_REGION_ABSENT || e == ERR_REGION_HOME || e == ERR_REGION_JOINING))
-        /* These errors only mean that this region could not run the task. Ignore them, because
-         * another region will run it. */
+        /* These errors only mean that the task cannot run in this region. Ignore them, because the
+         * task is going to run in another region anyway. */
         return ERR_OK;
     region_explain_why_prefix_cannot_be_shared(r, c->prefix, e, detail);
     return e;

@@ -323,10 +323,11 @@ bool region_admin_task_fail_if_data_would_be_lost(struct replication *r,
     return refused;
 }
 
-/* A forced removal replaces any pending change of the region table, so this adds the regions that
- * the pending change would have removed. For example, suppose that regions A and B are both lost.
- * The removal of A stays pending, because B cannot confirm it. A later forced removal of B must
- * then remove both. */
+/* A forced removal replaces any pending change of the region table. If that change was a removal
+ * too, this function adds its regions to the forced removal.
+ *
+ * For example, suppose that regions A and B are both lost. The removal of A stays pending, because
+ * B cannot confirm it. A later forced removal of B must then remove both. */
 static void keep_pending_removals(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *table = region_active_table(r),

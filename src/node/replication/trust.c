@@ -1,14 +1,18 @@
 /* Tracks how stale this region's copy of the users and roles may be, and thus for how long it may
  * have missed revocations (--region-trust).
  *
- * The copy is current as of time T if this member has applied every write that their home region
- * made up to T. With automatic failover, it must also have the writes of a majority of regions up
- * to T, because unreachable regions may have chosen another home. T comes from replication progress
- * and not from heartbeats: replication can be stuck while heartbeats arrive, and can continue
- * through a third region.
+ * The copy is current as of time T if this member has applied every write that the home region of
+ * users and roles made up to T. With automatic failover, regions that we cannot reach may have
+ * chosen another home. So this member must then also have the writes of a majority of regions up to
+ * T.
  *
- * The leader stores T in a region-local key, for restarts, new members and backups. The stored
- * value lags, which is safe because it only makes the copy seem older. */
+ * T comes from replication progress, because heartbeats would mislead in both directions.
+ * Replication can be stuck while heartbeats arrive. It can also continue through a third region
+ * while none arrive.
+ *
+ * The leader stores T in a region-local key, so that it is known after a restart, on new members
+ * and in backups. The stored value lags, which is safe because it only makes the copy seem
+ * older. */
 #include "node/replication/replication_int.h"
 #include <stdlib.h>
 #include "core/region/state.h"
@@ -96,9 +100,10 @@ static void follow_replication(struct replication *r, struct region_key_placemen
     int64_t at_ms = complete_ms(r, place.home, place.group);
     if (home_region_needs_lease_to_accept_writes(r) && majority_ms < at_ms)
         at_ms = majority_ms;
-    /* `at_ms` is when our copy of the users and roles was last up to date. Compute the age from it
-     * only when it has just changed. The clock region_now_ms stops while the machine is suspended,
-     * so computing the age again later could make the copy look too fresh. */
+    /* `at_ms` is when our copy of the users and roles was last up to date. Convert it to an age
+     * only once, when it changes. It is measured with the clock region_now_ms, which stops while
+     * the machine is suspended. An age computed after a suspend would omit that time, and make the
+     * copy look too fresh. */
     if (at_ms == NEVER_MS || at_ms == t->complete_ms)
         return;
     t->complete_ms = at_ms;

@@ -24,9 +24,11 @@ enum err region_propose_home_region_change(struct replication *r, const struct r
         return ERR_REGION_CLOCK_SKEW;
     struct region_key_placement place = region_get_key_placement(r->n->machine.regions, m->prefix);
     /* Refuse a forced failover to this region if authentication is disabled here but enabled in the
-     * other regions. Normally only the regions that share the prefix are checked. If the home
-     * region was removed, all regions (group 1) are checked, because the removed region may have
-     * been the only one that both shared the prefix and had authentication enabled. */
+     * other regions.
+     *
+     * Normally we compare ourselves with the regions that share the prefix. If the home region was
+     * removed, that is not enough: among those regions, it may have been the only one with
+     * authentication enabled. We then compare ourselves with all regions (group 1). */
     bool removed =
         place.home.len && region_find_index_by_name(region_active_table(r), place.home) < 0;
     uint32_t group = removed ? 1 : place.group;
@@ -150,9 +152,10 @@ static bool may_write_resolved(struct node *n)
            place.may == REGION_WRITABLE;
 }
 
-/* `marker` is the store key that marks a conflict on `key` as resolved. Returns true if every
- * region that has the marker must also have the write to `key` that resolved the conflict. That
- * holds if both keys have been in the same replication group ever since the marker was written. */
+/* A conflict on `key` is resolved with two writes: one to `key`, and one to `marker`, the store key
+ * that marks the conflict as resolved. Returns true if any region that has received the marker is
+ * sure to have the other write too. That holds if both keys have been in the same replication group
+ * ever since the marker was written. */
 static bool replicates_with_marker(struct node *n, struct span key, struct span marker)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
@@ -189,10 +192,10 @@ static bool has_resolution(struct node *n, const struct region_conflict *c, stru
 
 /* Writes a replicated marker that says that a conflict is resolved.
  *
- * A conflict's ID identifies only the losing write. If that write loses to several other writes,
- * all those conflicts have the same ID. So the marker stores the winning write's timestamp, which
- * says which of them is resolved. If `has_resulting_value` is set, the marker also stores the
- * timestamp of the key's current value. */
+ * The conflict's ID is not enough to identify it, because the ID names only the losing write, and
+ * one write can lose to several others. So the marker also stores the timestamp of the winning
+ * write. If `has_resulting_value` is set, it stores the timestamp of the key's current value
+ * too. */
 void region_replicate_conflict_resolution(struct node *n, struct span conflict_key,
                                           const struct region_conflict *c, bool has_resulting_value)
 {

@@ -10,9 +10,9 @@
 #include "wire/json/json.h"
 
 /* Plans the change to the account's revocation marker, a key that invalidates all Vault tokens
- * issued before it was written. Enabling a disabled account writes the marker, so that the
- * account's earlier tokens stay revoked. Returns false if the request does not affect the
- * marker. */
+ * issued before it was written. The marker is written when a disabled account is enabled again, so
+ * that the account's old tokens do not start working again. Returns false if the request does not
+ * affect the marker. */
 static bool plan_marker(struct node *n, const struct access_request *request, struct kv_op *op)
 {
     struct account before;

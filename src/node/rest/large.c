@@ -6,9 +6,9 @@
  * when it has finished. A client that does not want to wait polls the batch instead.
  *
  * The planned changes become outdated if another import or rollback writes the same keys first. A
- * request therefore waits for overlapping batches to finish, and plans again if another request
- * gets ahead of it. The last check for that is made just before the write is proposed. A compare of
- * the fence key (core/config/fence.c) covers the time until the write is applied. */
+ * request therefore waits for overlapping batches to finish, and plans again if another request has
+ * written first. It checks this one last time just before it proposes its write. A competing write
+ * after that is detected by a compare on the fence key (core/config/fence.c). */
 #include <stddef.h>
 #include <stdio.h>
 #include "base/check.h"
@@ -511,9 +511,9 @@ static void on_replied(struct call *call, const struct reply *reply)
         ((struct call_request *)x->work.below)->conflicts++;
         start_over(x);
     } else if (!reply->txn.succeeded && x->start_proposed) {
-        /* The write that starts the batch lost to a concurrent import or batch, so check the
-         * planned changes again. Do not delay the retry: the leader may be holding back competing
-         * writes for it, but only briefly (node/replica/write_turn.h). */
+        /* The write that starts the batch failed, because another import or batch committed first.
+         * Check the planned changes again, and retry at once. The leader may have given this member
+         * a write turn for the retry, and a turn is short (node/replica/write_turn.h). */
         x->start_proposed = false;
         if (++x->lost_starts < CALL_ATTEMPTS_MAX)
             (void)store(x);

@@ -171,8 +171,9 @@ static bool validate_start(struct request_state *a)
     return true;
 }
 
-/* Encodes a rollout plan without the versions and CRCs of its keys. If two plans have the same
- * encoding, the waves and gate tests of one are also valid for the other. */
+/* Encodes a rollout plan without the versions and CRCs of its keys. The encoding shows whether a
+ * plan has changed in any other way. If it has not, the waves that were computed for it and the
+ * tests of its gates are still valid. */
 static struct span encode_without_versions(const struct rollout_plan *p, struct arena *arena)
 {
     struct rollout_plan copy = *p;
@@ -229,9 +230,9 @@ static void write_start(struct request_state *a)
     const char *why =
         rollout_build_start_txn(&a->req->start, n->machine.kv, &call->arena, &request.txn);
     enum err e = why ? ERR_ROLLOUT_INVALID : request_check(&request, &n->turn);
-    /* Charge the write to the per-prefix rate limits of the rollout's keys. This call has already
-     * been charged to the limit on the empty prefix. The dummy request `counted` represents that
-     * earlier charge, so that the same limit is not charged twice. */
+    /* Charge the write to the per-prefix rate limits of the rollout's keys. The limit on the empty
+     * prefix must be skipped, because this call has already been charged to it. To skip it, pass
+     * `counted`, a dummy request with an empty key, as the request that was charged earlier. */
     const struct request counted = { .type = REQUEST_RANGE };
     if (e == ERR_OK)
         e = call_charge_write_to_rate_limits(&a->request, &counted, &request);
@@ -251,9 +252,9 @@ static void pass_gates(struct request_state *a)
     call_resume(&a->request);
 }
 
-/* Checks the result of testing a gate before the rollout starts. A hook only has to send a
- * well-formed response. A Prometheus query must already be within its thresholds, unless it refers
- * to hosts, which are not known yet. */
+/* Before a rollout starts, each of its gates is tried once. This function checks the result. A
+ * webhook only has to send a well-formed response. A Prometheus query must also be within its
+ * thresholds, unless it uses the host lists $in or $out, which are not known before the start. */
 static void on_gate_trial(struct rollout_gate_query *g, struct rollout_gate_result result)
 {
     struct request_state *a = g->context;
@@ -339,8 +340,8 @@ static void start(struct request_state *a)
 
 /* ---- existing rollouts ---- */
 
-/* Executes a command. An approval or skip applies only to the wave that the caller saw, even if the
- * write is retried. */
+/* Executes a user's command on an existing rollout. A command that approves or skips a wave applies
+ * only to the wave that the caller saw, even if the write is retried. */
 static void run_command(struct request_state *a)
 {
     struct call *call = a->call;

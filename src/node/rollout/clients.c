@@ -16,8 +16,9 @@ struct client_scan {
     struct rollout_plan plan;
     const struct rollout *rollout; /* NULL if this member has not seen the rollout start */
     struct span state_key, region;
-    /* Two caches. `states` maps a revision to the rollout's state. `scopes` maps a subscription's
-     * keys and user to whether the rollout affects the subscription. */
+    /* Two caches. `states` maps a revision to the rollout's state at that revision. `scopes`
+     * records whether the rollout affects a subscription, and is looked up by the subscription's
+     * keys and user. */
     struct map states, scopes;
     struct reference_filter filter;
     struct buf *out;
@@ -362,7 +363,8 @@ void rollout_encode_page_of_affected_clients(struct node *n, int64_t rollout_id,
     };
     x.now_ms = loop_wall_ms(n->loop);
     x.tracks = n->machine.level >= MACHINE_LEVEL_ROSTER;
-    /* The cursor's first byte selects the table: subscribers, then polling clients. */
+    /* The scan covers two tables of clients: first the subscribers, then the polling clients. The
+     * cursor's first byte says which table it is in. */
     x.polls = cursor->len && cursor->data[0];
     struct delivery_cursor at = { .instance = span_from(buf_all(cursor), cursor->len > 0) };
     if (!span_sized(&at.instance, DELIVERY_NAME_MAX, &at.client))

@@ -6,9 +6,10 @@
  * record, although the rest of its transaction takes effect. The leader of the home region
  * therefore writes that final state again.
  *
- * If the rollout is still running, it takes the lost final state, whether that is "undone" or
- * "done". If the rollout is "undone", a lost "done" replaces that only if any of the new values is
- * in effect. */
+ * Whether it does so depends on the rollout's current state:
+ * - If the rollout is still running, it gets the old home's final state, "undone" or "done".
+ * - If the rollout is "undone" and the old home wrote "done", it becomes "done" only if at least
+ *   one of its new values is in effect. */
 #include "core/region/region.h"
 #include "node/rollout/rollout_int.h"
 
@@ -47,8 +48,9 @@ static bool has_value_in_effect(const struct kv *kv, const struct rollout *r,
     return false;
 }
 
-/* True if `v` is a conflict record that shows that the write which ended a rollout must be
- * repeated, because it lost to a concurrent write of another region. In that case fills in *out. */
+/* The write that ended a rollout can lose a conflict to a concurrent write of another region.
+ * Returns true, and fills in *out, if `v` is the record of such a conflict and the lost write must
+ * be repeated. */
 static bool read_lost_end(struct node *n, const struct kv_version *v, struct lost_end *out)
 {
     const struct kv *kv = n->machine.kv;

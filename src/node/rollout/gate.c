@@ -191,12 +191,12 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
     return hosts;
 }
 
-/* A gate's query can use $in (the hosts with the new values) and $out (all others). Returns the
- * gate's result when such a list is empty, so that the query cannot run.
+/* A gate's query can use $in (the hosts with the new values) and $out (all others). If such a list
+ * is empty, the query cannot run, and this function returns the gate's result instead.
  *
- * An empty list is normal before the first wave and during the last, so the gate is then skipped.
- * At other times the gate blocks the rollout. It also blocks if the first wave already covers all
- * clients, because skipping it would mean that the query never runs. */
+ * $in is normally empty before the first wave, and $out during the last. The gate is then skipped.
+ * At other times an empty list blocks the rollout. So does a first wave that already covers all
+ * clients, because the gate would otherwise be skipped for the whole rollout. */
 static struct rollout_gate_result without_hosts(const struct rollout *r,
                                                 const struct rollout_census *clients)
 {

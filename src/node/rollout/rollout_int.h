@@ -28,8 +28,8 @@ struct rollouts {
     /* The rollout requests in progress, not counting commands to a running rollout. */
     const struct call_request *calls[ROLLOUT_CALLS_MAX];
     size_t n_calls;
-    /* A rollout's final state can lose a conflict between regions. True if a scan of the stored
-     * conflicts found no such case, so that they need not be scanned again (conflicts.c). */
+    /* The stored conflicts between regions are scanned for rollouts whose final state lost a
+     * conflict (conflicts.c). True if a scan has found none, so that it need not be repeated. */
     bool conflicts_checked;
     bool ended;
 };

@@ -165,9 +165,9 @@ static bool is_listed(const struct region_rest_request *a, struct span name)
     return !a->n_list;
 }
 
-/* Returns the region that must execute a change to a prefix rule. If possible, it picks a region
- * that stores the prefix both before and after the change. If there are several, the first choice
- * is the prefix's home region, and the second choice is this region. */
+/* Returns the region that must execute a change to a prefix rule. If possible, that is a region
+ * that stores the prefix both before and after the change. Among those, the prefix's home region is
+ * preferred, and then this region. */
 static struct span changer_of(const struct regions *regions, const struct region_prefix_rule *rule,
                               const struct region_rest_request *a)
 {

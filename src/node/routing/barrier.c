@@ -23,9 +23,8 @@ void routing_reset_caught_up_flag_and_session_token(struct node *n)
     n->state.federation->push_token_revision = 0;
 }
 
-/* True if this member is staler than the read allows, so that the read must wait for a read index.
- * The exception is when there is no leader: the read is then rejected at once instead of
- * waiting. */
+/* True if this member's state is older than the read allows, so that the read must wait for a read
+ * index. Returns false if there is no leader, because the read is then rejected at once. */
 static bool bounded_needs_leader(struct call *call)
 {
     return call->bounded && !call_is_within_max_staleness(call) && replica_leader_id(call->node);
@@ -71,8 +70,9 @@ static bool barrier_needed(const struct routing_call_state *probe)
     bool starting = !n->state.federation->caught_up;
     /* An outdated region table rarely matters for a key that is already shared between regions.
      * Wait for a read index in only two cases:
-     * - A GLOBAL_QUORUM request arrives while this member is still starting. Later requests need
-     *   not wait, because the region table is checked again when their votes arrive.
+     * - A GLOBAL_QUORUM request arrives while this member is still starting. After startup such a
+     *   request need not wait, because the region table is checked again when the other regions'
+     *   votes arrive.
      * - The key's prefix rule is changing, and the session token refers to a newer region table. */
     if (probe->key.len)
         return (starting && level == CONSISTENCY_GLOBAL) ||

@@ -44,9 +44,10 @@ static void on_replicated(struct routing_call_state *x)
         reject(x->call, ERR_REGION_UNREACHABLE);
 }
 
-/* Handles the response to read_from_home, which fetches the home region's session token. A 404
- * counts as success, because only the token matters. If the read fails or times out, the client is
- * told that its write definitely failed, because the write has not been started yet. */
+/* Before a write, read_from_home sends a read to the home region, to get that region's session
+ * token. This function handles the response. A 404 counts as success, because only the token
+ * matters. If the read fails or times out, the write has not been started, so the client is told
+ * that it definitely failed. */
 static void on_home_response(struct routing_call_state *x)
 {
     int64_t wait_ms = routing_catch_up_timeout_ms(x->call->node);
@@ -80,7 +81,7 @@ static void read_from_home(struct routing_call_state *x, int64_t timeout_ms,
         return;
     }
     session_track_replication_groups_of_key_range(x, HOME_KEY, SPAN_NONE);
-    /* The call above has a side effect: it makes HOME_KEY the key by which this call is routed.
+    /* The function above has also set x->key, the key by which this request is routed, to HOME_KEY.
      * Undo that, or the client's own request could be forwarded to the home region. */
     x->key = SPAN_NONE;
     x->target = arena_copy(&x->call->arena, home_placement(n).home);

@@ -277,9 +277,10 @@ static void on_discarded(struct call_request *request, const struct reply *reply
     respond(request->call, &a);
 }
 
-/* Deletes a conflict record. The write runs with the server's permissions, so the caller is
- * authorized only here and not again by the state machine. CALL_STRICT ensures that a follower has
- * applied all revocations before that check. */
+/* Deletes a conflict record. The write runs with the server's permissions, so the state machine
+ * does not authorize the caller again, and the check on this member is the only one. The request is
+ * therefore CALL_STRICT: a follower must have applied all revocations of access before it makes
+ * that check. */
 static void discard(struct call *call, struct conflict *c)
 {
     static const struct call_ops ops = { .describe = authorize_discard,
@@ -382,9 +383,9 @@ static const char *secret_restore_objection(struct call *call, const struct regi
     if (!span_starts(c->key, keys_prefix(KEYS_SECRET)))
         return NULL;
     const struct kv_version *stored = kv_get(call->node->machine.kv, c->key, 0);
-    /* The author "server for USER" means that the losing write re-encrypted a secret that USER had
-     * changed. We cannot tell whether the winning region received USER's change, so the change may
-     * be lost too. */
+    /* A losing write by the author "server" was an automatic re-encryption. The author "server for
+     * USER" means that it re-encrypted a secret that USER had changed. We cannot tell whether the
+     * winning region received USER's change, so that change may be lost too. */
     bool for_user = !c->lost.deleted && span_starts(c->lost.author, SPAN("server for "));
     bool reencrypted = for_user || (!c->lost.deleted && span_is(c->lost.author, "server"));
     if (!stored && for_user)
@@ -491,9 +492,9 @@ static void add_mount_bookkeeping(struct call *call, const struct region_conflic
                                      .value = span_text(m->store) } };
 }
 
-/* True if conflict `c` is on a bookkeeping key of a Vault mount: an internal key of the mount
- * table, or an existing entry of the accessor index. Restoring the mount rewrites such keys, so
- * they need no separate restore. */
+/* True if the conflict `c` needs no restore of its own, because restoring its Vault mount rewrites
+ * the key anyway. That holds for two kinds of bookkeeping key: the mount table's internal keys, and
+ * existing entries of the index of auth methods by accessor. */
 static bool is_restored_with_mount(const struct kv *kv, const struct region_conflict *c)
 {
     return mount_key_is_internal(c->key) ||
@@ -603,9 +604,9 @@ static void write_loser_when_decryptable(struct routing_call_state *x)
 
 /* True if the value was replaced or deleted after the timestamp in ?unchanged_since=.
  *
- * If the last write is the server's re-encryption of a secret, it normally does not count as a
- * change. But a user may have changed the secret before it was re-encrypted. So it does count if
- * the restore would undo a version of the secret. */
+ * The last write may be only the server's re-encryption of a secret. That is no change in itself,
+ * but it can hide an earlier change by a user. So a re-encryption counts as a change only if
+ * restoring the conflict would undo a version of the secret. */
 static bool changed_since_earlier_restore(struct call *call, const struct region_conflict *c)
 {
     const struct machine *m = &call->node->machine;

@@ -87,9 +87,11 @@ static void cursor_seek(struct cursor *c, size_t at, struct arena *arena)
 }
 
 /* Returns the cursor with the lowest conflict ID, or NULL. Each cursor reads one page of one
- * region's conflicts. If two cursors have the same ID, prefers one that has reached the end of its
- * page. The caller then stops merging, which is necessary because that region's next page has not
- * been fetched. */
+ * region's conflicts.
+ *
+ * At the end of its page, a cursor's ID is the token of the next page, which has not been fetched.
+ * The caller must stop merging at that ID. So such a cursor wins a tie with one that still has a
+ * conflict to return. */
 static const struct cursor *lowest(const struct cursor *cursors, size_t n)
 {
     const struct cursor *best = NULL;

@@ -49,9 +49,9 @@ static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
     const struct kv_version *v = kv_get(kv, c.key, 0);
     if (c.target != KV_IF_MOD || !c.number)
         return c;
-    /* A revision compare can be turned into a value compare only if it tests one key for an equal
-     * revision, and is true in this region. Replace any other with "mod_revision equals -1", which
-     * always fails. */
+    /* A compare on mod_revision can become a compare on the value only if it has the form "this one
+     * key has mod_revision N", and that is true in this region. Any other compare on mod_revision
+     * is replaced by "mod_revision equals -1", which always fails. */
     if (c.range_end.len || c.result != KV_IF_EQUAL || !v || v->mod_revision != c.number)
         c = (struct kv_compare){ .key = c.key, .target = KV_IF_MOD, .number = -1 };
     else
@@ -61,9 +61,9 @@ static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
 
 /* True if a write of the key is sent to the home region.
  *
- * Shared keys that have no home region are sent there too, so that they change in the same
- * transaction as the keys that have one. An example is the archived encryption keys of a disabled
- * mount. */
+ * That includes shared keys that have no home region, such as the archived encryption keys of a
+ * disabled mount. Sending them too lets them change in the same transaction as the keys that do
+ * have a home. */
 static bool is_written_at_home(const struct machine *m, struct span key)
 {
     struct region_key_placement place = region_get_key_placement(m->regions, key);
@@ -127,8 +127,9 @@ static void on_replicated(struct routing_call_state *x)
         replica_retry_fits_in_write_turn(loop_now_ms(call->node->loop) - x->delegated_ms);
     if (x->answer && !session_can_skip_wait_for_replication(x))
         reply.err = ERR_HOME_SILENT;
-    /* Keep the error ERR_HOME_SILENT. ERR_NOSPACE would promise the client that nothing was
-     * written, but the home region may have applied the write. */
+    /* This region is out of space, but report ERR_HOME_SILENT and not ERR_NOSPACE. ERR_NOSPACE
+     * would promise the client that nothing was written, but the home region may have applied the
+     * write. */
     if (x->answer && reply.err == ERR_HOME_SILENT && call_vault(call) &&
         replica_refuses_writes_for_lack_of_space(call->node)) {
         call_refuse_http(call, reply.err,

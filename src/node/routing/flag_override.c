@@ -61,9 +61,10 @@ static const struct kv_version *served_override(struct node *n, struct span key)
 
 /* True if the flag stays off when `definition` replaces the flag override.
  *
- * If the override is disabled or serves false, `definition` must also be disabled or serve false. A
- * kill switch is then not enough, because it serves the flag's default variant, which can be true.
- * For any other override, a kill switch in `definition` also counts as off. */
+ * A flag can be switched off by disabling it, or by a kill switch, which serves the flag's default
+ * variant. That variant can be true. So if the override is disabled or serves false, `definition`
+ * must also be disabled or serve false. For any other override, either way of switching off
+ * counts. */
 static bool stays_off(struct span definition, const struct kv_version *override,
                       struct arena *arena)
 {
@@ -103,10 +104,10 @@ static bool is_put_below(const struct kv_op *op, enum keys_prefix_id row)
     return op->type == KV_OP_PUT && span_starts(op->put.key, keys_prefix(row));
 }
 
-/* Returns the error to report when a flag could not be switched off in this region. That is `e`,
- * unless the request was first sent to the home region and got no response. The home region may
- * then have applied the write, so the result is ERR_HOME_SILENT. A 503 would wrongly tell the
- * client that nothing was written. */
+/* Returns the error to report when a flag could not be switched off in this region. Normally that
+ * is `e`. But the request may first have been sent to the home region, and got no response. The
+ * home region may then have applied the write, so the result is ERR_HOME_SILENT. Returning `e`
+ * could produce a 503, which would wrongly tell the client that nothing was written. */
 static enum err refusal(const struct call *call, enum err e)
 {
     return call->regional->err == ERR_HOME_SILENT ? ERR_HOME_SILENT : e;
@@ -144,8 +145,8 @@ static void append_compare(struct kv_txn *txn, struct kv_compare compare, struct
 }
 
 /* Makes `txn` fail if any flag override changes before it commits, so that the request is validated
- * again. This is skipped if every flag that `txn` writes is off and serves false. The validity of
- * such a write does not depend on other overrides. */
+ * again. That is unnecessary if every flag that `txn` writes is off and serves false, because other
+ * overrides cannot affect whether such a write is valid. */
 static enum err require_unchanged_overrides(struct call *call, struct kv_txn *txn)
 {
     bool serves = false;
@@ -237,10 +238,13 @@ static bool is_obsolete(struct node *n, struct kill_switch_check *check,
         return true;
     size_t count = kv_versions(n->machine.kv, key, 0, history, HISTORY_MAX);
     for (size_t i = 0; i < count && history[i]->mod_revision > override->mod_revision; i++) {
-        /* Look for a version that switched the flag off (`off`), and the version that replaced it
-         * (`next`). The home region's clock may be behind ours, so `off` may appear up to
-         * CLOCK_MARGIN_MS older than the override. `next` must not be older at all. Otherwise an
-         * edit made before the override could cause the override to be deleted. */
+        /* The override can also go if the replicated flag was switched off after the override was
+         * created, even if it was changed again later. So look for a version that switched the flag
+         * off (`off`), and the version that replaced it (`next`).
+         *
+         * The home region's clock may be behind ours, so `off` may appear up to CLOCK_MARGIN_MS
+         * older than the override. But `next` must not be older than the override at all.
+         * Otherwise, edits made before the override could cause it to be deleted. */
         const struct kv_version *off = history[i], *next = history[i ? i - 1 : 0];
         if (!off->tombstone && stays_off(kv_value(off), override, &n->turn) &&
             kv_updated_ms(off) + CLOCK_MARGIN_MS >= kv_updated_ms(override) &&

@@ -174,9 +174,9 @@ void forward_http_request_to_target_region(struct routing_call_state *routing,
     /* Put our request ID before the client's headers. The receiver uses the first header of this
      * name, so both regions log the same ID. */
     put_header(&headers, SPAN(REQUEST_ID_HEADER), call_request_id(routing->call));
-    /* Send no credential ID for a Vault request. The client's request itself runs in this region.
-     * What is forwarded is an internal request that runs as a different user, so the client's
-     * credential does not apply to it. */
+    /* Send no credential ID on behalf of a Vault client. A Vault client's own request runs in this
+     * region, so what we are forwarding is an internal request. It runs as a different user, and
+     * the client's credential does not apply to it. */
     if (user.len && !span_is(r->method, METHOD_COMMAND) && !call_vault(routing->call))
         put_header(&headers, SPAN(CREDENTIAL_HEADER), credential_id_for_forwarding(routing->call));
     if (routing->blocks) {

@@ -8,8 +8,8 @@
 #include "core/keys/keys.h"
 #include "node/routing/routing_int.h"
 
-/* One sample key of each kind, from the keys that a request reads, compares or writes. A span is
- * empty if the request has no key of that kind. */
+/* Summarizes where the keys belong that a request reads, compares or writes. `homed`, `other` and
+ * `local` each hold one example key, or are empty if the request has no such key. */
 struct footprint {
     struct node *node;
     struct span homed, home; /* a key with the policy "home", and its home region */

@@ -1,9 +1,9 @@
 /* Implements consistency=GLOBAL_QUORUM, which holds back a response until a majority of regions has
  * confirmed it.
  *
- * To hold back a response, we must first capture it, and the code that forwards requests between
- * regions can already do that for every API. So this member forwards the request to itself, as soon
- * as node/replication allows the request to run. */
+ * To hold back a response, we must first capture it. The code that forwards requests between
+ * regions can already capture the responses of every API. To reuse that code, this member forwards
+ * the request to itself, as soon as node/replication allows the request to run. */
 #include "node/routing/routing_int.h"
 
 struct quorum_call {
@@ -34,9 +34,9 @@ bool global_quorum_supports_request_type(const struct request *r)
            r->type == REQUEST_TXN || concerns_users_or_roles(r);
 }
 
-/* Returns which writes of other regions this member must apply before it runs the GLOBAL_QUORUM
- * request `r`. Pass NULL for a request on confman's own data, such as configs and flags, which all
- * have one home region. */
+/* Before this member runs the GLOBAL_QUORUM request `r`, it must apply certain writes of other
+ * regions. Returns which ones. `r` is NULL for a request on confman's own data, such as configs and
+ * flags. All such data has the same home region. */
 static struct global_quorum_requirement need_of(const struct routing_call_state *x,
                                                 const struct request *r)
 {
@@ -84,9 +84,9 @@ static void finish(struct routing_call_state *x)
     call_pop_work_item(x->call, &x->quorum->work);
 }
 
-/* True if a retried write got the answer "already done", but its first attempt may have lost a
- * conflict between regions. The client would take that answer as success. That would be wrong,
- * because most regions may have stored the write only in their list of conflicts. */
+/* True if a retried write got the answer "already done", although its first attempt may have lost a
+ * conflict between regions. The client must not take that answer as success. Most regions may have
+ * only recorded the write as a conflict, without applying it. */
 static bool repeats_lost_write(const struct routing_call_state *x)
 {
     struct call *call = x->call;
@@ -97,9 +97,9 @@ static bool repeats_lost_write(const struct routing_call_state *x)
                                                 &call->node->turn);
 }
 
-/* True if the call's key may have left the replication group `group`, which invalidates that
- * group's votes. Also true while a change of the key's prefix rule is pending, because other
- * regions may already have applied the change. */
+/* GLOBAL_QUORUM votes are collected in one replication group, `group`. Returns true if the call's
+ * key may have moved to another group, which makes those votes invalid. A pending change of the
+ * key's prefix rule counts as such a move, because other regions may already have applied it. */
 static bool prefix_left_group(const struct routing_call_state *x, uint32_t group)
 {
     const struct regions *r = x->call->node->machine.regions;

@@ -31,9 +31,9 @@ static void refuse_absent(struct call *call, struct span key)
     buf_close(&names);
 }
 
-/* Rejects a write because a region is drained. If that is the key's home region, the error names
- * it, because the client may have sent the write to a different region. etcd and Vault clients
- * recognize an error by its text, so for them the message still starts with the standard text. */
+/* Rejects a write because a region is drained. If the key has a home region, the error names that
+ * region, because it may not be the one to which the client sent the write. For etcd and Vault
+ * clients, the message still starts with the standard text, by which they recognize the error. */
 void routing_reject_for_drained_region(struct call *call, struct span key)
 {
     const struct regions *regions = call->node->machine.regions;
@@ -221,9 +221,9 @@ static void route(struct routing_call_state *x)
 {
     struct call *call = x->call;
     struct region_key_placement place = place_of(x);
-    /* If this is a retry and its first attempt was applied here, do not forward it. The home region
-     * may never have received that attempt, because this region may have been removed from the
-     * federation since. It would then run the write a second time. */
+    /* If this is a retry and its first attempt was applied here, do not forward it. This region may
+     * have been removed from the federation before that attempt was replicated. The home region
+     * would then know nothing of the attempt, and would run the write a second time. */
     bool forwards = x->forwardable && place.may == REGION_ELSEWHERE && !earlier_attempt(x);
     if (place.may == REGION_ABSENT)
         refuse_absent(call, x->key);
@@ -570,8 +570,8 @@ static bool on_home_moved(struct call *call, enum err e)
         return routing_can_delegate_vault_write_to_home_region(call) &&
                routing_retry_write_after_home_move(call);
     struct routing_call_state *x = routing_get_call_state(call);
-    /* To forward the REST call, we need to know which keys it accesses. They have not been
-     * determined yet if an outdated region table made the call look region-local, so do that
+    /* To forward the REST call, we need to know which keys it accesses. That step was skipped if an
+     * outdated region table made the call look region-local. In that case, determine the keys
      * now. */
     if (call->rest && !x->go_on) {
         classify_rest(x);

@@ -21,9 +21,9 @@ enum {
     /* Forwarded Consul requests have a smaller limit, so that blocking queries cannot crowd out
      * writes. */
     CONSUL_CALLS_MAX = CALLS_MAX / 2,
-    /* For a login with an unknown credential, this region normally catches up with the home region
-     * first. That step is skipped once this many calls are forwarded or waiting, so that logins
-     * cannot crowd out writes. */
+    /* If a login presents a credential that this region does not know, the region normally catches
+     * up with the home region before it answers. Once this many calls are forwarded or waiting,
+     * logins skip the catch-up, so that they cannot crowd out writes. */
     LOGIN_CALLS_MAX = CALLS_MAX / 10,
 };
 
@@ -138,9 +138,10 @@ struct routing_call_state {
     void (*consul_done)(struct call *call, enum err e, const struct http_answer *a);
     /* Resumes the call once this region has caught up with the home region. */
     void (*caught_up)(struct call *call);
-    /* Copies of `groups` and `session`, saved while a login catches up with the home region. They
-     * are restored afterwards, because an unauthenticated caller must not get the home region's
-     * session token. */
+    /* A login can make this region catch up with the home region, which updates `groups` and
+     * `session`. These copies hold the earlier values, which are restored after the catch-up.
+     * Otherwise a caller that is not yet authenticated would get the home region's session
+     * token. */
     uint32_t groups_before_login;
     struct session_tokens session_before_login;
     /* How often a Vault write was planned again because the home region had moved. */
@@ -152,8 +153,8 @@ struct routing_call_state {
     /* Upper bound on the number of shared keys that are deleted by the write last forwarded to the
      * home region. */
     size_t delegated_deletions;
-    /* True if a round trip of this write to the home region was short enough for a write turn. On a
-     * slower link, the home region is not asked to hold back competing writes. */
+    /* True if a round trip of this write to the home region was short enough to fit in a write
+     * turn. On a slower link, the write does not ask the home region for a write turn. */
     bool fits_in_turn;
 };
 
@@ -192,8 +193,8 @@ bool routing_reject_call_if_on_standby(struct call *call, enum err e);
 
 void routing_reject_keys_with_different_homes(struct call *call, struct span key,
                                               struct span other_key);
-/* Rejects a request on raw keys if some of its keys require forwarding it to another region, while
- * its other keys cannot be served there. */
+/* Rejects a request on raw keys that no single region can serve: some of its keys require
+ * forwarding it to another region, and that region cannot serve the remaining keys. */
 bool routing_reject_if_keys_span_regions(const struct routing_call_state *routing,
                                          const struct request *r);
 /* Rejects a transaction that changes the service registry, which must never be forwarded. */
@@ -226,8 +227,8 @@ void routing_reset_caught_up_flag_and_session_token(struct node *n);
 
 enum consistency routing_requested_consistency_level(const struct call *call);
 /* True if the request sets a maximum staleness. Use this instead of call->bounded, which can be
- * false for a linearizable read. Such a read is current only within its region. It can lag behind
- * other regions, so the maximum still applies to it. */
+ * false for a linearizable read even though the request sets a maximum. The maximum still matters
+ * for such a read: its data is current within this region, but can lag behind other regions. */
 bool call_has_max_staleness(const struct call *call);
 /* True if the request carries a session token, which identifies the replicated writes that the
  * client has seen. */

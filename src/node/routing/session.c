@@ -79,9 +79,11 @@ static bool awaits_existing_keys(const struct routing_call_state *x,
 }
 
 /* True if the key's prefix may have moved to another replication group, and this member has not yet
- * seen the move. A session token suggests that if one of its entries names another group and a
- * newer region table than ours. The client's writes may then be in the other group, so it is not
- * enough to wait for the records of the old group. */
+ * seen the move.
+ *
+ * The evidence is in the client's session token: it has an entry for a different group, and that
+ * entry is from a newer region table than ours. The client's writes may then be in that other
+ * group, so it is not enough to wait for the records of the key's old group. */
 static bool may_have_changed_group(const struct routing_call_state *x,
                                    struct region_key_placement place)
 {
@@ -220,8 +222,9 @@ bool session_can_skip_wait_for_replication(struct routing_call_state *routing)
     return e == ERR_OK || e == ERR_REGION_ABSENT;
 }
 
-/* Returns how many of the records that the client's session has seen were lost with the region that
- * wrote them. Also removes them from the session token, so that the loss is reported only once. */
+/* The client's session may have seen replication records that were later lost for good, together
+ * with the region that wrote them. Returns the number of such records. Also removes them from the
+ * session token, so that the loss is reported only once. */
 static uint64_t drop_lost(struct routing_call_state *x)
 {
     uint64_t all = 0;
@@ -240,9 +243,9 @@ static uint64_t drop_lost(struct routing_call_state *x)
 
 /* ---- staleness ---- */
 
-/* Returns the staleness of this cluster's copy of its own region's writes, which is normally 0.
- * Returns REGION_NEVER_MS if the cluster may lack writes that the region has acknowledged, as after
- * a restore or a disk rollback. */
+/* Returns how stale this cluster's data is with respect to its own region's writes. That is
+ * normally 0, since the cluster made those writes itself. Returns REGION_NEVER_MS if the cluster
+ * may lack writes that the region has acknowledged, as after a restore or a disk rollback. */
 static int64_t own_staleness_ms(const struct node *n, uint32_t group)
 {
     bool incomplete = region_is_on_standby(n) ||

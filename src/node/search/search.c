@@ -21,7 +21,8 @@ enum {
     RESULT_COST = 4,
     KEYS_PER_PAGE = 256,
     PAGE_BYTES_MAX = 1 << 20, /* a page ends early once its results are this large */
-    /* Maximum number of a secret's past writes that are searched for the author of a version. */
+    /* To find the author of a secret's newest version, a search examines at most this many past
+     * writes of the secret's key. */
     WRITES_MAX = 16,
 };
 
@@ -38,7 +39,8 @@ struct search {
     struct buf position;
     bool inclusive; /* the key at `position` has not been visited yet */
 
-    /* If next_instance is not 0, the service at `position` has been scanned up to that index. */
+    /* If not 0, the scan has paused inside the service at `position`, and continues with the
+     * instance that has this index. */
     uint32_t next_instance;
     struct search_item service;
     bool service_matches;
@@ -166,9 +168,9 @@ static void read_secret(struct search *s, const struct kv_version *v, struct sec
     item->by = find_author(s, kv_key(v), *newest, record);
 }
 
-/* References name a secret as "NAMESPACE/PATH". True if the query is a prefix of that name, and
- * reaches at least to the slash. Without that minimum, a search for a namespace's name would find
- * all of its secrets. */
+/* True if the query looks like the start of a reference to this secret. References name a secret as
+ * "NAMESPACE/PATH". The query must be a prefix of that name, and must include the slash. Otherwise
+ * a search for a namespace's name would find all of its secrets. */
 static bool matches_secret_reference(struct search *s, struct span position, struct span ns)
 {
     return s->kind == SEARCH_SECRET && s->text.len > ns.len && s->text.len <= position.len &&

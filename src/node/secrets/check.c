@@ -1,4 +1,6 @@
-/* Tests a joining machine's seal settings, and finds namespaces whose keys were deleted. */
+/* Detects two problems with secrets: a joining machine whose seal settings cannot unseal the
+ * cluster's keys, and a namespace that has encrypted secrets but whose encryption keys were
+ * deleted. */
 #include "node/secrets/check.h"
 #include "base/text.h"
 #include "node/secrets/secret_int.h"

@@ -10,9 +10,10 @@
 #include "wire/json/json.h"
 
 enum { PUBLISH_MS = 100, PUBLISH_MAX = 8 };
-/* The transaction that restores a transit key also removes the key's deletion markers, one for each
- * home region that deleted the key. Removals are added only until the transaction has this many
- * operations, which leaves one for writing the key itself. */
+/* The transaction that restores a deleted transit key also removes the key's deletion markers.
+ * There is one marker for each home region that deleted the key. We stop adding removals once the
+ * transaction has this many operations, so that one operation is left for writing the key
+ * itself. */
 enum { UNDO_OPS_MAX = TXN_MAX - 1 };
 
 bool secrets_cluster_is_federated(const struct node *n)
@@ -81,10 +82,9 @@ static struct kv_range_result deletion_markers(struct node *n, struct span ring_
     return entries_below(n, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &n->turn), 0);
 }
 
-/* Returns the deletion markers for the store key `ring_key`. Markers that refer to the transit key
- * which is stored there now are left out. Such a marker can exist after this sequence: the transit
- * key is deleted, it is restored, and only then does an expelled region send the marker of the
- * deletion. */
+/* Returns the deletion markers for the store key `ring_key`, except those for the transit key that
+ * is stored there now. That transit key can have a marker although it exists: it was deleted and
+ * then restored, and an expelled region sent the deletion's marker only after the restore. */
 static struct kv_range_result markers_in_force(struct node *n, struct span ring_key)
 {
     struct kv_range_result markers = deletion_markers(n, ring_key);
@@ -186,7 +186,7 @@ static struct seal_keys all_seal_keys(struct node *n, const uint8_t *only)
         }
         cipher_id(key, all.items[all.n++].id);
         older.items[i] = older.items[--older.n];
-        i = 0; /* Start over, because the new key may decrypt an entry that was skipped. */
+        i = 0; /* Start over: the seal key just found may decrypt one that was skipped. */
     }
     return all;
 }
@@ -381,8 +381,9 @@ void key_archive_remove_deletion_markers(struct node *n, struct txn *t, struct s
         current.n = 0;
     /* Remove the deletion markers of two transit keys:
      * - The restored key, so that its archived versions become usable again.
-     * - `current`, the key that the restore overwrites. A key's markers are ignored while the key
-     *   is in the store, so overwriting it would make them take effect. */
+     * - `current`, the key that the restore overwrites. Its markers have been ignored so far,
+     *   because the key is in the store. If they were kept, they would take effect once the key is
+     *   overwritten. */
     for (size_t i = 0; i < markers.n && t->n_ops < UNDO_OPS_MAX; i++)
         if (marker_is_of(markers.items[i], &key) || marker_is_of(markers.items[i], &current))
             txn_delete(t, arena_copy(t->arena, kv_key(markers.items[i])), SPAN_NONE);

@@ -65,8 +65,9 @@ static enum err run_command(struct seal_job *j, const char *verb, struct buf *te
         out.len--;
     buf_close(text);
     *text = out;
-    /* Mask every base64 string in the error text that could be the key or a part of it. A script
-     * that runs with tracing (sh -x) prints the key. */
+    /* The external command may have printed the key in its error text, as a script does when it
+     * runs with tracing (sh -x). So mask every base64 string that could be the key or a part of
+     * it. */
     for (char *at = f.why; *at;) {
         size_t n = strspn(at, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789+/");
         if (n >= 43 || (!at[n] && strlen(f.why) > PROCESS_WHY_MAX))

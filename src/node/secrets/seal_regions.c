@@ -1,9 +1,9 @@
 /* Makes all regions use the seal of the home region.
  *
- * The root keys are replicated, together with the id of the seal key that encrypts them. Each seal
- * configuration is replicated in a separate store key, named after that id. So if two regions write
- * the root keys concurrently, the configuration needed to decrypt them survives, whichever write
- * wins.
+ * The root keys are replicated, together with the id of the seal key that encrypts them. The
+ * configuration of each seal is replicated too, in a store key that is named after the seal key's
+ * id. Configurations of different seals therefore do not overwrite each other. If two regions write
+ * the root keys concurrently, the winning keys can still be decrypted, whichever write wins.
  *
  * If a region has its own configuration for the same seal key, it uses that instead of the
  * replicated one, because the region may use a different KMS. */
@@ -131,9 +131,11 @@ static bool all_regions_have(const struct node *n, struct span key)
                            region_get_stable_version_vector(n->machine.region, group), e.origin);
 }
 
-/* True if the seal operation `verb` may run now. The seal may change only when all regions have the
- * root keys, and a root key may be added only when all regions have the last seal change. Otherwise
- * a region that takes over as the home might be unable to decrypt a root key. */
+/* True if the seal operation `verb` may run now. Changes to the seal and to the root keys must wait
+ * for each other to replicate:
+ * - Changing the seal requires that all regions have the root keys.
+ * - Adding a root key requires that all regions have the last change of the seal.
+ * Otherwise a region that takes over as the home might be unable to decrypt a root key. */
 bool seal_earlier_changes_reached_all_regions(struct node *n, enum secret_verb verb)
 {
     struct span prefix =
@@ -215,9 +217,9 @@ static bool delete_unused_roots(struct node *n, struct txn *t)
     return true;
 }
 
-/* True if the import would replace seal settings that work, in which case it is refused. The
- * imported settings may be outdated even if they have the same seal ID: a rewrap changes the
- * ciphertext but not the ID, and the key service may no longer decrypt the old ciphertext.
+/* True if the import would replace seal settings that work, in which case it is refused. An equal
+ * seal ID does not make the import safe. A rewrap encrypts the seal key again and keeps the ID, so
+ * the imported settings may hold an older ciphertext that the key service no longer decrypts.
  *
  * Always false on a sealed member, because the import may be what repairs its settings. */
 static bool would_replace_settings_in_use(struct node *n, struct span imported)

@@ -47,7 +47,8 @@ enum seal_source {
     SEAL_SOURCE_FILE,
     SEAL_SOURCE_SHARES,
     SEAL_SOURCE_EXTERNAL, /* a transit server or a KMS */
-    /* The root keys are not yet encrypted with the key in --seal-key-file. */
+    /* The seal key comes from --seal-key-file, but the root keys are not yet encrypted with the key
+     * that this file now holds. */
     SEAL_SOURCE_REPLACED_FILE,
 };
 /* Returns the source of the seal key. If that is SEAL_SOURCE_FILE, also copies the seal key to
@@ -147,9 +148,12 @@ void key_archive_add_deletion_marker(struct node *n, struct txn *t, struct span 
  * transit keys with the same name keep their markers. */
 void key_archive_remove_deletion_markers(struct node *n, struct txn *t, struct span ring_key,
                                          struct span restored);
-/* Returns a transit key's ID for deletion markers: the fingerprint of its first version. If that
- * version was removed, the ID is read from the setting KEY_ARCHIVE_ID_SETTING. Code that removes
- * the first version must store the ID there, in hex. `key` must have at least one version. */
+/* Returns the ID by which deletion markers identify a transit key. `key` must have at least one
+ * version.
+ *
+ * The ID is the fingerprint of the key's first version. Code that removes that version must
+ * therefore save the ID, in hex, in the key's setting KEY_ARCHIVE_ID_SETTING. This function then
+ * reads it from there. */
 uint64_t key_archive_compute_transit_key_id(const struct secret_keys *key);
 #define KEY_ARCHIVE_ID_SETTING "first_fingerprint"
 /* Adds to `t` the deletion of the key archive's entries in [from, end), if there are any. */

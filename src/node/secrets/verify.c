@@ -202,9 +202,9 @@ static bool can_decrypt_ring(struct node *n, enum secret_purpose purpose, struct
                              struct span value)
 {
     struct secret_keys keys;
-    /* Accept a key ring only if the root keys are already stored at SECRET_SEAL; a copy in the key
-     * archive is not enough. Creating SECRET_SEAL is refused once any key ring exists, so storing
-     * the ring first would block it forever. */
+    /* Accept a key ring only if the root keys are already stored at SECRET_SEAL; a copy of them in
+     * the key archive is not enough. The order matters, because SECRET_SEAL cannot be created once
+     * any key ring exists. If the ring were stored first, the root keys could never be stored. */
     bool good = secrets_store_get(n, SPAN(SECRET_SEAL)) &&
                 secret_keys_read(value, &n->turn, &keys) == ERR_OK;
     for (size_t i = 0; good && i < keys.n; i++)

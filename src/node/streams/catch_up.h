@@ -2,8 +2,8 @@
  * event loop iteration.
  *
  * A watcher reads history while its send queue has space, and otherwise waits for the queue to
- * drain. Range watchers share one read. A callback may remove only the watcher that it is called
- * for. */
+ * drain. Watchers of key ranges share a single read of the history. A callback may remove the
+ * watcher that it is called for, but no other. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>
@@ -13,8 +13,8 @@ struct node;
 
 struct watcher_catch_up {
     struct watch_hub *hub;
-    /* How many waiting watchers in a row could not resume. Once all waiting watchers have been
-     * tried, the scan pauses. */
+    /* The number of waiting watchers in a row that were tried and could not resume. When it reaches
+     * the total number of waiting watchers, we stop trying for now. */
     size_t idle;
     bool (*has_room)(const struct watcher *w); /* true if the watcher can resume */
     void (*tell)(struct node *n, const struct watch_batch *batch);

@@ -33,8 +33,9 @@ static bool split_range(const struct kv_op *op, struct span *environment, struct
     return true;
 }
 
-/* Records a poll of `prefix` in the environments `levels`. The scope is named after all of these
- * environments, as in "prod,default". */
+/* Records that a client has polled the configs below `prefix` in the `n` environments `levels`. The
+ * poll is recorded under the names of all those environments, joined by commas, as in
+ * "prod,default". */
 static void record_prefix(struct poll *p, struct span prefix, const struct span *levels, size_t n,
                           struct arena *arena)
 {
@@ -45,8 +46,9 @@ static void record_prefix(struct poll *p, struct span prefix, const struct span 
 }
 
 /* Records which configs a Spring client has polled. `txn` has one range read for each combination
- * of application prefix and environment, in order of precedence. A prefix with more environments
- * than one scope can hold is recorded as several scopes. */
+ * of application prefix and environment, in order of precedence. One recorded poll holds a prefix
+ * and up to DELIVERY_LEVELS_MAX environments, so a prefix with more environments is recorded as
+ * several polls. */
 static void record_ranges(struct poll *p, const struct kv_txn *txn, struct arena *arena)
 {
     struct span *done = ARENA_ARRAY(arena, struct span, txn->n_success + 1);

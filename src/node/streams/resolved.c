@@ -68,9 +68,10 @@ struct resolved_subscriber {
     int64_t waits_since_ms; /* when the pending update first had to wait; 0 if it has not */
     int64_t retry_ms;       /* time of the next attempt to send the update */
     bool forced;            /* send the next message even if no config has changed */
-    /* True if this subscription must send a progress message, because flags were sent on the same
-     * stream since its last update. The client applies those flags only when its configs have
-     * reached the same revision. */
+    /* True if this subscription must send a progress message, even if no config has changed. It is
+     * set when flags are sent on the same stream. The client holds those flags back until it knows
+     * that its configs are current up to the same revision, and the progress message tells it
+     * so. */
     bool owes_progress;
     bool failed; /* the subscriber was sent an error, and gets no more updates */
 };
@@ -305,9 +306,10 @@ static size_t encode_difference(const struct resolved_subscriber *v,
     return n_sent;
 }
 
-/* Sends a progress message to the stream's flag subscriptions. A client that gets configs and flags
- * on one stream applies a revision only when both subscriptions have reached it. A subscription
- * that is replaying history gets the message when it has caught up. */
+/* Sends a progress message to the stream's flag subscriptions, to say that they have reached
+ * `revision`. A client that gets configs and flags on one stream needs this, because it applies a
+ * revision only when both subscriptions have reached it. A subscription that is replaying history
+ * is skipped, and gets the message when it has caught up. */
 static void send_progress_of_flags(struct push_stream *s, int64_t revision)
 {
     for (const struct subscription *o = s->first; o; o = o->sibling)
@@ -493,7 +495,8 @@ static void serve(struct resolved_views *x, struct resolved_subscriber *v)
     struct node *n = x->node;
     struct subscription *u = v->subscription;
     struct span user;
-    /* The subscriber's snapshot is still current, so its configs are unchanged. */
+    /* A snapshot loses its watchers when it becomes outdated. This one still has them, so the
+     * subscriber's configs are unchanged. */
     if (v->snapshot && v->snapshot->n_watchers && !v->forced) {
         send_owed_progress(v);
         return;
@@ -544,9 +547,10 @@ bool resolved_views_send_updates_step(struct node *n)
     if (!x->n_subscribers && !x->n_requests)
         return false;
     resume_waiting(x);
-    /* Start the time budget only after the first subscriber is served. Resolving the first one's
-     * configs may be slow, but the result is cached for the others. If that time counted, they
-     * might get no chance to use the cached result. */
+    /* Start the time budget only after the first subscriber is served. Resolving its configs may be
+     * slow, but the result is cached, so the other subscribers are then cheap to serve. If the
+     * first one could use up the budget, the others might get no chance to use the cached
+     * result. */
     for (bool first = true; !ring_is_alone(&x->due) && (first || loop_left(n->loop));
          first = false) {
         struct resolved_subscriber *v = x->due.next->owner;
@@ -574,8 +578,8 @@ bool resolved_views_send_updates_step(struct node *n)
 
 /* True if a rollout in `set` changes a key that the snapshot's configs depend on.
  *
- * If the snapshot has an unresolved reference, not all of those keys are known. The snapshot then
- * counts as affected by every rollout. This matches the rollouts' own view: they wait for the
+ * If the snapshot has an unresolved reference, we do not know all the keys that it depends on. So
+ * we assume that every rollout affects it. Rollouts make the same assumption, and wait for the
  * clients of such a snapshot. */
 static bool is_in_rollout(const struct snapshot *s, const struct rollout_set *set)
 {
@@ -609,9 +613,9 @@ void resolved_views_invalidate_on_kv_changes(struct node *n, const struct kv_cha
     const struct rollout_set *after = rollout_get_active_rollouts(config_get_rollout_index(n));
     if (before == after)
         return;
-    /* The active rollouts have changed, so invalidate the snapshots that they affect. Empty the
-     * read cache first. Every remaining snapshot is then held by a subscriber, and cannot be freed
-     * during the loop. */
+    /* The active rollouts have changed, so invalidate the snapshots that they affect. No snapshot
+     * may be freed while the loop walks the list. So empty the read cache first: every snapshot
+     * that remains is held by a subscriber, which keeps it alive. */
     evict_all(x);
     for (struct ring *r = x->current.next, *next; r != &x->current; r = next) {
         next = r->next;

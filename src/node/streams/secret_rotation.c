@@ -231,9 +231,11 @@ static void send_staggered(struct secret_rotation *r)
     }
 }
 
-/* Disconnects each notified client whose send queue exceeds twice its limit. A queue can exceed the
- * limit because notifications are added even when it is full; they cannot be replayed from history
- * later. A disconnected client is notified again when it resumes. */
+/* Disconnects each notified client whose send queue exceeds twice its limit. The client is notified
+ * again when it resumes.
+ *
+ * A queue can grow past its limit because we add a notification even to a full queue. We must,
+ * because a skipped notification could not be replayed from history later. */
 static void disconnect_slow_clients(struct secret_rotation *r)
 {
     struct map ended;
@@ -333,9 +335,9 @@ void secret_rotation_send_missed_notifications(struct subscription *subscription
     int64_t due = running_revision && subscription->known
                       ? search_subscription(&r, subscription, running_revision)->revision
                       : 0;
-    /* `due` is the revision that the client must acknowledge. Limit it to `read_revision` if only
-     * the secrets' metadata has changed since then (unseen->revision is 0). The client is not
-     * notified of metadata changes, so it need not acknowledge them. */
+    /* `due` is the revision that the client must acknowledge. The client is not notified when only
+     * a secret's metadata changes, so it need not acknowledge such a change. If there were no other
+     * changes after `read_revision` (unseen->revision is 0), limit `due` to `read_revision`. */
     if (unseen && !unseen->revision && due > read_revision)
         due = read_revision;
     if (due)

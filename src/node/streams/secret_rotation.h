@@ -7,15 +7,18 @@
 #pragma once
 #include "node/streams/subscription_view.h"
 
-/* The state of one search for changed secrets. One search can serve any number of subscribers. */
+/* Working state for finding out which subscribers use a changed secret. It holds cached results and
+ * the notifications to send, for any number of subscribers. */
 struct secret_rotation;
 
 /* Notifies the subscribers that use a changed secret. `changes` lists the applied changes, or is
  * NULL if the whole state was replaced. */
 void secret_rotation_notify_subscribers(struct node *n, const struct kv_change *changes,
                                         size_t count);
-/* Handles the secrets that changed before a subscription began. `read_revision` is the revision
- * that the client has read, and `running_revision` the revision that it is using; 0 means none. */
+/* Catches a new subscription up on the secrets that changed before it began. The client may be
+ * notified of the changes after `read_revision`, the revision that it has read. It may be marked as
+ * out of date for those after `running_revision`, the revision that it is using. For both, 0 means
+ * none. */
 void secret_rotation_send_missed_notifications(struct subscription *subscription,
                                                int64_t read_revision, int64_t running_revision);
 

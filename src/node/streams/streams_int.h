@@ -104,8 +104,8 @@ void watch_stream_end_absent(struct node *n);
 
 enum {
     PUSH_SUBSCRIPTIONS_MAX = 256, /* per connection */
-    /* The rate limit on new streams allows a burst of as many streams as --subscribe-rate admits in
-     * this time. */
+    /* Sets the burst size of the rate limit on new streams. For example, with a --subscribe-rate of
+     * 500 per second, 1000 ms allows a burst of 500 streams. */
     PUSH_BURST_MS = 1000,
     PUSH_RETRY_MAX_MS = 60000,   /* longest retry delay for a refused client */
     PUSH_RECONNECT_MIN_MS = 500, /* clients' reconnects are spread over at least this long */

@@ -38,9 +38,9 @@ static void send_own_changes(struct subscription *u, int64_t revision, struct sp
         delivery_due(u->known, revision);
 }
 
-/* Sends a resuming client the current values of the keys that were being rolled out at the revision
- * it resumes from. The client may have reconnected with different labels, which can put it in a
- * different rollout wave. */
+/* A client that resumes its subscription may have different labels than before, which can put it in
+ * a different rollout wave. So for the keys that were being rolled out at the revision it resumes
+ * from, this sends the values that the client should have now. */
 static void resend_rollout_values(struct subscription *u)
 {
     struct node *n = u->stream->call->node;
@@ -98,9 +98,9 @@ static bool revision_changes_scope(struct node *n, const struct delivery_scope *
  * This is for clients that subscribe with the field "reads". They fetch their values with list
  * requests, so they can read a change that this member never sent them.
  *
- * In each environment, only the last write below `prefix` is examined. A write outside `prefix`
- * leaves the client's values unchanged. Older clients do not acknowledge such a write, and would
- * wrongly appear out of date. */
+ * In each environment, this examines only the last write below `prefix`. Writes outside `prefix`
+ * are ignored, because they do not change the client's values. Older clients do not acknowledge
+ * such writes, so counting them would wrongly mark those clients as out of date. */
 static void note_unapplied_read(struct subscription *u, struct span prefix, int64_t runs)
 {
     struct node *n = u->stream->call->node;
@@ -205,8 +205,8 @@ void subscription_resume_from_client_revision(struct subscription *subscription,
         note_unapplied_read(subscription, m->reads, m->runs);
     if (revision == now)
         return;
-    /* To find deleted secrets, the state at `revision` itself is needed, in addition to the later
-     * changes. */
+    /* Resuming needs the changes after `revision`. A subscriber that wants to be notified of secret
+     * changes also needs the state at `revision` itself, from which deleted secrets are found. */
     int64_t oldest_needed = subscription->wants_secrets ? revision : revision + 1;
     if (oldest_needed < kv_compact_revision(kv)) {
         n->metrics.push_compacted++;
@@ -412,8 +412,8 @@ void subscription_deliver_changes(struct node *n, const struct kv_change *change
     struct rollout_delta w = newest_step(n);
     if (w.before == w.after)
         return;
-    /* Advancing a rollout changes no watched key, so also check the subscriptions whose watchers
-     * matched nothing. */
+    /* A rollout has changed. That can give clients new values without changing any key that they
+     * watch. So also check the subscriptions whose watchers matched nothing in this revision. */
     for (struct push_stream *s = n->state.streams->subscriptions->streams; s; s = s->next)
         for (struct subscription *u = s->first; u; u = u->sibling)
             if (u->view->delivered_revision != w.revision)

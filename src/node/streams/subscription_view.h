@@ -37,16 +37,17 @@ struct subscription {
     struct subscription *sibling;     /* next subscription of the same stream */
     int64_t id;
     int64_t seen; /* the client has everything up to this revision */
-    /* If the client resumed from a revision that this member does not have, the member catches up
-     * by waiting for this read barrier. Otherwise it is 0. If the revision is still missing after
-     * the barrier, the store must have been restored from a backup. */
+    /* Normally 0. If the client resumed from a revision that this member does not have, this is the
+     * read barrier that the member waits for in order to catch up. If the revision is still missing
+     * after the barrier, the store must have been restored from a backup. */
     uint64_t ahead_barrier;
     /* The watcher that replays history; NULL if the subscription gets live changes. */
     struct watcher *behind;
     /* Where the client's acknowledgements are recorded; NULL if the client has no name. */
     struct delivery_sub *known;
-    /* A client that resumes may have other labels than before, and so need other rollout values. If
-     * that is possible, this is the revision that the client resumed from. Otherwise it is 0. */
+    /* A resuming client's labels may have changed since its last connection, so rollouts may now
+     * give it different values. If those values have to be checked, this is the revision that the
+     * client resumed from. Otherwise it is 0. */
     int64_t relabeled;
     bool wants_secrets; /* the client is notified of changed secrets */
     /* Copies of the subscribe message's fields "reads" and "uses_secrets". Their bytes follow this

@@ -356,10 +356,10 @@ static struct vault_match *match_live_and_lost(struct vault_work *w, const struc
 /* Returns the policy rules that decide the token's access to `path`. All of them must allow the
  * request.
  *
- * The first pass can miss two kinds of rule: a templated rule for which the token has no usable
+ * Normal matching skips two kinds of rule: a templated rule for which the token has no usable
  * value, and a rule that uses capitals in a case-insensitive name. A broader rule could then match
- * instead, and grant more access. To prevent that, a second pass includes the missed rules, and the
- * rules from both passes are returned. */
+ * instead, and grant more access. So if any rule was skipped, the policies are matched a second
+ * time with such rules included, and the rules from both passes are returned. */
 static const struct vault_match *match_policies(struct vault_work *w, const struct bearer_token *t,
                                                 const char *path, bool folder)
 {
@@ -617,8 +617,9 @@ static size_t match_cost_bytes(struct vault_work *w, const struct bearer_token *
     return bytes;
 }
 
-/* True if a capabilities query is small enough. Each path is matched against every policy of the
- * token and its creators, so the limit is on the number of paths times the size of the policies. */
+/* True if a query for a token's capabilities has few enough paths. Each path is matched against
+ * every policy of the token, and of the tokens that created it. So the limit applies to the number
+ * of paths multiplied by the total size of those policies. */
 static bool capabilities_fit(struct vault_work *w, const struct bearer_token *t,
                              const struct vault_creator *creators, size_t paths)
 {

@@ -191,8 +191,8 @@ static struct role find_by_id(struct vault_work *w, const char *id)
     s.member = ARENA_JOIN(w->arena, SPAN("\"role_id\":"), text);
     s.prefix = span_text(vault_mount_store_key_prefix(w, &w->mount));
     /* Scan all roles for the role ID. A login first checks a cached set of role ID hashes, and
-     * skips the scan for an unknown ID. A role update does not use that cache, because its own
-     * write would invalidate the cache at once. */
+     * skips the scan if the ID is not in the set. A role update always scans. Building the set for
+     * it would be wasted, because the update's own write invalidates the set. */
     if (w->route->op != VAULT_APPROLE_LOGIN ||
         filter_has(vault_state(w->node), w->node->machine.kv, s.prefix, text))
         kv_scan(w->node->machine.kv, s.prefix, 0, visit_role, &s);
@@ -271,8 +271,9 @@ static json_t *id_list(struct vault_work *w, const struct role *r)
     return out;
 }
 
-/* Returns the hash of the generated secret ID with this accessor, or NULL. Such an accessor is the
- * first half of the hash, which allows a direct lookup. */
+/* Finds an AppRole secret ID by its accessor, and returns the secret ID's hash, or NULL. This works
+ * for secret IDs that the server has generated. Their accessor is the first half of their hash, so
+ * they can be looked up without a scan. */
 static const char *find_by_hash_prefix(struct vault_work *w, const struct role *r,
                                        const char *accessor)
 {
@@ -312,8 +313,8 @@ static bool any_role_has_accessor(struct vault_work *w, const char *accessor)
     return false;
 }
 
-/* Counts the shared keys that the transaction writes. The operation that deletes everything under
- * `prefix` is left out of the count. */
+/* Counts the replicated keys that the transaction writes, apart from its deletion of all keys under
+ * `prefix`. */
 static struct region_verdict count_other_writes(struct vault_work *w, struct span prefix)
 {
     struct txn others = { .arena = w->txn->arena };
@@ -349,7 +350,7 @@ bool vault_delete_secret_ids_in_batches_if_too_many(struct vault_work *w, const 
     if (!w->node->machine.regions)
         return true;
     struct region_verdict others = count_other_writes(w, span_text(prefix));
-    /* Do not delete secret IDs in batches before the main transaction in two cases:
+    /* In two cases, return without deleting any secret IDs ahead of the request's main transaction:
      * - The main transaction is too large even without the deletions. It will be refused, so the
      *   secret IDs must stay intact.
      * - The main transaction can include the deletions and still fit in one replication record. */
@@ -511,8 +512,8 @@ bool vault_handle_approle_field_request(struct vault_work *w)
         w, vault_fields_with_defaults(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));
     json_t *one = json_pack("{sO}", field, json_object_get(all, field));
     /* "policies" and "period" are Vault's old names for token_policies and token_period. A read of
-     * one of these two paths returns the value under both the old and the new name. The paths of
-     * all other fields contain a dash. */
+     * one of these two paths returns the value under both the old and the new name. We recognize
+     * the two paths by their lack of a dash, which the paths of all other fields have. */
     if (reads && !strchr(w->names.word, '-'))
         json_object_set(one, w->names.word, json_object_get(all, w->names.word));
     return reads ? vault_respond_data(w, one) : update_role(w, r, vault_autorelease(w, one));
@@ -641,10 +642,10 @@ static bool refuse_login(struct vault_work *w, const char *why)
     return VAULT_BAD(w, "%s", why);
 }
 
-/* Refuses a login with an unknown secret ID. Another region may have just issued that ID, so this
- * region first catches up with the home region.
+/* Refuses a login with an unknown secret ID, but only after this region has caught up with the home
+ * region. Another region may have just issued the ID.
  *
- * A login with an unknown role ID is refused without catching up. Otherwise anyone could trigger
+ * In contrast, a login with an unknown role ID is refused at once. Otherwise anyone could trigger
  * requests to the home region by making up role IDs. */
 static bool refuse_unknown_secret_id(struct vault_work *w, const char *secret)
 {

@@ -1,9 +1,9 @@
 /* Collects a request's key conversions, runs them on a worker thread and keeps their results. */
 #include "node/vault/convert.h"
 
-/* Up to this many key conversions per request run directly on the core thread. This spares a
- * request for only a few key versions the wait for the worker thread, and the second run of its
- * handler. */
+/* Up to this many key conversions per request run directly on the core thread. A request for only a
+ * few key versions then does not have to wait for the worker thread, or run its handler a second
+ * time. */
 enum { INLINE_CONVERSIONS = 4 };
 /* Maximum number of requests that wait for the worker thread, because each can hold several
  * megabytes. Further requests convert their keys on the core thread instead of being refused. */

@@ -1,12 +1,12 @@
 /* Finds a token's creators: its ancestor tokens and its user. A "deny" rule that applies to a
  * creator also applies to the token. Otherwise anyone could escape the rule by creating a token
- * without that policy. Parents and users are looked up on each request. An orphan token has no
- * parent, so it stores its creators' policy names and aliases.
+ * without the rule's policy. Parents and users are looked up on each request. An orphan token has
+ * no parent to look up, so it stores its creators' policy names and aliases.
  *
- * A role's policy keeps restricting a token after its user loses the role. So a token also stores
- * every role that its user has had. The roles are recorded when the token is issued, and later by
- * the leader's periodic scan. Removing a role therefore needs no update of tokens, no matter how or
- * in which region it is removed. */
+ * If a user loses a role, the policy of that role keeps restricting the user's tokens. For that
+ * purpose, a token stores every role that its user has had. The roles are recorded when the token
+ * is issued, and later by the leader's periodic scan. Removing a role therefore needs no update of
+ * tokens, no matter how or in which region it is removed. */
 #include "node/vault/vault_int.h"
 
 /* Returns the fields of a token that decide which policy rules apply to it. */
@@ -30,9 +30,9 @@ static bool is_same_identity(const struct bearer_token *a, const struct bearer_t
            span_equal(a->alias_meta, b->alias_meta);
 }
 
-/* Adds `creator` to `list`, the identities whose "deny" rules also apply to token `t`. A creator is
- * an ancestor token or the token's user. Nothing is added if the creator is root, or if it has the
- * same policies and alias as `t` or as an entry of the list. */
+/* A token is also bound by the "deny" rules of its creators, which are its ancestor tokens and its
+ * user. This function adds `creator` to `list`, the creators of token `t`. It skips a creator that
+ * is root, or that has the same policies and alias as `t` or as an entry of the list. */
 static void add_creator(struct vault_work *w, const struct bearer_token *t,
                         const struct bearer_token *creator, struct vault_creator **list)
 {

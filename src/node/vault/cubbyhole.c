@@ -89,9 +89,10 @@ bool vault_handle_cubbyhole_request(struct vault_work *w)
 
 /* ---- response wrapping ---- */
 
-/* Ties the wrapping token `t` to the login of `creator`, the token that requested the wrapping. `t`
- * becomes invalid as soon as the user of `creator`, or the credential with which that user logged
- * in, is no longer valid. If `creator` has root access, `t` depends only on the user.
+/* Ties the wrapping token `t` to a login. `creator` is the token that requested the wrapping. `t`
+ * becomes invalid when either of these does:
+ * - the user of `creator`;
+ * - the credential with which that user logged in, unless `creator` has root access.
  *
  * `t` does not depend on `creator` itself, and stays valid if `creator` is revoked. */
 static void bind_to_creator(struct vault_work *w, const struct bearer_token *creator,
@@ -142,9 +143,10 @@ static bool wrap(struct vault_work *w, const struct bearer_token *creator, struc
 bool vault_wrap_response(struct vault_work *w)
 {
     int64_t ttl_s = w->request.wrap_ttl_s;
-    /* On a route that needs no authentication, such as a login, the wrapping token records no
-     * creator. Otherwise its validity would depend on an unrelated Vault token that the client
-     * happened to send. */
+    /* A wrapping token is normally tied to the login behind the caller's Vault token
+     * (bind_to_creator). Skip that on a route that needs no authentication, such as a login.
+     * Otherwise the wrapping token's validity would depend on an unrelated Vault token that the
+     * client happened to send. */
     const struct bearer_token no_token = { 0 };
     return wrap(w, w->route->access & VAULT_OPEN ? &no_token : &w->caller.token, w->answer.body,
                 span_text(w->request.path),

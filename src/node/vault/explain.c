@@ -89,8 +89,9 @@ static bool find_route(struct vault_work *w, const struct can_i_query *q)
                      SPAN_ARG(q->verb), w->request.path);
 }
 
-/* Lists the policies that contain `rule`. If `rule` is NULL, lists the roles that are each
- * sufficient to allow the request. */
+/* Lists the names that explain a can-i result. If `rule` is given, they are the token's policies
+ * that contain that rule. If it is NULL, they are the roles that would each allow the request on
+ * their own. */
 static const char *find_names(struct vault_work *w, const struct policy_match *rule,
                               struct can_i_result *out)
 {

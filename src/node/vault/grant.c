@@ -6,9 +6,10 @@
  * members cannot check whether the credential that created the token was revoked. */
 enum { UNRECORDED_ORIGIN_TTL_MS = 3600 * 1000 };
 
-/* Clears t->origin, the token's login credential, because older members cannot read that field
- * during an upgrade. The token still expires with the credential, but can no longer be revoked with
- * it. So the token's lifetime is capped at UNRECORDED_ORIGIN_TTL_MS.
+/* Clears t->origin, which identifies the credential that was used to obtain the token. This is
+ * needed during an upgrade, because older members cannot read that field. The token still expires
+ * when the credential does, but revoking the credential no longer revokes the token. To limit that
+ * risk, the token's lifetime is capped at UNRECORDED_ORIGIN_TTL_MS.
  *
  * The cap does not apply to:
  * - a token that a root caller creates;
@@ -41,9 +42,9 @@ static bool check_origin(struct vault_work *w, struct bearer_token *t)
     return true;
 }
 
-/* Sets t->unknown_names to the token's policy names that match neither a policy nor a role. A role
- * that is created later with such a name grants the token nothing. `inherited` has the creator's
- * unknown names, which stay unknown for this token. */
+/* Sets t->unknown_names to those of the token's policy names for which no policy or role exists. If
+ * a role with such a name is created later, it grants the token nothing. `inherited` lists the
+ * unknown names of the token that creates this one. They count as unknown here too. */
 static void record_unknown_names(struct vault_work *w, struct bearer_token *t,
                                  struct span inherited)
 {
@@ -79,8 +80,8 @@ static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t
     t->ttl_ms = t->period_ms ? t->period_ms : ttl_s * 1000;
     if (!check_origin(w, t))
         return false;
-    /* If a root token is created as a child of another token and without a TTL, it lasts as long as
-     * its parent. */
+    /* Give the token an expiry time. The exception is a root token that has a parent token and no
+     * TTL: it lasts as long as its parent. */
     if (t->ttl_ms || max_ms || !t->parent.len || !vault_is_root(w, t) ||
         !vault_cluster_version_supports_api(w)) {
         t->ttl_ms = t->ttl_ms ? t->ttl_ms
@@ -96,9 +97,9 @@ static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t
     return true;
 }
 
-/* True if the token type is "batch". `outer` is the setting of the mount or role, and `inner` the
- * more specific setting. If `outer` is "service" or "batch", it is final. If it is
- * "default-service" or "default-batch", `inner` can override it. */
+/* True if the new token's type is "batch". Two settings decide the type: `outer` is that of the
+ * mount or role, and `inner` is the more specific one. If `outer` is "service" or "batch", `inner`
+ * is ignored. If `outer` is "default-service" or "default-batch", `inner` can override it. */
 static bool is_batch(const char *outer, const char *inner)
 {
     bool fixed = !strcmp(outer, "service") || !strcmp(outer, "batch");
@@ -284,10 +285,11 @@ static void warn_if_unknown(struct vault_work *w, const char *name)
         vault_warn(w, VAULT_TEXT(w, "Policy \"%s\" does not exist", name));
 }
 
-/* Returns the policy name in the letter case that the new token must store. The case matters
- * because a policy name also grants the role of that name, and role names are case-sensitive. For
- * example, a caller that holds only "Ops" must not be able to grant the role "ops". So if the
- * caller may grant only its own policies (`held`), the spelling in `held` is used. */
+/* Returns a policy name in the letter case that the new token must store.
+ *
+ * A policy name also grants the role of that name, and role names are case-sensitive. For example,
+ * a caller that holds only "Ops" must not be able to grant the role "ops". So if the caller is
+ * limited to granting its own policies (`held`), the name is spelled as in `held`. */
 static const char *spell_name(struct vault_work *w, json_t *role, json_t *held, json_t *spellings,
                               const char *name)
 {
@@ -310,8 +312,9 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
     json_t *names = vault_autorelease(w, json_array());
     bool no_default = jsonr_get_bool(w->in, "no_default_policy") ||
                       jsonr_get_bool(role, "token_no_default_policy");
-    /* The option -policy="" sends a list that has only blank names. The token then gets no policies
-     * from the list, and does not inherit its parent's either. */
+    /* A token without requested policies normally inherits them, from its role or its parent. But
+     * the Vault CLI's -policy="" sends a list of blank names, which counts as asking for no
+     * policies. Such a token inherits none either. */
     json_t *given = json_object_get(w->given, "policies");
     if (!json_array_size(wanted) && !json_array_size(given) && !json_string_length(given))
         wanted = role_has_allowlist(role) ? json_object_get(role, "allowed_policies") : held;
@@ -371,9 +374,9 @@ static bool wants_orphan(struct vault_work *w, json_t *role)
 }
 
 /* Ties the new token `t` to its creator's login credential, so that revoking the credential revokes
- * the token. An orphan token stays independent if both of these hold:
- * - Its creator has the "sudo" capability, as Vault requires for -orphan.
- * - It has its own policy list, or belongs to root. */
+ * the token. The exception is an orphan token for which both of these hold:
+ * - The creator has the "sudo" capability, as Vault requires for -orphan.
+ * - The token has its own policy list, or belongs to root. */
 static void set_origin(struct vault_work *w, json_t *role, struct bearer_token *t)
 {
     const struct bearer_token *creator = &w->caller.token;

@@ -91,14 +91,14 @@ static void insert_version(struct secret_keys *all, const struct secret_key *v)
     all->items[at] = *v;
 }
 
-/* `other` is an archived transit key that another region created under the same name as the current
- * key `k`. Returns NULL if `other` may be exported or backed up, or else the name of the setting
- * that it lacks.
+/* Checks whether `other` may be exported or backed up. `other` is an archived transit key that
+ * another region created under the same name as the current key `k`. Returns NULL if it may, or
+ * else the name of the missing setting.
  *
- * `other` must have each setting itself, or `k` must have the setting's "kept_" form, such as
- * "kept_exportable". Only the key's config endpoint sets that form. The ordinary settings of `k` do
- * not count. If they did, anyone could expose `other` by creating an exportable key with the same
- * name. */
+ * A required setting such as "exportable" counts if `other` has it. It also counts if `k` has it
+ * with the prefix "kept_", as in "kept_exportable", which only the key's config endpoint can set.
+ * The ordinary settings of `k` do not count. If they did, anyone could expose `other` by creating
+ * an exportable key with the same name. */
 static const char *missing_setting(struct vault_work *w, const struct vault_key *k,
                                    const struct vault_key *other, enum vault_disclosure what)
 {

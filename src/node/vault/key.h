@@ -1,8 +1,9 @@
 /* key: the keys of the transit engine.
  *
- * A transit key is stored as a key ring (seal.c) with settings. Each version has a key in the ring,
- * which encrypts the version's key material. That material is used in Vault's formats, so keys and
- * ciphertexts can move between Vault and confman.
+ * A transit key is stored as a key ring (seal.c) with settings. Each version has key material,
+ * which is applied to the client's data. That material is used in Vault's formats, so keys and
+ * ciphertexts can move between Vault and confman. Each version also has a key in the ring, which
+ * encrypts the material.
  *
  * Versions created before cluster version 8 have no separate material. Their key in the ring
  * encrypts data directly, and binds the ciphertexts to the transit key's name. */
@@ -50,13 +51,17 @@ bool vault_key_load(struct vault_work *w, const char *store_key, struct vault_ke
  * archived key has its own settings and versions. */
 struct vault_archived_versions vault_key_load_archived_versions(struct vault_work *w,
                                                                 const struct vault_key *k);
-/* Adds versions from the key archive to `k` in memory; `k` must not be saved afterwards. Skips
- * versions of another key type, and version numbers that `k` already has. If `disclosure` is an
- * export or backup, also skips versions whose settings forbid it, and adds a warning. */
+/* Adds archived versions of the transit key to `k`, in memory only; `k` must not be saved
+ * afterwards. Skips versions of another key type, and version numbers that `k` already has.
+ *
+ * `disclosure` says whether the caller is exporting or backing up the key. If a version's settings
+ * forbid that operation, the version is skipped with a warning. */
 void vault_key_add_archived_versions_for_reading(struct vault_work *w, struct vault_key *k,
                                                  enum vault_disclosure disclosure);
-/* Returns the lowest key version that is allowed to encrypt and sign. It can be higher than
- * k->latest, if a second home region rotated the key and then retired the older versions. */
+/* Returns the lowest key version that is allowed to encrypt and sign.
+ *
+ * The result can be higher than k->latest. That happens if two regions both acted as the home, and
+ * the other one added a newer version and then retired the older ones. */
 int64_t vault_key_min_encryption_version(const struct vault_key *k);
 /* Returns ERR_OK if the key has this version, and the root key that encrypts the version is
  * available. */

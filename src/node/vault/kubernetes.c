@@ -16,9 +16,10 @@ static bool load_reviewer(struct vault_work *w, struct vault_key *k)
 
 /* True if `config` has a stored reviewer token for calling Kubernetes' TokenReview API.
  *
- * If the config says "no_reviewer", any stored token is ignored. The token and the config are
- * separate keys, so a conflict between regions can leave a token next to such a config. That token
- * was written for another config, possibly for a different API server. */
+ * If the config says "no_reviewer", any stored token is ignored. Such a token can exist because the
+ * token and the config are separate keys: after a conflict between regions, they can come from
+ * different writes. The token then belongs to another config, possibly for a different API
+ * server. */
 static bool has_reviewer(json_t *config, const struct vault_key *reviewer)
 {
     return reviewer->latest && !jsonr_get_bool(config, "no_reviewer");

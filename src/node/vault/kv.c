@@ -49,8 +49,9 @@ static bool respond_result(struct vault_work *w)
     buf_grow(&b, a->data.len + 200);
     vault_kv_encode_data(a, w->arena, &b);
     w->out.data_text = vault_move_buf_to_arena(w->arena, &b);
-    /* A deleted version gets a 404 with its metadata. For such a version, a read returns no data
-     * and a PATCH returns no settings. */
+    /* If the version is deleted, respond with 404, but still include its metadata. We recognize a
+     * deleted version by the result `a`: it has no data after a read, and no settings after a
+     * PATCH. */
     if (reads ? !a->data.len : a->ask->verb == SECRET_PATCH && !a->settings)
         w->out.status = 404;
     else if (reads && a->ask->unversioned)

@@ -1,8 +1,8 @@
 /* The mount table of secrets engines and auth methods: path lookup, sys/mounts and sys/auth.
  *
- * A mount is stored as the record "confman/mount/PATH/". Some mounts need no record: transit/,
- * auth/approle/ and auth/userpass/ are built in, and any other first path segment is a KV version 2
- * mount of the namespace with that name.
+ * A mount is stored as the record "confman/mount/PATH/". Some mounts need no record. transit/,
+ * auth/approle/ and auth/userpass/ are built in. Any other path, such as shop/, acts as a KV
+ * version 2 mount for the namespace of that name.
  *
  * A mount's data is kept under a storage name ("store") that does not change with its path, so a
  * remount rewrites only one record. If a mount uses the storage name of a built-in mount, the
@@ -497,9 +497,9 @@ static bool path_is_free(struct vault_work *w, const char *path, enum vault_engi
            VAULT_BAD(w, "there are at most %d mounts", SECRET_NAMESPACES_MAX);
 }
 
-/* True if the storage name `store` is unavailable to a new mount at `path`, for example because it
- * belongs to a mount that lost a conflict between regions. The storage name of an active built-in
- * mount is available: the new mount then takes over that mount's data. */
+/* True if a new mount at `path` cannot use the storage name `store`. That is so, for example, if
+ * the name belongs to a mount that lost a conflict between regions. The name of an active built-in
+ * mount does not count as taken: the new mount may use it, and takes over that mount's data. */
 static bool store_is_taken(struct vault_work *w, const char *path, const char *store)
 {
     bool displaced = false, live = false;
@@ -607,8 +607,9 @@ static const struct mount *sharing_roles(struct vault_work *w, const struct vaul
     return x;
 }
 
-/* Deletes the data that mounts of any type keep under the storage name `m->store`, and frees the
- * name for reuse. Data that is specific to one mount type is not deleted here. */
+/* Frees the mount's storage name (`m->store`) for reuse, and deletes the data that is stored under
+ * that name whatever the mount's type. Data that is specific to one mount type is not deleted
+ * here. */
 static void remove_store(struct vault_work *w, const struct vault_mount *m)
 {
     if (mount_is_auth_path(m->path))

@@ -7,9 +7,10 @@
 #define POLICIES "confman/policy/"
 #define PASSWORD_POLICIES VAULT_RECORDS "password-policy/"
 
-/* Looks up a stored policy by its exact name, and then by its name in lower case. As in Vault,
- * policy names are stored in lower case, but `name` may be a role's name, which keeps its case.
- * Only a raw write to the store can create a policy name with capitals. */
+/* Looks up a stored policy, first by the exact `name` and then by `name` in lower case. The exact
+ * name is tried because a raw write to the store can create a policy name with capitals. All other
+ * policy names are stored in lower case, as in Vault. But `name` may be a role's name, which keeps
+ * its capitals. */
 static const struct kv_version *find_stored(struct vault_work *w, const char *prefix,
                                             const char *name)
 {

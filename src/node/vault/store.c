@@ -21,8 +21,10 @@ const struct kv_version *vault_store_get(struct vault_work *w, const char *key)
     return secrets_store_get(w->node, span_text(key));
 }
 
-/* Returns the end of the key range that starts at `prefix`. The range of the built-in transit mount
- * ends before `prefix` + "~", where the keys of the other transit mounts begin. */
+/* Returns the end of the key range that starts at `prefix`.
+ *
+ * The built-in transit mount is a special case. The keys of the other transit mounts start with its
+ * prefix followed by "~". They must not be in its range, so the range ends there. */
 static struct span end_of(struct vault_work *w, const char *prefix)
 {
     return strcmp(prefix, SECRET_TRANSIT) == 0 ? SPAN(SECRET_TRANSIT "~")
@@ -59,9 +61,9 @@ json_t *vault_parse_to_json_with_cache(struct vault_work *w, json_t *cache, stru
     return vault_autorelease(w, value);
 }
 
-/* Empties the caches, except for the policies that the running handler uses. Of those, it keeps as
- * many as fit. This helps a token whose policies do not all fit in the cache: its next request has
- * to parse only the ones that were dropped. */
+/* Empties the caches, but keeps as many of the running handler's policies as fit. This helps if one
+ * token has more policies than the cache can hold. The token's next request then has to parse only
+ * the dropped policies, instead of all of them. */
 static void trim_caches(struct vault_state *s)
 {
     const char *text;
@@ -72,7 +74,8 @@ static void trim_caches(struct vault_state *s)
     s->cached_bytes = 0;
     json_object_keylen_foreach_safe(s->policies, next, text, len, rules)
     {
-        /* The cache holds one reference. Any other belongs to the running handler (w->pool). */
+        /* Keep the policies that the running handler is using, if they fit. The cache itself holds
+         * one reference to each, so a second reference must be the handler's (w->pool). */
         bool in_use = rules->refcount > 1;
         if (in_use && s->cached_bytes + len <= VAULT_CACHE_BYTES_MAX)
             s->cached_bytes += len;

@@ -21,8 +21,9 @@ static bool open(struct node *n)
     struct vault_state *s = n->state.vault = mem_zero(&n->alloc, sizeof(*s));
     s->prng.state = loop_random();
     token_counts_open(&s->tokens, &n->alloc, loop_random());
-    /* Converting transit keys between formats gets only one thread. Concurrent key backups then
-     * finish one after another, so their writes rarely conflict. */
+    /* The pool that converts transit keys between formats has only one thread. That makes
+     * concurrent key backups finish one after another, so the store writes that record these
+     * backups rarely conflict. */
     for (size_t lane = 0; lane < VAULT_LANES; lane++)
         s->lanes[lane] = thread_pool_open(&n->alloc, n->loop, "confman-vault", THREAD_NORMAL,
                                           lane == VAULT_LANE_CONVERT ? 1 : VAULT_LANE_THREADS);
@@ -82,8 +83,8 @@ static void dropped(struct node *n)
 }
 
 /* Counts the next page of stored Vault tokens. Counting pauses while a large delete is being
- * applied in steps. The deleted keys are reported only after the last step, so until then the store
- * and the reported changes disagree. */
+ * applied in steps. Subsystems learn of the deleted keys only after the last step, so until then
+ * the store is ahead of the changes from which the counts are updated. */
 static bool step(struct node *n)
 {
     return !machine_is_bulk_delete_running(&n->machine) &&

@@ -10,8 +10,8 @@
 
 enum { RANDOM_BYTES_MAX = 128 << 10 };
 
-/* Starts a status response. The argument `constants` names the fields that always have their
- * default value, in the format of vault_fields_with_defaults. */
+/* Starts a status response. `constants` lists the response's fields that always have their default
+ * value. See vault_fields_with_defaults for the syntax of the list. */
 static json_t *respond_server_status(struct vault_work *w, const struct secret_answer *s,
                                      const char *constants)
 {

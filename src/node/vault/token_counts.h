@@ -1,8 +1,10 @@
 /* token_counts: counts the Vault tokens of each owner, so that no owner can fill the token table.
  *
- * A token's owner is its user or, if it has none, its alias in an auth method. Tokens that have
- * neither, such as wrapping tokens, count as one owner. Each member keeps its own counts. It builds
- * them page by page once the table is large, and then updates them as the store changes. */
+ * A token's owner is its user or, if it has none, its alias in an auth method. All tokens that have
+ * neither, such as wrapping tokens, share one owner.
+ *
+ * Each member keeps its own counts, and starts counting once the token table is large. It first
+ * scans the stored tokens page by page, and then updates the counts as the store changes. */
 #pragma once
 #include "base/map.h"
 #include "core/bearer/bearer.h"
@@ -31,7 +33,8 @@ bool token_counts_rebuild_step(struct token_counts *c, const struct kv *kv, size
 void token_counts_apply_changes(struct token_counts *c, const struct kv_change *changes,
                                 size_t count);
 
-/* True if the token's owner has fewer tokens than the token table has free slots. With 100 slots,
- * for example, the first owner can have 50 tokens, and a second owner 25. */
+/* True if the token's owner may get another token: the owner must have fewer tokens than the token
+ * table has free slots. With a table of 100 slots, for example, the first owner can get 50 tokens.
+ * A second owner can then get 25. */
 bool token_owner_is_under_quota(const struct token_counts *c, const struct bearer_token *t,
                                 int64_t free_slots);

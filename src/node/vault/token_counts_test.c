@@ -53,8 +53,9 @@ static void change(struct table *t, int number, const struct bearer_token *token
     buf_close(&value);
 }
 
-/* Creates tokens until one is refused, and returns their number. The keys are created out of order,
- * so that they fall both before and after the position that the counting scan has reached. */
+/* Creates tokens until the quota refuses one, and returns how many were created. A scan that counts
+ * the tokens runs at the same time. The tokens' keys are created out of order, so that some fall
+ * before the scan's position and some after it. */
 static int fill(struct table *t, struct bearer_token token)
 {
     int before = t->stored;

@@ -28,9 +28,9 @@ bool vault_token_has_deny_rule(struct node *n, const struct bearer_token *t);
 bool vault_token_add_current_user_roles(struct node *n, struct bearer_token *t,
                                         struct arena *arena);
 
-/* Answers a `confman auth can-i` query about a Vault path. Unless is_user is set, the query's user
- * must be "accessor:ID", "approle:NAME" or "policy:NAME,...". Sets *detail for every error other
- * than ERR_USER_NOT_FOUND. */
+/* Answers a `confman auth can-i` query about a Vault path. If is_user is set, the query is about a
+ * confman user. Otherwise its user field must have the form "accessor:ID", "approle:NAME" or
+ * "policy:NAME,...". Sets *detail for every error other than ERR_USER_NOT_FOUND. */
 enum err vault_explain_access(struct node *n, const struct can_i_query *q, bool is_user,
                               struct arena *arena, struct can_i_result *out,
                               const char **detail) MUST_CHECK;

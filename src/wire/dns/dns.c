@@ -542,9 +542,9 @@ enum dns_reply dns_classify_reply(struct span query, struct span reply)
     return DNS_REPLY_GOOD;
 }
 
-/* Copies the records of a recursor's reply into our response. Each record keeps its offset, so that
- * compression pointers stay valid. The recursor's OPT record is not copied, and copying stops
- * there, because leaving a gap would shift the records after it. */
+/* Copies the records of a recursor's reply into our response. Each record must keep its offset, so
+ * that compression pointers stay valid. The recursor's OPT record is left out. The records after it
+ * are left out too, because their offsets would change. */
 enum dns_code dns_copy_recursor_reply(struct dns_response *a, struct span reply)
 {
     struct record r = { .end = question_end(reply) };

@@ -150,10 +150,11 @@ struct env_file {
     struct buf value;
 };
 
-/* Adds a variable of a .env file. The dotenv parser escapes a literal "${", such as one in single
- * quotes, as "$${". That would also escape the references to secrets in an exported file, because
- * an export writes them as quoted literals. So this function turns "$${secret:" back into
- * "${secret:". */
+/* Adds a variable of a .env file, and turns "$${secret:" in its value back into "${secret:".
+ *
+ * An export writes references to secrets as quoted literals. The dotenv parser escapes a literal
+ * "${", such as one in single quotes, as "$${". Without this step, the references in an exported
+ * file would be imported as plain text. */
 static void add_variable(void *context, struct span name, struct span value)
 {
     struct env_file *f = context;

@@ -31,9 +31,10 @@ struct docfile_node {
 /* Records the first error, at a position in r->text. Returns false. */
 __attribute__((format(printf, 3, 4))) bool docfile_fail(struct docfile_reader *r, const uint8_t *at,
                                                         const char *format, ...);
-/* Handles a number whose spelling in the file (`source_text`) may be lost in its JSON form
- * (`json`). If it would be lost and the option numbers_as_text is set, returns true: the number
- * must be stored as a string. Without that option, adds a warning instead and returns false. */
+/* Decides whether to store a number as a string, to preserve how the file spells it. `source_text`
+ * is that spelling, and `json` is the number's JSON form. If the JSON form loses the spelling, this
+ * returns true when the option numbers_as_text is set, and otherwise adds a warning and returns
+ * false. */
 bool docfile_should_stringify_number(struct docfile_reader *r, const uint8_t *position,
                                      struct span source_text, struct span json);
 

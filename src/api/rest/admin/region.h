@@ -59,8 +59,9 @@ struct region_rest_request {
     struct span webhook;          /* conflict webhook URL; used by REGIONS_SHARE */
     struct span address, service; /* used by REGIONS_EXPLAIN */
     bool force, dry_run;
-    /* For REGIONS_RESTORE: the HLC time that an earlier restore returned, or 0. The restore is
-     * refused if the key has changed since then. */
+    /* For REGIONS_RESTORE: a precondition, or 0 for none. It is the timestamp (HLC) that an earlier
+     * restore of a conflict returned. This restore is refused if the key has changed since that
+     * time. */
     int64_t unchanged_since;
     int64_t limit, wait_ms, drill_s;
     struct span after; /* when listing conflicts, the id at which the page starts */

@@ -28,8 +28,12 @@ void rest_respond_unwritten_change(const struct rest_call *call, const struct ch
 
 /* The progress of listing drafts. It must start zeroed. */
 struct draft_listing {
-    int64_t before;          /* the next step begins below this ID; 0 for the start of the page */
-    int64_t count, last;     /* the number of listed drafts, and the ID of the last readable one */
+    /* The next step continues with the drafts whose IDs are below this one. If it is 0, the next
+     * step starts at the beginning of the page. */
+    int64_t before;
+    /* `count` is the number of drafts in the response. `last` is the ID of the last examined draft
+     * that the caller may read; the next page begins below it. */
+    int64_t count, last;
     size_t bytes;            /* the size of the readable drafts */
     bool final;              /* true if the next step builds the response */
     int64_t lowest_examined; /* the lowest ID that any step has reached */

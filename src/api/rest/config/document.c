@@ -101,8 +101,9 @@ struct writer {
     struct arena *arena;
     struct buf *out;
     size_t budget;
-    /* The configs, sorted so that "db/host" follows "db". The JSON tree refers back to this array:
-     * the root node of sorted[i]'s value has `mark` i + 1, and its child nodes have 0. */
+    /* The configs, sorted so that "db/host" follows "db". The `mark` of a JSON node says which
+     * config it came from: the root node of sorted[i]'s value has the mark i + 1. Nodes below such
+     * a root have the mark 0. */
     struct document_config *sorted;
     size_t values; /* number of JSON values in all parsed configs */
     /* For flat formats: maps the hash of each written name to the config that produced it. */

@@ -65,7 +65,8 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
     for (size_t i = 0; i < c->levels; i++) {
         ops[i].type = KV_OP_RANGE;
         ops[i].range = list_of(c, c->chain[i], arena);
-        /* When merging, read one extra item to detect whether another page follows. */
+        /* If the page is merged from several environments or with a rollout's values, read one
+         * extra item to detect whether another page follows. */
         ops[i].range.limit += merges;
         ops[i].range.limit += (int64_t)rollout_count_staged_deletes(view);
     }

@@ -11,8 +11,8 @@ struct config_list_tag {
 
 struct config_list_body {
     uint64_t key;
-    /* The cached JSON of one page of a config list. It stops just before the value of the last
-     * field, "revision". */
+    /* The cached JSON of one page of a config list. The page's last field is "revision", and the
+     * text ends just before that field's value. */
     struct buf text;
 };
 

@@ -45,13 +45,15 @@ struct spring_ask {
     struct span *environments, *owners;
     size_t n_environments;
     /* Number of sources to read. Normally there is one for each application in each environment.
-     * The exception is "default", when it is added as the last environment for an undeclared
-     * profile. Its sources end before the first one that the caller may not read. */
+     *
+     * If a requested profile has no environment record, "default" is added as the last environment.
+     * It may contribute fewer sources: they stop before the first one that the caller is not
+     * allowed to read. */
     size_t n_sources;
-    /* The number of sources that the caller has requested. Any further sources come from the
-     * environment "default", which is added if a requested profile has no environment record. If
-     * the caller lacks permission for something in those further sources, it is left out, and the
-     * request does not fail. */
+    /* The number of sources that come from the requested profiles. If one of those profiles has no
+     * environment record, the sources of the environment "default" are added after them. The added
+     * sources are optional: a value in them that the caller is not allowed to read is left out,
+     * instead of failing the request. */
     size_t n_required_sources;
     /* The requested Spring profiles that inherit directly from the environment "default", or from
      * no environment. */
@@ -246,9 +248,10 @@ static void place_last(struct spring_ask *a, struct span environment, struct spa
     a->n_environments = n + 1;
 }
 
-/* Counts the requested applications that the caller may read in the environment "default", from the
- * highest precedence down. Stops at the first unreadable application, because its values could
- * override those of the applications after it.
+/* Counts how many of the requested applications can be served from the environment "default". It
+ * goes through them from the highest precedence down, and stops at the first one that the caller
+ * may not read there. The remaining ones are left out too, because the unreadable one could
+ * override their values.
  *
  * An unreadable application is not an error, because the caller's role may be limited to an
  * environment that does not inherit from "default". */
@@ -325,19 +328,19 @@ enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena
 
 /* ---- properties ---- */
 
-/* One element of "propertySources" in the response. It holds configs of one application in one
- * environment: either all of them, or a subset (see `kind`). The index `source` identifies that
- * application and environment. */
+/* One element of "propertySources" in the response. It holds the configs of one application in one
+ * environment, or the subset of them that `kind` selects. `source` is an index that identifies this
+ * pair of application and environment. */
 struct part {
     enum part_kind {
         PART_MAIN, /* The properties that are not restricted by a Spring on-profile condition. */
         /* The properties of one YAML document that applies only to certain profiles (Spring's
          * on-profile condition). */
         PART_CONDITIONAL,
-        /* A second copy of some properties of the environment "default": those that a conditional
-         * document also sets. In Spring, a later document of a file overrides an earlier one. So
-         * each copied property is sent at the position of the document that it came from. See
-         * "conditional documents" below. */
+        /* Repeats the properties of the environment "default" that a PART_CONDITIONAL document also
+         * sets. In Spring, a later document of a file overrides an earlier one. To get the same
+         * winner, each such property is sent a second time, at the position of the document that it
+         * came from. See "conditional documents" below. */
         PART_COPY,
     } kind;
     size_t source;
@@ -355,9 +358,9 @@ struct source_reader {
     /* Number of entries in `parts` that represent one document of a multi-document Spring file. */
     size_t n_documents;
     const struct part *part; /* the property source being read */
-    /* For each application and environment, the parsed helper config "@on-profile", or NULL if none
-     * applies. It maps each property to the number of the Spring document that set it (see
-     * NUMBERS). */
+    /* The parsed helper config "@on-profile" (see NUMBERS) of each application and environment, or
+     * NULL if none applies. A Spring file can hold several YAML documents, and this config maps
+     * each property to the position of the document that set it. */
     json_t *numbers[KV_OPS_MAX];
     /* The set of property names that appear in any Spring document with an on-profile condition. A
      * list item such as "x[0]" is recorded as "x". */
@@ -503,9 +506,10 @@ static struct spring_config *copy_config(struct source_reader *x, const struct k
     c->value = value.data == kv_value(v).data ? arena_copy(x->arena, value) : value;
     c->type = v->type;
     x->response->encoder.input_bytes += c->key.len + value.len;
-    /* Add the config's size to x->output, but do not count it twice: x->output and x->work share
-     * one limit. is_in_part has already added the size to x->work if the config is a JSON object at
-     * the application's root key and the part being read is not PART_MAIN. */
+    /* x->output and x->work count toward the same limit, so add the config's size to only one of
+     * them. Normally that is x->output. But is_in_part has already added the size to x->work in one
+     * case: for a JSON object at the application's root key, when reading a part other than
+     * PART_MAIN. */
     if (c->key.len || x->part->kind == PART_MAIN || !is_object(v))
         x->output += c->key.len + value.len;
     if (x->response->format != SPRING_SOURCES)
@@ -542,10 +546,12 @@ static void read_configs(struct source_reader *x, const struct part *part,
             json_object_setn_new_nocheck(x->denied, (const char *)key.data, key.len, json_true());
             continue;
         }
-        /* Fail the whole request if a reference cannot be resolved. If the text "${secret:PATH}"
-         * were sent, Spring would read it as a placeholder with the default value PATH. If the
-         * property were omitted, Spring would use a value of lower precedence. Never answer 404,
-         * which Spring treats as "no configs". */
+        /* Fail the whole request if a reference cannot be resolved. The alternatives would give the
+         * application a wrong value:
+         * - If we sent the text "${secret:PATH}", Spring would read it as a placeholder with the
+         *   default value PATH.
+         * - If we omitted the property, Spring would use a value of lower precedence.
+         * Never answer 404, which Spring treats as "no configs". */
         x->err = err_http(e) == 404 ? ERR_REFERENCE_UNKNOWN : e;
         x->detail = resolve_error_message(r, full, r->chain[0], x->arena);
     }
@@ -555,9 +561,9 @@ static void read_configs(struct source_reader *x, const struct part *part,
  * two ways:
  * - A source overrides the local application-PROFILE.properties only if its name has "-PROFILE".
  * - The client makes two requests: first for the profile "default", then for its active profiles.
- *   If both responses have a source of the same name, it keeps the first. That would be the wrong
- *   one, because its references were resolved without the active profiles. To keep the names
- *   distinct, the second response adds " (inherited)" to those of the "default" sources. */
+ *   If a source has the same name in both responses, the client keeps the first copy. That copy is
+ *   the wrong one, because its references were resolved without the active profiles. So in the
+ *   second response, the names of the "default" sources end with " (inherited)". */
 static struct span source_name(const struct spring_ask *a, size_t source, struct arena *arena)
 {
     struct span application = application_of(a, source);
@@ -593,8 +599,9 @@ static struct span part_name(const struct spring_ask *a, const struct part *p, s
 {
     if (p->kind == PART_MAIN)
         return source_name(a, p->source, arena);
-    /* Replace the hyphens in the environment's name with spaces. If the source's name contained
-     * "-PROFILE", Spring's client would give the source too high a precedence (see source_name). */
+    /* Spring's client would give this property source too high a precedence if its name contained
+     * "-PROFILE" (see source_name). So replace the hyphens in the environment's name with
+     * spaces. */
     char *profile = arena_text(arena, a->environments[level_of(a, p->source)]);
     for (char *at = profile; (at = strchr(at, '-')) != NULL;)
         *at = ' ';

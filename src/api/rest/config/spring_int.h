@@ -11,11 +11,12 @@ enum spring_format { SPRING_SOURCES, SPRING_YAML, SPRING_PROPERTIES, SPRING_JSON
 enum spring_kind { SPRING_TEXT = 't', SPRING_LITERAL = 'l' };
 /* Estimated bytes of memory for one value, counted against the response's size budget. */
 enum { SPRING_NODE_COST = 128 };
-/* Copies of each property name that are in memory at once while sources are merged. */
+/* For estimating memory use: the number of copies of each property name that exist at once while
+ * property sources are merged. */
 enum { SPRING_NAME_COPIES = 4 };
-/* Limits the size of a response plus the bytes processed to resolve its references. Each nested
- * value repeats its parents' names in its property name, so even a small config can produce a huge
- * response. */
+/* Limits the sum of a response's size and the bytes processed to resolve its references. Even a
+ * small config can produce a huge response, because each property name repeats the names of all
+ * enclosing objects, as in "a.b.c". */
 enum { SPRING_BYTES_MAX = 64 << 20 };
 
 #define SPRING_TOO_LARGE                                                                           \
@@ -30,11 +31,11 @@ enum { SPRING_BYTES_MAX = 64 << 20 };
 struct spring_filter {
     /* Maps each property name to the number of the document that set it; may be NULL. */
     json_t *numbers;
-    /* Determines which properties the filter accepts:
-     * - If this is NULL, it accepts a property whose number in `numbers` is missing, 0 or negative.
-     * - Otherwise this is the set of all property names that appear in profile-specific YAML
-     *   documents. The filter then accepts a property that is in this set and has the number
-     *   `document` in `numbers`. */
+    /* NULL, or the set of all property names that appear in profile-specific YAML documents.
+     * - If it is NULL, the filter accepts the properties that have no positive document number in
+     *   `numbers`.
+     * - If it is set, the filter accepts the properties in this set whose document number equals
+     *   `document`. */
     json_t *contested;
     json_int_t document;
 };

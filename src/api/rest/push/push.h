@@ -179,7 +179,8 @@ struct subscriber_secret_usage {
     struct span named;
     int64_t since; /* report the secrets that changed after this revision; must be above 0 */
     int64_t now_ms;
-    /* Shared by all subscribers of one search. Its field secrets_since must equal `since`. */
+    /* Rules out the configs that cannot depend on a changed secret. All subscribers that are
+     * checked for the same changes share one filter. filter->secrets_since must equal `since`. */
     struct reference_filter *filter;
 };
 struct secret_changes {

@@ -48,8 +48,8 @@ static bool was_examined(const struct search *x, struct span key)
     return seen && span_equal(*seen, key);
 }
 
-/* True if the search can stop. Only changed secrets that some config refers to matter, and the
- * search has examined them all. */
+/* True if the search can stop, because it has examined every changed secret that some config refers
+ * to. Other secrets do not matter to the search. */
 static bool is_complete(struct search *x)
 {
     const struct reference_filter *f = x->user->filter;

@@ -1,4 +1,4 @@
-/* Tests the searches for the subscribers that a changed secret or a rollout affects. */
+/* Tests the code that finds which subscribers are affected by a changed secret or by a rollout. */
 #include "api/rest/push/push.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -174,9 +174,9 @@ TEST(reference_filter_does_not_change_results)
             f.change.key = random_key(&f, &prng);
             store(&f, f.change.key, random_value(&f, &prng));
         }
-        /* Add many configs without references, so that the test reaches the filter's check of a
-         * reader's environments. The filter skips that check if the reader has so few configs that
-         * examining them is cheaper. */
+        /* The filter can check a reader's environments as a whole, but it skips that check if
+         * examining the reader's few configs is cheaper. Add many configs without references, so
+         * that the test covers that check. */
         for (int i = 0; i < 200; i++)
             store(&f, TEXT(&f, "confman/config/e%d/k%d/%d", i % 4, i % 5, i), SPAN("plain"));
         f.change = (struct rollout_change){ .key = random_key(&f, &prng), .deletes = round % 2 };

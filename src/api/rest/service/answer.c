@@ -233,8 +233,8 @@ static const struct catalog_check *worst_check(const struct catalog_record *r,
     return found;
 }
 
-/* Returns one sentence that explains why the instance does ("in") or does not ("out") get
- * traffic. */
+/* Returns one sentence that explains whether the instance gets traffic, and why. The sentence
+ * starts with "in" if it does, and with "out" if it does not. */
 static struct span explanation(struct response_writer *t, const struct catalog_instance *i,
                                const struct catalog_record *r, const struct catalog_record *host)
 {
