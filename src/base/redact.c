@@ -118,7 +118,7 @@ void redact_urls(char *text)
     *out = 0;
 }
 
-const char *redact_urls_copy(struct span text, struct arena *arena)
+const char *redact_urls_into_arena(struct span text, struct arena *arena)
 {
     char *copy = arena_text(arena, text);
     redact_urls(copy);

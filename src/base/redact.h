@@ -8,7 +8,7 @@
  * white space or a double quote. The text never grows. */
 void redact_urls(char *text);
 /* Like redact_urls, but returns a copy in the arena. */
-const char *redact_urls_copy(struct span text, struct arena *arena);
+const char *redact_urls_into_arena(struct span text, struct arena *arena);
 /* Returns a copy of the URL. It is redacted only if it has an "@", or a word such as "token" or
  * "key" in its query. This suits health check URLs, whose queries are usually harmless and
  * informative. */

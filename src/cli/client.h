@@ -117,7 +117,7 @@ int cli_print_http_error(const struct options *o, int http_status, const char *r
 bool cli_suppress_http_errors_containing(const char *text);
 /* Returns the exit status for an error response: EXIT_REFUSED or EXIT_UNREACHABLE. With the option
  * `quiet`, client_http returns EXIT_REFUSED for every error response instead. */
-int cli_http_error_exit_status(const struct options *o, int http_status, struct span answer);
+int cli_map_http_error_to_exit_status(const struct options *o, int http_status, struct span answer);
 
 /* ---- own_keys.c: the server's own keys ---- */
 

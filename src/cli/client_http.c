@@ -106,7 +106,7 @@ static bool move_after_refusal(struct client *c, const char *method)
     if (c->http < 500 && !refuses_token(c))
         c->may_renew = c->uses_password;
     return client_try_healthy_member(
-               c, http_get_error_if_safe_to_retry(method, c->http, buf_all(&c->in))) ||
+               c, http_parse_retryable_error(method, c->http, buf_all(&c->in))) ||
            (refuses_token(c) && (client_try_next_member(c) || client_renew_token(c)));
 }
 

@@ -36,7 +36,7 @@ static enum docfile_format choose_format(const char *path, struct span text, str
     enum docfile_format format;
     struct docfile file;
     if (!docfile_format_of_path(path, &format))
-        return docfile_format_of_text(text, arena->alloc);
+        return docfile_detect_json_or_yaml_format(text, arena->alloc);
     if (format == DOCFILE_YAML || format == DOCFILE_JSON)
         return format;
     return docfile_read(text, json, arena, &file) == ERR_OK ? DOCFILE_JSON : format;

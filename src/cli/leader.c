@@ -249,7 +249,7 @@ enum err grpc_get_retry_reason(const char *path, struct span status_text)
 /* Returns ERR_NO_LEADER or ERR_UNHEALTHY if the request failed with that error and can be retried,
  * and otherwise ERR_OK. Only a GET is safe to retry: a REST write may consist of several Raft
  * proposals, and the earlier ones may have committed before the last was refused. */
-enum err http_get_error_if_safe_to_retry(const char *method, int status, struct span body)
+enum err http_parse_retryable_error(const char *method, int status, struct span body)
 {
     char why[JSONR_WHY_MAX];
     json_t *problem = NULL;

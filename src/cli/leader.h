@@ -45,7 +45,7 @@ bool endpoints_find_one_with_leader(const struct options *o, enum err reason, co
 /* Both functions return ERR_NO_LEADER or ERR_UNHEALTHY if the response has that error and the
  * request certainly had no effect. Otherwise they return ERR_OK. */
 enum err grpc_get_retry_reason(const char *path, struct span status_text);
-enum err http_get_error_if_safe_to_retry(const char *method, int status, struct span body);
+enum err http_parse_retryable_error(const char *method, int status, struct span body);
 /* True if a REST write may have been committed, or may still be, despite this error response. */
 bool cli_write_may_have_committed(int status, struct span body);
 

@@ -41,7 +41,7 @@ static int exit_status_for(const struct options *o, int http_status, enum err e)
                                                                           : EXIT_REFUSED;
 }
 
-int cli_http_error_exit_status(const struct options *o, int http_status, struct span answer)
+int cli_map_http_error_to_exit_status(const struct options *o, int http_status, struct span answer)
 {
     char why[JSONR_WHY_MAX];
     json_t *json = NULL;
@@ -59,7 +59,7 @@ int cli_print_http_error(const struct options *o, int http_status, const char *r
 {
     char why[JSONR_WHY_MAX];
     json_t *json = NULL;
-    int failure = cli_http_error_exit_status(o, http_status, *answer);
+    int failure = cli_map_http_error_to_exit_status(o, http_status, *answer);
     if (jsonr_read(*answer, &json, why) != ERR_OK)
         return cli_error(failure, "the server answered HTTP %d: %.*s", http_status,
                          SPAN_ARG(*answer));

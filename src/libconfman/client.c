@@ -184,7 +184,8 @@ void rpc_start(struct confman *c, struct rpc *call)
 
 static bool retry_elsewhere_if_sealed(struct confman *c, struct rpc *call)
 {
-    if (call->writes || strcmp(call->error.reason, "sealed") != 0 || !fallback_switch_endpoint(c))
+    if (call->writes || strcmp(call->error.reason, "sealed") != 0 ||
+        !fallback_switch_to_next_preferred_endpoint(c))
         return false;
     again(c, call, 0);
     return true;
@@ -564,8 +565,8 @@ static void take_incoming(struct confman *c)
         rpc_start(c, list);
         list = next;
     }
-    instance_attach_to_client(c, joining);
-    service_attach_to_client(c, serving);
+    instance_list_attach_to_client(c, joining);
+    service_list_attach_to_client(c, serving);
     lease_holder_attach_to_client(c, taking_part);
     while (copies) {
         struct confman_copy *next = copies->next;
@@ -624,8 +625,8 @@ static bool turn_and_tick(void *context)
     struct confman *c = context;
     bool more = turn(c);
     int64_t ms = c->waiting ? 10 : c->flying || is_connecting(c) || !copy_all_calm(c) ? 50 : 1000;
-    ms = lease_holder_next_timeout_ms(c,
-                                      service_next_timeout_ms(c, instance_next_timeout_ms(c, ms)));
+    ms = lease_holder_next_timeout_ms(
+        c, service_next_timeout_ms(c, instance_cap_timeout_at_next_heartbeat(c, ms)));
     loop_timer_set(c->loop, &c->timer, loop_clock_us() / 1000 + ms);
     return more;
 }

@@ -45,7 +45,8 @@ enum {
     NAMED_SECRETS_BYTES = 3000, /* so that they fit into a subscribe message */
     SECRETS_POLL_MS = 60000,    /* for follow_secrets, while no server sends notifications */
     SEALED_RETRY_MS = 3000,     /* between reads of a copy through a sealed server */
-    MEMBER_AVOID_MS = 30000,    /* before fallback_switch_endpoint tries an endpoint again */
+    MEMBER_AVOID_MS =
+        30000, /* before fallback_switch_to_next_preferred_endpoint tries an endpoint again */
     STAGGER_RANGE = 1000,
     PAGE = 1000,
     MERGING_TYPES = CONFMAN_MIN + 1,
@@ -283,7 +284,7 @@ struct confman {
     struct {
         char address[TCP_ADDRESS_MAX];
         int64_t not_before_ms;
-        int64_t avoided_until_ms; /* see fallback_switch_endpoint */
+        int64_t avoided_until_ms; /* see fallback_switch_to_next_preferred_endpoint */
         int failures;
         bool down; /* its last connection failed, or fell silent */
     } endpoints[ENDPOINTS_MAX];
@@ -371,7 +372,7 @@ enum confman_code error_set(struct confman_error *error, enum confman_code code,
 
 bool fallback_is_endpoint_allowed(const struct confman *c, int endpoint);
 /* Moves the client from a sealed or leaderless member to another endpoint. False if it stays. */
-bool fallback_switch_endpoint(struct confman *c);
+bool fallback_switch_to_next_preferred_endpoint(struct confman *c);
 void fallback_retry_preferred_endpoints(struct confman *c);
 
 /* ---- session.c ---- */
@@ -479,10 +480,11 @@ bool labels_merge_from_server(struct confman *c, struct span more);
 
 /* ---- instance.c: this program in the registry of services ---- */
 
-void instance_attach_to_client(struct confman *c, struct confman_instance *list); /* from callers */
+void instance_list_attach_to_client(struct confman *c,
+                                    struct confman_instance *list); /* from callers */
 void instance_tick_all(struct confman *c);
 /* How long they can wait for the next turn: ms, or less. */
-int64_t instance_next_timeout_ms(const struct confman *c, int64_t ms);
+int64_t instance_cap_timeout_at_next_heartbeat(const struct confman *c, int64_t ms);
 
 /* ---- tenure.c: leases, locks, elections ---- */
 
@@ -492,7 +494,8 @@ int64_t lease_holder_next_timeout_ms(const struct confman *c, int64_t ms);
 
 /* ---- service.c: others that are called ---- */
 
-void service_attach_to_client(struct confman *c, struct confman_service *list); /* from callers */
+void service_list_attach_to_client(struct confman *c,
+                                   struct confman_service *list); /* from callers */
 void service_tick_all(struct confman *c);
 int64_t service_next_timeout_ms(const struct confman *c, int64_t ms);
 void service_close_all(struct confman *c);
@@ -522,11 +525,13 @@ void copy_failed(struct confman_copy *copy, const struct confman_error *error);
 void copy_loaded(struct confman_copy *copy, struct part *configs);
 void follow_reload(struct confman_copy *copy);
 /* copy_view.c */
-bool resolved_view_can_subscribe(const struct confman_copy *copy); /* for its next subscription */
+bool resolved_view_is_usable_for_local_copy(
+    const struct confman_copy *copy); /* for its next subscription */
 /* True if the copy has received configs or flags of a revision that the other subscription has not
  * reached. Publishing them could show half of a transaction. */
 bool resolved_view_has_partially_received_txn(const struct confman_copy *copy);
-void resolved_view_encode_subscribe(const struct confman_copy *copy, struct buf *out);
+void resolved_view_append_subscribe_request_fields(const struct confman_copy *copy,
+                                                   struct buf *out);
 /* Returns false if the message is malformed. */
 bool resolved_view_receive_config_changes(struct confman_copy *copy, const struct told *t,
                                           struct arena *arena);

@@ -103,7 +103,7 @@ static bool say_subscribe(struct confman_copy *copy, int kind, int64_t runs)
         &b, "{\"type\":\"subscribe\",\"id\":%lld,\"environment\":", (long long)id_of(copy, kind));
     jdoc_write_text(span_text(copy->environment), &b);
     if (kind == OF_CONFIGS && copy->by_views)
-        resolved_view_encode_subscribe(copy, &b);
+        resolved_view_append_subscribe_request_fields(copy, &b);
     else
         encode_resumption(copy, kind, &b);
     if (copy->client->tracks_secrets && kind == OF_CONFIGS && copy->named_secrets) {
@@ -147,7 +147,7 @@ void follow_create(struct confman_copy *copy)
     if (copy->goodbye != GOODBYE_NONE)
         copy->goodbye = GOODBYE_DUE; /* this may be another member */
     monitor_leave(c->monitor);
-    copy->by_views = resolved_view_can_subscribe(copy);
+    copy->by_views = resolved_view_is_usable_for_local_copy(copy);
     /* The server reports the secrets that have changed after `runs`, so without one it cannot. */
     copy->secret_announced |= copy->by_views && copy->named_secrets && !runs;
     for (int kind = 0; kind < OF_KINDS; kind++) {

@@ -9,13 +9,13 @@
 #include "base/text.h"
 #include "libconfman/confman_int.h"
 
-bool resolved_view_can_subscribe(const struct confman_copy *copy)
+bool resolved_view_is_usable_for_local_copy(const struct confman_copy *copy)
 {
     return copy->resolves && copy->wants[OF_CONFIGS] && copy->client->sends_views &&
            !copy->too_large && !copy->sealed_retry_ms;
 }
 
-void resolved_view_encode_subscribe(const struct confman_copy *copy, struct buf *out)
+void resolved_view_append_subscribe_request_fields(const struct confman_copy *copy, struct buf *out)
 {
     buf_text(out, ",\"resolve\":true,\"prefix\":");
     jdoc_write_text(span_text(copy->prefix), out);
@@ -84,7 +84,7 @@ void resolved_view_reload_after_error(struct confman_copy *copy, const struct to
     if (span_is(code, err_code(ERR_NO_LEADER))) {
         copy->phase = COPY_FOLLOW;
         copy->seen[OF_CONFIGS] = copy->shown[OF_CONFIGS];
-        fallback_switch_endpoint(copy->client);
+        fallback_switch_to_next_preferred_endpoint(copy->client);
     }
 }
 

@@ -185,7 +185,7 @@ static bool step(struct confman_instance *i)
     return false;
 }
 
-void instance_attach_to_client(struct confman *c, struct confman_instance *list)
+void instance_list_attach_to_client(struct confman *c, struct confman_instance *list)
 {
     while (list) {
         struct confman_instance *next = list->next;
@@ -211,7 +211,7 @@ void instance_tick_all(struct confman *c)
     }
 }
 
-int64_t instance_next_timeout_ms(const struct confman *c, int64_t ms)
+int64_t instance_cap_timeout_at_next_heartbeat(const struct confman *c, int64_t ms)
 {
     int64_t now_ms = client_now((struct confman *)(uintptr_t)c);
     for (const struct confman_instance *i = c->instances; i; i = i->next)

@@ -141,7 +141,7 @@ static void finish_close(struct confman_service *s)
     monitor_leave(c->monitor);
 }
 
-void service_attach_to_client(struct confman *c, struct confman_service *list)
+void service_list_attach_to_client(struct confman *c, struct confman_service *list)
 {
     while (list) {
         struct confman_service *next = list->next;

@@ -31,7 +31,7 @@ static struct service_mesh_policy *read_policy(struct confman_service *s,
         traffic.len && mesh_parse_traffic_config(&(struct mesh_config_parser){ .arena = arena },
                                                  traffic, p->name, &p->traffic);
     if (!p->has_traffic)
-        mesh_default_traffic_config(p->name, arena, &p->traffic);
+        mesh_build_default_traffic_config(p->name, arena, &p->traffic);
     p->has_callers = callers.len && p->domain.len &&
                      mesh_parse_allowed_callers(&(struct mesh_config_parser){ .arena = arena },
                                                 callers, p->name.ns, false, &p->callers);

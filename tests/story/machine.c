@@ -256,7 +256,7 @@ static void together(struct story *s, struct words *w)
     watch_stats(s->hub, &stats);
     for (int64_t i = 0; i < stats.waiting; i++) {
         struct watcher *x = watch_next_unsynced(s->hub);
-        if (watch_is_range(x) && !watch_resume_catch_up(s->hub, x))
+        if (watch_is_on_key_range(x) && !watch_resume_catch_up(s->hub, x))
             buf_format(s->out, "watch %d waits\n", (int)x->id);
     }
     if (!watch_read_history_step(s->hub, s->machine.kv, &s->arena, &news))

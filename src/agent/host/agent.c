@@ -348,7 +348,7 @@ static void close_agent(struct agent *a)
     while (a->entries.n)
         agent_registration_free(a->entries.items[a->entries.n - 1]);
     VEC_CLOSE(&a->entries, &cli_heap);
-    agent_upstream_close_all(a);
+    agent_close_all_upstream_connections(a);
     for (int i = 0; i < 2; i++) {
         thread_drain(a->lookups[i]);
         thread_close(a->lookups[i]);

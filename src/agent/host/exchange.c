@@ -46,7 +46,7 @@ static void close_connection(void *context)
     mem_free(&cli_heap, c, sizeof(*c));
 }
 
-void agent_upstream_close_all(struct agent *a)
+void agent_close_all_upstream_connections(struct agent *a)
 {
     while (a->connections)
         close_connection(a->connections);
@@ -210,7 +210,7 @@ static void forget_failures(struct agent *a)
             c->exchange->tried = 0;
 }
 
-bool agent_response_is_accepted_without_quorum(const struct http1_response *r)
+bool agent_response_reports_provisional_write(const struct http1_response *r)
 {
     return r && r->status == 200 && http1_response_header(r, "x-confman-provisional").len;
 }
@@ -237,7 +237,7 @@ static void deliver(struct member_connection *c, const struct http1_response *r)
     struct span quorum = http1_response_header(r, CONSUL_QUORUM_HEADER);
     if (quorum.len && (x == &a->sync.heartbeat || x == &a->sync.exchange))
         a->sync.lacks_quorum = span_is(quorum, "false");
-    if (x == &a->sync.exchange && agent_response_is_accepted_without_quorum(r))
+    if (x == &a->sync.exchange && agent_response_reports_provisional_write(r))
         a->sync.unconfirmed = true;
     if (x == &a->sync.heartbeat)
         forget_failures(a);

@@ -103,10 +103,10 @@ void agent_upstream_send_request(struct agent *a, struct upstream_request *reque
                                  struct span body);
 /* Cancels the request `request`. Does nothing if it is not in progress. */
 void agent_upstream_cancel_request(struct upstream_request *request);
-void agent_upstream_close_all(struct agent *a);
+void agent_close_all_upstream_connections(struct agent *a);
 /* True if the member has accepted a write provisionally, that is, without a quorum to commit it.
  * `r` may be NULL. */
-bool agent_response_is_accepted_without_quorum(const struct http1_response *r);
+bool agent_response_reports_provisional_write(const struct http1_response *r);
 /* These two functions handle a member's heartbeat response. Call the first if the member reports a
  * quorum; it moves waiting reads from other members to this one. Call the second if the member
  * reports no quorum. */
@@ -192,9 +192,9 @@ void agent_respond_from_local_state(struct agent *a, const struct consul_call *c
                                     struct http_answer *out);
 /* Returns an HTTP header line for a request to a cluster member. The header asks the member whether
  * the ACL token may read this agent's node, and which of the agent's services it may read. */
-struct span agent_build_header_asking_what_token_may_read(const struct agent *a,
-                                                          const struct consul_call *c,
-                                                          struct span token, struct arena *arena);
+struct span agent_build_read_permission_query_header(const struct agent *a,
+                                                     const struct consul_call *c, struct span token,
+                                                     struct arena *arena);
 bool agent_all_registrations_use_token(const struct agent *a, struct span token);
 
 /* ---- entry.c: the node's services, checks and maintenance marks ---- */
@@ -291,14 +291,14 @@ bool agent_read_file(const char *path, struct arena *arena, struct span *out);
 struct jdoc;
 /* Returns the maintenance entry (the "mark") of a service, or of the node if the ID is empty.
  * Returns NULL if there is none. */
-struct agent_registration *maintenance_mode_find_entry(const struct agent *a,
-                                                       struct span service_id);
+struct agent_registration *maintenance_mode_find_agent_registration(const struct agent *a,
+                                                                    struct span service_id);
 /* True if the agent knows that a member has this node, or one of its services, in
  * maintenance. */
 bool maintenance_mode_is_on_for_node_or_any_service(const struct agent *a);
 /* Updates the agent's record of maintenance mode, for its node and services, from a response to GET
  * /v1/health/node. A service may be in maintenance at the agent but not in the response. Call
- * agent_reconcile_maintenance_not_in_catalog afterwards to handle such services. */
+ * maintenance_mode_end_or_resend_if_not_in_catalog afterwards to handle such services. */
 void maintenance_mode_reconcile_with_catalog(struct agent *a,
                                              const struct http1_response *node_health_response,
                                              const struct jdoc *checks);
@@ -312,8 +312,8 @@ bool agent_detect_cluster_restored_from_backup(const struct agent *a,
  * - If the service must still be looked up with its own ACL token, nothing happens yet.
  *
  * `catalog_services` lists this node's services in the catalog. NULL means that none was lost. */
-void agent_reconcile_maintenance_not_in_catalog(struct agent *a,
-                                                const struct jdoc *catalog_services);
+void maintenance_mode_end_or_resend_if_not_in_catalog(struct agent *a,
+                                                      const struct jdoc *catalog_services);
 /* Reconciles the agent's copy of one service's maintenance mode with the cluster's. `checks` is a
  * member's response to /v1/agent/checks, requested with that service's own ACL token. */
 void maintenance_mode_reconcile_service_with_catalog(struct agent *a, struct span service_id,
@@ -329,13 +329,13 @@ void maintenance_mode_record_request_outcome(struct agent *a, const struct consu
 /* Records that a member without a quorum has accepted a request to end the service's maintenance
  * mode. The request's ACL `token` is saved, in case the agent must send it again. Does nothing if
  * the service is not in maintenance. */
-void maintenance_mode_record_provisional_disable(struct agent *a, struct span service_id,
-                                                 struct span token);
+void maintenance_mode_mark_provisionally_disabled(struct agent *a, struct span service_id,
+                                                  struct span token);
 /* Handles the response after the agent has resent a maintenance change that a member had accepted
  * without a quorum. Returns false if the request has to be retried. Otherwise `mark` may have been
  * freed. */
-bool maintenance_mode_on_response_to_resent_change(struct agent_registration *mark,
-                                                   const struct http1_response *r);
+bool maintenance_mode_handle_resend_response(struct agent_registration *mark,
+                                             const struct http1_response *r);
 /* Call this before registering a service again because the catalog has it under the wrong name.
  *
  * If a client has turned maintenance mode off without a quorum, and that change is not committed

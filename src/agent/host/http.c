@@ -322,7 +322,7 @@ static void on_response(struct upstream_request *x, const struct http1_response 
 static void send_to_member(struct api_request *q)
 {
     const struct http_request *http = &q->http;
-    struct span readable = q->local ? agent_build_header_asking_what_token_may_read(
+    struct span readable = q->local ? agent_build_read_permission_query_header(
                                           q->client->agent, &q->call, q->token, &q->arena)
                                     : SPAN_NONE;
     agent_upstream_send_request(

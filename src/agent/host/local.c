@@ -60,9 +60,9 @@ static int rank_of(const struct agent_registration *e, const struct consul_call 
     return e->unsent || e->complained ? 1 : e->seen ? 3 : 2;
 }
 
-struct span agent_build_header_asking_what_token_may_read(const struct agent *a,
-                                                          const struct consul_call *c,
-                                                          struct span token, struct arena *arena)
+struct span agent_build_read_permission_query_header(const struct agent *a,
+                                                     const struct consul_call *c, struct span token,
+                                                     struct arena *arena)
 {
     struct buf b;
     buf_open(&b, &cli_heap);

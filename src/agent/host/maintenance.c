@@ -23,8 +23,8 @@
 
 enum { LATE_WRITE_MS = 60000 };
 
-struct agent_registration *maintenance_mode_find_entry(const struct agent *a,
-                                                       struct span service_id)
+struct agent_registration *maintenance_mode_find_agent_registration(const struct agent *a,
+                                                                    struct span service_id)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_registration *e = a->entries.items[i];
@@ -80,10 +80,10 @@ void maintenance_mode_record_request_outcome(struct agent *a, const struct consu
         (void)add_late_write(a, d, enable);
 }
 
-void maintenance_mode_record_provisional_disable(struct agent *a, struct span service_id,
-                                                 struct span token)
+void maintenance_mode_mark_provisionally_disabled(struct agent *a, struct span service_id,
+                                                  struct span token)
 {
-    struct agent_registration *mark = maintenance_mode_find_entry(a, service_id);
+    struct agent_registration *mark = maintenance_mode_find_agent_registration(a, service_id);
     if (!mark)
         return;
     struct late_write *w = add_late_write(a, &mark->is, true);
@@ -110,8 +110,8 @@ static bool is_not_found_final(const struct agent_registration *mark)
            !(service && service->unsent);
 }
 
-bool maintenance_mode_on_response_to_resent_change(struct agent_registration *mark,
-                                                   const struct http1_response *r)
+bool maintenance_mode_handle_resend_response(struct agent_registration *mark,
+                                             const struct http1_response *r)
 {
     struct agent *a = mark->agent;
     if (!r)
@@ -125,7 +125,7 @@ bool maintenance_mode_on_response_to_resent_change(struct agent_registration *ma
                   SPAN_ARG(mark->is.id));
     }
     a->sync.marks_version++;
-    mark->is.provisional = agent_response_is_accepted_without_quorum(r);
+    mark->is.provisional = agent_response_reports_provisional_write(r);
     if (r->status != 200 || (mark->gone && !mark->is.provisional))
         agent_registration_free(mark);
     (void)agent_save_registrations(a);
@@ -253,7 +253,7 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
     struct span reason = jdoc_get_text(check, "Notes");
     const struct agent_registration *service =
         agent_registration_get(a, CONSUL_IS_SERVICE, service_id);
-    struct agent_registration *mark = maintenance_mode_find_entry(a, service_id);
+    struct agent_registration *mark = maintenance_mode_find_agent_registration(a, service_id);
     struct consul_definition d;
     if (!mark && ((service_id.len && !service) || a->entries.n >= CONSUL_DEFINITIONS_MAX))
         return;
@@ -418,8 +418,8 @@ void maintenance_mode_reconcile_with_catalog(struct agent *a,
     save_history(a);
 }
 
-void agent_reconcile_maintenance_not_in_catalog(struct agent *a,
-                                                const struct jdoc *catalog_services)
+void maintenance_mode_end_or_resend_if_not_in_catalog(struct agent *a,
+                                                      const struct jdoc *catalog_services)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];

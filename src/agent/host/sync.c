@@ -399,7 +399,7 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
         else
             remove_foreign_check(a, &list->items[i]);
     if (services)
-        agent_reconcile_maintenance_not_in_catalog(a, list);
+        maintenance_mode_end_or_resend_if_not_in_catalog(a, list);
 }
 
 /* Returns the body of a successful response if it is JSON of this type, or else NULL. */
@@ -572,7 +572,7 @@ static bool handle_special_response(struct agent_registration *e, const struct h
 {
     agent_evict_cache_if_token_invalid(e->agent, agent_registration_effective_acl_token(e), r);
     if (e->is.provisional)
-        return maintenance_mode_on_response_to_resent_change(e, r);
+        return maintenance_mode_handle_resend_response(e, r);
     return postpones_removal(e, r) || retries_removal(e, r);
 }
 
@@ -854,7 +854,7 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
         e->list_due = hidden ? LIST_CHECKS : LIST_NOTHING;
     }
     maintenance_mode_reconcile_with_catalog(a, r, checks);
-    agent_reconcile_maintenance_not_in_catalog(a, NULL);
+    maintenance_mode_end_or_resend_if_not_in_catalog(a, NULL);
     agent_schedule_catalog_sync(a);
 }
 
@@ -880,7 +880,7 @@ static struct agent_registration *next_to_leave(const struct agent *a, bool node
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_registration *e = a->entries.items[i];
         if (e->is.kind == CONSUL_IS_SERVICE && (node_stays || e->is.token.len) &&
-            !(e->gone && e->refused) && !maintenance_mode_find_entry(a, e->is.id))
+            !(e->gone && e->refused) && !maintenance_mode_find_agent_registration(a, e->is.id))
             return e;
     }
     return NULL;

@@ -360,7 +360,7 @@ static int take_member(const char *body, size_t size, const char *spec, const ch
     struct buf text;
     buf_open(&text, &cli_heap);
     if (v)
-        jsonr_append_unquoted(v, &text);
+        jsonr_append_as_plain_string_or_json(v, &text);
     int status = EXIT_DONE;
     if (!v)
         status = cli_error(EXIT_REFUSED,

@@ -45,8 +45,9 @@ static json_t *node_of(const struct cert_renewer *k, const char *id, json_t *set
     char host[HOST_NAME_MAX + 1] = "";
     gethostname(host, sizeof(host) - 1);
     return json_pack("{s:s,s:s,s:{s:s*},s:{s:o}}", "id", arena_format(arena, "%s@%s", id, host),
-                     "cluster", mesh_format_name("", k->name, arena).data, "locality", "zone",
-                     option_text(k->options, "zone"), "metadata", "confman", settings);
+                     "cluster", mesh_format_namespaced_service_name("", k->name, arena).data,
+                     "locality", "zone", option_text(k->options, "zone"), "metadata", "confman",
+                     settings);
 }
 
 static int write_json(const char *dir, const char *name, json_t *value, uint64_t *hash)
@@ -135,9 +136,10 @@ static void export_variable(struct sidecar *s, const char *name, const char *val
  * own. */
 static const char *variable_of(struct sidecar *s, struct mesh_name name)
 {
-    char *text = arena_text(s->arena, span_equal(name.ns, s->renewer.name.ns)
-                                          ? name.service
-                                          : mesh_format_name("", name, s->arena));
+    char *text =
+        arena_text(s->arena, span_equal(name.ns, s->renewer.name.ns)
+                                 ? name.service
+                                 : mesh_format_namespaced_service_name("", name, s->arena));
     for (char *c = text; *c; c++)
         *c = isalnum((unsigned char)*c) ? (char)toupper(*c) : '_';
     return text;
@@ -165,7 +167,8 @@ static int add_upstream(struct sidecar *s, struct ports *held, const char *optio
     const char *address = reserve_port(s, held, word, &a);
     if (!address)
         return EXIT_USAGE;
-    json_object_set_new(all, (const char *)mesh_format_name("", name, s->arena).data,
+    json_object_set_new(all,
+                        (const char *)mesh_format_namespaced_service_name("", name, s->arena).data,
                         json_string(address));
     export_variable(s, variable, address);
     SIDECAR_LOG("%.*s is at %s", SPAN_ARG(service), address);

@@ -195,9 +195,9 @@ static bool store_credentials(struct cert_renewer *k, const json_t *answer)
 static int request_certificate(struct cert_renewer *k, unsigned flags, const char *proof,
                                json_t *value, json_t **answer)
 {
-    json_t *body =
-        json_pack("{s:s,s:s%}", "service", mesh_format_name("", k->name, &k->scratch).data, "csr",
-                  k->request.data, k->request.len);
+    json_t *body = json_pack("{s:s,s:s%}", "service",
+                             mesh_format_namespaced_service_name("", k->name, &k->scratch).data,
+                             "csr", k->request.data, k->request.len);
     if (value)
         json_object_set(body, proof, value);
     return request_any_member(k, flags, "/v1/mesh/certificate", body, answer);
@@ -326,7 +326,7 @@ static const char *default_dir(const struct cert_renewer *k, struct arena *arena
     if (!state || !state[0])
         state = arena_format(arena, "%s/.local/state", home ? home : ".");
     return arena_format(arena, "%s/confman/mesh/%s.%lld", state,
-                        mesh_format_name("", k->name, arena).data,
+                        mesh_format_namespaced_service_name("", k->name, arena).data,
                         (long long)option_number_if_declared(k->options, "port"));
 }
 

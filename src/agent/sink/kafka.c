@@ -165,7 +165,7 @@ static void on_data_record(void *context, const struct kafka_record *record)
     if (e && e->partition != record->partition && e->written_ms > record->written_ms)
         return;
     c.deleted = !record->value.len;
-    e = sink_add_entry_for_message_found_in_target(t, &c, record->value);
+    e = sink_record_existing_target_message(t, &c, record->value);
     e->partition = record->partition;
     e->written_ms = record->written_ms;
 }

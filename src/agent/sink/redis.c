@@ -134,7 +134,7 @@ static void on_key(void *context, struct span key, struct span value)
         return;
     key = span_from(key, prefix.len);
     if (sink_redis_parse_key(key, &t->scratch, &c))
-        (void)sink_add_entry_for_message_found_in_target(t, &c, value);
+        (void)sink_record_existing_target_message(t, &c, value);
     else if (span_starts(key, SPAN("flag:")) || span_starts(key, SPAN("config:")))
         add_version_key(l, key, value);
 }

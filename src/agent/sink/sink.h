@@ -130,9 +130,8 @@ struct sink_entry *sink_find_next_entry_in_scope(const struct sink_target *t, st
 const struct sink_entry *sink_find_first_entry_of_unknown_origin(const struct sink_target *t);
 /* Adds an entry to t->content for a message that was read back from Redis or Kafka. `c` identifies
  * the config or flag that the message is about. */
-struct sink_entry *sink_add_entry_for_message_found_in_target(struct sink_target *t,
-                                                              struct feed_change *c,
-                                                              struct span message);
+struct sink_entry *sink_record_existing_target_message(struct sink_target *t, struct feed_change *c,
+                                                       struct span message);
 uint64_t sink_hash_feed_change(struct sink_target *t, const struct feed_change *c);
 void sink_copy_feed_position(char out[POSITION_MAX], struct span text);
 /* Opens the buffer `out` and writes the start of a feed position, "CLUSTER:SCOPE:". SCOPE is a

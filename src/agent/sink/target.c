@@ -110,9 +110,8 @@ const struct sink_entry *sink_find_first_entry_of_unknown_origin(const struct si
     return e;
 }
 
-struct sink_entry *sink_add_entry_for_message_found_in_target(struct sink_target *t,
-                                                              struct feed_change *c,
-                                                              struct span message)
+struct sink_entry *sink_record_existing_target_message(struct sink_target *t, struct feed_change *c,
+                                                       struct span message)
 {
     sink_parse_message_version(message, c);
     struct sink_entry *e = sink_entries_upsert_from_change(&t->content, c);

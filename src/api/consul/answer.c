@@ -65,7 +65,7 @@ static void answer_agent_services(struct consul_response_writer *t)
         struct list_item_start mark = consul_begin_list_item(t);
         jsonw_key(&t->w, s.id);
         consul_write_service_instance_json(t, &s, true);
-        (void)consul_end_json_item_or_drop_if_filtered_out(t, mark, true);
+        (void)consul_apply_filter_to_last_json_item(t, mark, true);
     }
     jsonw_object_end(&t->w);
 }
@@ -96,8 +96,8 @@ static const struct catalog_instance *find_caller_instance(const struct consul_r
     return i && is_visible(t, i) ? i : NULL;
 }
 
-void consul_respond_agent_service_by_id(struct consul_response_writer *t,
-                                        const struct consul_parsed_instance *s)
+void consul_write_agent_service_lookup_response(struct consul_response_writer *t,
+                                                const struct consul_parsed_instance *s)
 {
     if (!s) {
         consul_build_formatted_text_response(t->arena, 404, t->out, "unknown service ID: %.*s",
@@ -120,7 +120,7 @@ static void answer_agent_service(struct consul_response_writer *t)
     const struct catalog_instance *i = find_caller_instance(t);
     if (i)
         consul_parse_instance_record(t, i, &s);
-    consul_respond_agent_service_by_id(t, i ? &s : NULL);
+    consul_write_agent_service_lookup_response(t, i ? &s : NULL);
 }
 
 static void write_instance_health(struct consul_response_writer *t,
@@ -278,7 +278,7 @@ static void answer_health_service(struct consul_response_writer *t)
     while (next_instance(t, &e, &s)) {
         struct list_item_start mark = consul_begin_list_item(t);
         write_health_entry(t, &s);
-        (void)consul_end_json_item_or_drop_if_filtered_out(t, mark, false);
+        (void)consul_apply_filter_to_last_json_item(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
@@ -412,7 +412,7 @@ static void answer_catalog_service(struct consul_response_writer *t)
     while (next_instance(t, &e, &s)) {
         struct list_item_start mark = consul_begin_list_item(t);
         write_catalog_service(t, &s, FIELDS_ALL);
-        (void)consul_end_json_item_or_drop_if_filtered_out(t, mark, false);
+        (void)consul_apply_filter_to_last_json_item(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
@@ -462,7 +462,7 @@ static bool is_selected(struct consul_response_writer *t, const struct catalog_i
     consul_parse_instance_record(t, i, &one);
     struct list_item_start mark = consul_begin_list_item(t);
     write_catalog_service(t, &one, fields);
-    bool fit = consul_end_json_item_or_drop_if_filtered_out(t, mark, false);
+    bool fit = consul_apply_filter_to_last_json_item(t, mark, false);
     t->w.out->len = mark.at;
     t->w.comma = mark.comma;
     return fit;
@@ -573,7 +573,7 @@ static void answer_nodes(struct consul_response_writer *t)
     while ((a = next_node(t, &walk)) != NULL) {
         struct list_item_start mark = consul_begin_list_item(t);
         consul_write_node_json(t, a);
-        (void)consul_end_json_item_or_drop_if_filtered_out(t, mark, false);
+        (void)consul_apply_filter_to_last_json_item(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
@@ -619,7 +619,7 @@ static void answer_catalog_node(struct consul_response_writer *t)
         if (named)
             jsonw_key(&t->w, s.id);
         consul_write_service_instance_json(t, &s, false);
-        (void)consul_end_json_item_or_drop_if_filtered_out(t, mark, named);
+        (void)consul_apply_filter_to_last_json_item(t, mark, named);
     }
     (named ? jsonw_object_end : jsonw_array_end)(&t->w);
     jsonw_object_end(&t->w);

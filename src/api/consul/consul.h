@@ -226,8 +226,7 @@ void consul_build_json_response(struct span body,
 void consul_encode_event(struct span id, struct span name, struct span payload, struct buf *out);
 /* True if a stored value is a well-formed user event with this name. The value can be malformed if
  * a client wrote the key directly instead of calling /v1/event/fire. */
-bool consul_user_event_is_valid_and_has_name(struct span event, struct span name,
-                                             struct alloc *alloc);
+bool consul_is_valid_user_event_with_name(struct span event, struct span name, struct alloc *alloc);
 /* Returns the X-Consul-Index of an event list whose newest event is the given event. */
 uint64_t consul_blocking_index_for_event(struct span event);
 

@@ -206,9 +206,8 @@ static bool passes_filter(struct consul_response_writer *t, struct span element,
 /* Applies the request's ?filter= to the JSON written since `start`. That JSON is one array element
  * or, if `is_object_field` is set, one object field. If it does not match, removes it from the
  * output and returns false. */
-bool consul_end_json_item_or_drop_if_filtered_out(struct consul_response_writer *t,
-                                                  struct list_item_start start,
-                                                  bool is_object_field)
+bool consul_apply_filter_to_last_json_item(struct consul_response_writer *t,
+                                           struct list_item_start start, bool is_object_field)
 {
     if (!t->call->filter ||
         passes_filter(t, span_from(buf_all(t->w.out), start.at + start.comma), is_object_field))
@@ -371,7 +370,7 @@ void consul_write_check_json(struct consul_response_writer *t,
         jsonw_key(&t->w, c->id);
     write_check_object(t, s, c);
     if (t->filters)
-        (void)consul_end_json_item_or_drop_if_filtered_out(t, mark, t->named);
+        (void)consul_apply_filter_to_last_json_item(t, mark, t->named);
 }
 
 void consul_write_maintenance_check_json(struct consul_response_writer *t,

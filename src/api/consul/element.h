@@ -71,13 +71,12 @@ void consul_filter_charge_cpu_budget_for_node(struct consul_response_writer *t,
                                               const struct catalog_agent *a);
 void consul_write_node_json(struct consul_response_writer *t, const struct catalog_agent *a);
 /* Marks the start of one array element or object field in the output, so that
- * consul_end_json_item_or_drop_if_filtered_out can remove it again. */
+ * consul_apply_filter_to_last_json_item can remove it again. */
 struct list_item_start consul_begin_list_item(const struct consul_response_writer *t);
 /* Ends the array element or, if is_object_field is set, the object field that began at `start`. If
  * it fails the request's filter, removes it from the output and returns false. */
-bool consul_end_json_item_or_drop_if_filtered_out(struct consul_response_writer *t,
-                                                  struct list_item_start start,
-                                                  bool is_object_field);
+bool consul_apply_filter_to_last_json_item(struct consul_response_writer *t,
+                                           struct list_item_start start, bool is_object_field);
 /* Parses an instance's record into *out. The record is valid until the next call. */
 void consul_parse_instance_record(struct consul_response_writer *t,
                                   const struct catalog_instance *i,
@@ -132,8 +131,8 @@ const struct catalog_check *consul_find_agent_liveness_check(const struct catalo
 void consul_run_response_writer(struct consul_response_writer *t,
                                 void (*write)(struct consul_response_writer *t), struct buf *body);
 /* Writes the response to GET agent/service/ID. `s` is NULL if the service is unknown. */
-void consul_respond_agent_service_by_id(struct consul_response_writer *t,
-                                        const struct consul_parsed_instance *s);
+void consul_write_agent_service_lookup_response(struct consul_response_writer *t,
+                                                const struct consul_parsed_instance *s);
 void consul_set_http_status_from_health(struct consul_response_writer *t,
                                         enum catalog_status status);
 void consul_respond_health_service_not_found(struct consul_response_writer *t);

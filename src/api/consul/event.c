@@ -38,8 +38,7 @@ void consul_encode_event(struct span id, struct span name, struct span payload, 
     jsonw_object_end(&w);
 }
 
-bool consul_user_event_is_valid_and_has_name(struct span event, struct span name,
-                                             struct alloc *alloc)
+bool consul_is_valid_user_event_with_name(struct span event, struct span name, struct alloc *alloc)
 {
     struct arena arena;
     struct jdoc *doc;

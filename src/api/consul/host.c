@@ -91,7 +91,7 @@ static void answer_services(struct consul_response_writer *t)
         struct list_item_start mark = consul_begin_list_item(t);
         jsonw_key(&t->w, s.id);
         consul_write_service_instance_json(t, &s, true);
-        (void)consul_end_json_item_or_drop_if_filtered_out(t, mark, true);
+        (void)consul_apply_filter_to_last_json_item(t, mark, true);
     }
     jsonw_object_end(&t->w);
 }
@@ -103,7 +103,7 @@ static void answer_service(struct consul_response_writer *t)
     while (i < h->n && !is_requested(t, &h->items[i]))
         i++;
     struct consul_parsed_instance s = describe(t, i < h->n ? &h->items[i] : NULL);
-    consul_respond_agent_service_by_id(t, i < h->n ? &s : NULL);
+    consul_write_agent_service_lookup_response(t, i < h->n ? &s : NULL);
 }
 
 /* Writes a service's entry in an agent/health response. Returns its aggregated status, the worst

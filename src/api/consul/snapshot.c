@@ -285,7 +285,7 @@ static void write_nodes(struct consul_response_writer *t)
             continue;
         struct list_item_start mark = consul_begin_list_item(t);
         consul_write_node_json(t, e->node);
-        (void)consul_end_json_item_or_drop_if_filtered_out(t, mark, false);
+        (void)consul_apply_filter_to_last_json_item(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }

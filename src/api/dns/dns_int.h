@@ -56,8 +56,8 @@ bool dns_zone_find_domain_of_query_name(struct dns_lookup *l);
 /* True if the query asks for this type or for ANY. */
 bool dns_zone_query_wants_type(const struct dns_lookup *l, enum dns_type type);
 /* Joins the first `n_labels` labels of the queried name with dots. */
-struct span dns_zone_format_query_name_prefix(const struct dns_lookup *l, size_t n_labels,
-                                              char out[DNS_NAME_MAX]);
+struct span dns_zone_join_first_labels_of_query_name(const struct dns_lookup *l, size_t n_labels,
+                                                     char out[DNS_NAME_MAX]);
 
 /* Looks up a service. The first `n_labels` labels of the queried name are "tag.name" or
  * "_name._tag". */

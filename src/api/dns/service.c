@@ -125,7 +125,8 @@ static bool points_to_itself(const struct dns_lookup *l, const struct catalog_in
     struct catalog_record r;
     if (i->address.host != CATALOG_HOST_NAME || !i->record || l->zone->parsed == ZONE_TAGGED_MAX)
         return false;
-    struct span name = dns_zone_format_query_name_prefix(l, l->n + l->domain->labels, buffer);
+    struct span name =
+        dns_zone_join_first_labels_of_query_name(l, l->n + l->domain->labels, buffer);
     /* Search the raw record for the name first, which avoids parsing most records. */
     if (!has_string_with_prefix(kv_value(i->record), name))
         return false;
@@ -383,7 +384,7 @@ static void split(const struct dns_lookup *l, size_t n, struct span *name, struc
         *tag = span_is(last, "_tcp") ? SPAN_NONE : span_from(last, 1);
         return;
     }
-    *tag = dns_zone_format_query_name_prefix(l, n - 1, out);
+    *tag = dns_zone_join_first_labels_of_query_name(l, n - 1, out);
 }
 
 static void put_walked_records(struct dns_lookup *l, struct walk *w)
@@ -509,7 +510,7 @@ static enum dns_code execute_query(struct dns_lookup *l, const struct prepared_q
 enum dns_code dns_zone_lookup_prepared_query(struct dns_lookup *l, size_t n_labels)
 {
     char buffer[DNS_NAME_MAX];
-    struct span name = dns_zone_format_query_name_prefix(l, n_labels, buffer),
+    struct span name = dns_zone_join_first_labels_of_query_name(l, n_labels, buffer),
                 first = dns_name_label_at(&l->name, 0);
     /* Use separate arenas, because the view's arena is reset while records are written. */
     struct arena arena, scratch;
@@ -520,7 +521,7 @@ enum dns_code dns_zone_lookup_prepared_query(struct dns_lookup *l, size_t n_labe
     if (n_labels >= 2 && first.data[0] == '_' &&
         dns_name_label_at(&l->name, n_labels - 1).data[0] == '_')
         /* The name has the form _NAME._PROTOCOL (RFC 2782), so extract NAME. */
-        name = span_from(dns_zone_format_query_name_prefix(l, n_labels - 1, buffer), 1);
+        name = span_from(dns_zone_join_first_labels_of_query_name(l, n_labels - 1, buffer), 1);
     arena_open(&arena, l->zone->alloc);
     arena_open(&scratch, l->zone->alloc);
     if (here && l->view->kv && !is_protocol &&

@@ -154,8 +154,9 @@ const char *eureka_merge_request_metadata_into_record(const struct catalog_insta
  * report DOWN. For example, two instances "web" and "web:2" may run on the same host (`agent`). The
  * status check of "web" and the heartbeat check of "web:2" would then both have the ID
  * "service:web:2". */
-void eureka_rename_status_check_if_taken(const struct catalog *c, struct span agent, struct span id,
-                                         struct catalog_record *r, struct arena *arena);
+void eureka_change_status_check_id_on_collision(const struct catalog *c, struct span agent,
+                                                struct span id, struct catalog_record *r,
+                                                struct arena *arena);
 /* Different Eureka instances on one host can map to the same catalog ID or check ID. Returns an
  * error message if registering `r` would therefore do one of the following, and otherwise NULL:
  * - replace another Eureka instance, unless that one is evicted;
@@ -221,7 +222,7 @@ bool eureka_vip_list_contains(struct span list, struct span vip);
 bool eureka_instance_might_have_vip(const struct catalog_instance *i, struct span vip);
 /* A cheap test that does not read the text of the instance's record. True means that the instance
  * does not have `vip`, in any letter case; false means that it may. */
-bool eureka_instance_cannot_have_vip(const struct catalog_instance *i, struct span vip);
+bool eureka_instance_certainly_lacks_vip(const struct catalog_instance *i, struct span vip);
 /* True if the instance has `vip` as a plain or secure VIP address, ignoring case. */
 bool eureka_instance_has_vip(const struct catalog_instance *i, struct span vip,
                              struct arena *arena);

@@ -137,7 +137,7 @@ static void fill_catalog(struct fixture *w, struct kv *kv, struct catalog *c)
         if (k % 5 == 2)
             CHECK(catalog_build_set_maintenance_txn(&x, id, true, SPAN("DOWN"), &plan) == ERR_OK);
         else if (k % 5 == 3)
-            CHECK(catalog_build_hide_critical_instance_txn(&x, i, &plan) == ERR_OK);
+            CHECK(catalog_build_txn_to_hide_critical_instance(&x, i, &plan) == ERR_OK);
         else if (k % 5 == 4)
             CHECK(catalog_build_deregister_txn(&x, id, &plan) == ERR_OK);
         else
@@ -299,7 +299,7 @@ TEST(eureka_delta_reports_host_changes_and_hidden_services)
         EXPECT(delta_contains(&w, &view, on ? "<status>OUT_OF_SERVICE" : "<status>UP"));
     }
     const struct catalog_instance *i = catalog_find_service(c, x.ns, r.name)->instances.items[0];
-    EXPECT(catalog_build_hide_critical_instance_txn(&x, i, &plan) == ERR_OK);
+    EXPECT(catalog_build_txn_to_hide_critical_instance(&x, i, &plan) == ERR_OK);
     commit(&w, kv, c, &plan);
     EXPECT(delta_contains(&w, &view, "DELETED"));
     catalog_close(c);

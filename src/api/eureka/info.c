@@ -497,8 +497,9 @@ static bool is_other_eureka_instance(const struct catalog_instance *i, struct sp
                         name_of(r, i->agent->text, id, arena)));
 }
 
-void eureka_rename_status_check_if_taken(const struct catalog *c, struct span agent, struct span id,
-                                         struct catalog_record *r, struct arena *arena)
+void eureka_change_status_check_id_on_collision(const struct catalog *c, struct span agent,
+                                                struct span id, struct catalog_record *r,
+                                                struct arena *arena)
 {
     const struct catalog_agent *a = catalog_find_agent(c, SPAN(CATALOG_NS), agent);
     if (!a || r->n_checks < 2)

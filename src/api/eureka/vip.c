@@ -42,7 +42,7 @@ bool eureka_instance_might_have_vip(const struct catalog_instance *i, struct spa
 
 /* ---- VIP lookups for ownership checks; they ignore case, as Java clients do ---- */
 
-bool eureka_instance_cannot_have_vip(const struct catalog_instance *i, struct span vip)
+bool eureka_instance_certainly_lacks_vip(const struct catalog_instance *i, struct span vip)
 {
     return !i->record ||
            (i->has_only_service_name ? !eureka_equal_ignoring_case(vip, i->service->key)
@@ -120,7 +120,7 @@ uint64_t eureka_find_vips_of_service(const struct catalog_service *s,
         const struct catalog_instance *i = s->instances.items[at];
         uint64_t wanted = 0;
         for (size_t k = 0; k < set->n; k++)
-            if (!eureka_instance_cannot_have_vip(i, set->names[k]) &&
+            if (!eureka_instance_certainly_lacks_vip(i, set->names[k]) &&
                 (!(found >> k & 1) || i->record->mod_revision < oldest[k]))
                 wanted |= UINT64_C(1) << k;
         uint64_t has = wanted ? vips_of_instance(i, set, wanted, &scratch) : 0;

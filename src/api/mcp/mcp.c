@@ -436,7 +436,7 @@ static void result_write(const struct mcp_call *call, const struct http_answer *
         text = text.len > MCP_ANSWER_MAX ? summarize(text, arena) : text;
     } else if (text.len > MCP_ANSWER_MAX || response->problem == ERR_ANSWER_TOO_LARGE) {
         good = false;
-        text = span_text(mcp_too_large_message(call->tool, arena));
+        text = span_text(mcp_format_result_too_large_error(call->tool, arena));
     } else if (call->error_if_empty &&
                (span_starts(text, SPAN("[]")) || span_starts(text, SPAN("{\"items\":[]")))) {
         good = false;

@@ -203,7 +203,7 @@ static void add_hints(struct span tool, const struct jdoc *given, struct mcp_cal
                                "service as \"name\" and the namespace as \"ns\"";
 }
 
-const char *mcp_too_large_message(const char *tool, struct arena *arena)
+const char *mcp_format_result_too_large_error(const char *tool, struct arena *arena)
 {
     const struct tool t = { .name = tool };
     return arena_format(arena,

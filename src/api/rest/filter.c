@@ -4,9 +4,9 @@
 #include "api/rest/rest_int.h"
 #include "base/check.h"
 
-enum err rest_read_permitted_range(const struct rest_filter *caller, const struct kv *kv,
-                                   const struct kv_range *whole, struct arena *arena,
-                                   bool *permitted, struct kv_range_result *out)
+enum err rest_read_permitted_keys_in_range(const struct rest_filter *caller, const struct kv *kv,
+                                           const struct kv_range *whole, struct arena *arena,
+                                           bool *permitted, struct kv_range_result *out)
 {
     struct auth_permission part = { .range_end = whole->key };
     size_t limit = (size_t)whole->limit;
@@ -43,7 +43,7 @@ bool rest_is_client_library_request(const struct http_request *http)
     return http_header_find(http, ROLLOUT_HEADER, &labels);
 }
 
-bool rest_list_caller_may_read_key(const struct rest_call *call, struct span key)
+bool rest_caller_may_read_listed_key(const struct rest_call *call, struct span key)
 {
     const struct rest_filter *f = call->filter;
     return !f ||
@@ -72,7 +72,7 @@ bool rest_list_caller_may_read_effective_value(const struct rest_call *call, con
         /* Check the permission in the environment that supplies the value. If no environment has
          * the key yet, as when a rollout is creating it, use the requested environment (i == 0). */
         if (exists || i == 0)
-            allowed = rest_list_caller_may_read_key(call, buf_all(&key));
+            allowed = rest_caller_may_read_listed_key(call, buf_all(&key));
     }
     buf_close(&key);
     return allowed;

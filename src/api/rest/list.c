@@ -324,7 +324,7 @@ void rest_page_key_range_add_key(struct rest_page_window *window, struct span ke
         kept->key = arena_copy(window->arena, kept->key);
 }
 
-bool rest_page_key_range_contains(const struct rest_page_window *window, struct span key)
+bool rest_key_is_within_current_page(const struct rest_page_window *window, struct span key)
 {
     if (!window)
         return true;

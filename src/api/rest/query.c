@@ -181,8 +181,9 @@ enum err rest_parse_query(const struct http_request *http, struct arena *arena,
     return ERR_OK;
 }
 
-enum err rest_parse_json_route_query(const struct http_request *http, struct arena *arena,
-                                     struct rest_call *call, struct query *out, const char **detail)
+enum err rest_parse_query_and_require_json_body(const struct http_request *http,
+                                                struct arena *arena, struct rest_call *call,
+                                                struct query *out, const char **detail)
 {
     enum err e = rest_parse_query(http, arena, call, out, detail);
     return e == ERR_OK && !http_body_is_json(http) ? ERR_MEDIA_TYPE : e;

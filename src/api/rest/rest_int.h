@@ -35,9 +35,9 @@ enum err rest_parse_query(const struct http_request *http, struct arena *arena,
                           struct rest_call *call, struct query *out,
                           const char **detail) MUST_CHECK;
 /* The same of a route whose bodies are JSON: also ERR_MEDIA_TYPE. */
-enum err rest_parse_json_route_query(const struct http_request *http, struct arena *arena,
-                                     struct rest_call *call, struct query *out,
-                                     const char **detail) MUST_CHECK;
+enum err rest_parse_query_and_require_json_body(const struct http_request *http,
+                                                struct arena *arena, struct rest_call *call,
+                                                struct query *out, const char **detail) MUST_CHECK;
 /* Parse a parameter's value: a number from low to high, or "true" or "false". Both return
  * ERR_BAD_REQUEST for anything else, and leave the error message to the caller. */
 enum err query_parse_int(struct span value, int64_t low, int64_t high, int64_t *out) MUST_CHECK;
@@ -66,7 +66,7 @@ size_t rest_max_items_to_list_for_page(const struct rest_call *call);
 struct rest_page_window *rest_page_key_range_open(const struct rest_call *call,
                                                   struct arena *arena);
 void rest_page_key_range_add_key(struct rest_page_window *window, struct span key);
-bool rest_page_key_range_contains(const struct rest_page_window *window, struct span key);
+bool rest_key_is_within_current_page(const struct rest_page_window *window, struct span key);
 /* Replaces page_size and page_token in the query of a list with the route's own parameters, and
  * sets call->page. ERR_BAD_REQUEST. */
 enum err rest_convert_paging_params_to_route_params(struct http_request *http, struct arena *arena,
@@ -80,7 +80,7 @@ enum err rest_convert_paging_params_to_route_params(struct http_request *http, s
  * and relies on a refusal if it may not read all of it. */
 bool rest_is_client_library_request(const struct http_request *http);
 /* True if the list is not filtered, or if the caller may read this store key. */
-bool rest_list_caller_may_read_key(const struct rest_call *call, struct span key);
+bool rest_caller_may_read_listed_key(const struct rest_call *call, struct span key);
 /* The same for the config or flag (`kind`) that a name stands for in the environments of
  * call->chain. An inherited value is not listed if an unreadable one overrides it. */
 bool rest_list_caller_may_read_effective_value(const struct rest_call *call, const struct kv *kv,
@@ -117,9 +117,9 @@ struct kv_txn_result configs_apply_rollout_view(const struct rest_call *call,
                                                 const struct kv_txn_result *found,
                                                 struct arena *arena);
 /* The configs that a list's reply has, those of several environments merged. */
-const struct kv_range_result *config_list_merge_environments_in_reply(const struct rest_call *call,
-                                                                      const struct reply *reply,
-                                                                      struct arena *arena);
+const struct kv_range_result *
+config_list_get_merged_configs_from_reply(const struct rest_call *call, const struct reply *reply,
+                                          struct arena *arena);
 
 /* The body of a PUT: the bytes to store, their type, and why. ERR_BODY_NOT_JSON, ERR_BAD_REQUEST;
  * then faults has all that is wrong. */
@@ -209,7 +209,7 @@ void account_request(const struct access_request *a, struct arena *arena, struct
 void service_write_instance_json(struct jsonw *w, const struct catalog_instance *i,
                                  struct span region, struct arena *arena); /* region "": this one */
 /* What the IDs of a region's instances begin with: "eu:", or nothing for this region. */
-const char *service_format_region_prefix_for_ids(struct span region, struct arena *arena);
+const char *service_format_instance_id_prefix_for_region(struct span region, struct arena *arena);
 
 /* ---- grant.c: rights as people say them ---- */
 

@@ -238,7 +238,7 @@ bool query_remove_param(struct span *query, const char *name, struct arena *aren
     return false;
 }
 
-void query_remove_all(struct span *query, struct span name, struct arena *arena)
+void query_remove_params_by_name(struct span *query, struct span name, struct arena *arena)
 {
     uint8_t *kept = arena_alloc(arena, query->len);
     size_t len = 0;
@@ -277,7 +277,7 @@ static enum err extract_consistency(struct span *query, struct arena *arena, str
             return http_refuse(detail, e == ERR_CONSISTENCY ? ERR_BAD_REQUEST : e, err_text(e));
     }
     if (found)
-        query_remove_all(query, name, arena);
+        query_remove_params_by_name(query, name, arena);
     return ERR_OK;
 }
 
@@ -414,7 +414,7 @@ enum err rest_parse_request(const struct http_request *http, struct arena *arena
 }
 
 /* Changes the transaction's version compares to use the cumulative version
- * (kv_version_counted_across_deletes), which is the number that REST clients see. Unlike etcd's
+ * (kv_get_cumulative_version_number), which is the number that REST clients see. Unlike etcd's
  * version, it does not restart at 1 when a key is deleted and recreated. */
 static void plan_versions(struct rest_call *c, const struct kv *kv, struct arena *arena)
 {

@@ -299,8 +299,8 @@ static bool grants_access(struct span field)
     return false;
 }
 
-void vault_reset_null_settings(const struct vault_route *route, enum vault_method method,
-                               json_t *parameters, json_t *in)
+void vault_apply_defaults_for_null_params(const struct vault_route *route, enum vault_method method,
+                                          json_t *parameters, json_t *in)
 {
     const char *name;
     json_t *given;
@@ -342,7 +342,7 @@ void vault_record_use_of_deprecated_field_names(const char *fields, json_t *para
     json_decref(names);
 }
 
-json_t *vault_fields_with_defaults(const char *fields, json_t *record)
+json_t *vault_copy_record_fields_with_defaults(const char *fields, json_t *record)
 {
     json_t *out = json_object();
     for (struct span rest = span_text(fields); rest.len;) {

@@ -148,10 +148,10 @@ json_t *vault_validate_and_convert_param_types(const char *fields, json_t *param
  * empty list as null. Durations keep their values, as in Vault. Except in a patch, null resets only
  * fields that grant access: existing clients send it for "unchanged", and must not lose a
  * restriction or data. */
-void vault_reset_null_settings(const struct vault_route *route, enum vault_method method,
-                               json_t *parameters, json_t *in);
+void vault_apply_defaults_for_null_params(const struct vault_route *route, enum vault_method method,
+                                          json_t *parameters, json_t *in);
 /* Those fields of a record, with defaults for what it lacks. */
-json_t *vault_fields_with_defaults(const char *fields, json_t *record);
+json_t *vault_copy_record_fields_with_defaults(const char *fields, json_t *record);
 /* As in Vault, a field that was written by its old name is shown by both names from then on. */
 void vault_record_use_of_deprecated_field_names(const char *fields, json_t *parameters,
                                                 json_t *record);

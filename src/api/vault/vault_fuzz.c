@@ -68,7 +68,8 @@ static void asked(const struct http_request *http, const struct vault_request *r
         why = vault_kv_parse_request(route->op, r->method, in, arena, &a);
     CHECK(why || (a.n_numbers <= SECRET_VERSIONS_MAX && a.custom.len <= SECRET_CUSTOM_MAX));
     refused(ERR_BAD_REQUEST, why, arena);
-    struct vault_answer answer = { .data = vault_fields_with_defaults(route->fields, NULL),
+    struct vault_answer answer = { .data =
+                                       vault_copy_record_fields_with_defaults(route->fields, NULL),
                                    .request_id = "",
                                    .mount_type = names.name,
                                    .repeated = true };

@@ -58,7 +58,7 @@ void xds_list_cluster_names(struct xds_builder *m, struct xds_list *out)
             break;
         /* Always list the Envoy cluster for the whole service, even if no route uses it. Otherwise
          * a change of routes could remove it while it has requests in flight. */
-        list_cluster(m, out, mesh_format_name("", v->name, m->arena));
+        list_cluster(m, out, mesh_format_namespaced_service_name("", v->name, m->arena));
         for (size_t r = 0; r < v->traffic.n_routes; r++) {
             const struct mesh_route *route = &v->traffic.routes[r];
             for (size_t k = 0; k < route->n_shares; k++)
@@ -175,5 +175,6 @@ struct span xds_build_cluster(struct xds_builder *m, struct span name)
                MSG(eds_cluster_config, 3, BY_ADS(eds_config, 1)), INT(lb_policy, 6, policy),
                breaker(a, t), ejection(a, t, grpc), WHEN(!grpc, envoy_settings(m, t)),
                WHEN(grpc ? target.tls : m->client->identity,
-                    MSG(transport_socket, 24, xds_encode_client_tls(m, target.name, t->protocol))));
+                    MSG(transport_socket, 24,
+                        xds_encode_upstream_mtls_settings(m, target.name, t->protocol))));
 }

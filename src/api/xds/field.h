@@ -11,7 +11,7 @@
  * terminator span whose length is SIZE_MAX. */
 struct span xds_encode_nested_field(struct arena *a, uint32_t field_number,
                                     const struct span *parts, size_t n);
-struct span xds_encode_varint(struct arena *a, uint32_t field_number, uint64_t value);
+struct span xds_encode_varint_field(struct arena *a, uint32_t field_number, uint64_t value);
 struct span xds_encode_double(struct arena *a, uint32_t field_number, double value);
 struct span xds_encode_duration(struct arena *a, uint32_t field_number, uint64_t ms);
 /* Returns the last length-delimited field with this number, or an empty span. */
@@ -26,8 +26,8 @@ const char *xds_type_url(enum xds_type type);
 #define EMPTY(name, number) MSG(name, number, SPAN_NONE)
 #define BYTES(name, number, span) MSG(name, number, span)
 #define TEXT(name, number, text) MSG(name, number, span_text(text))
-#define INT(name, number, value) xds_encode_varint(a, number, value)
-#define WRAPPED(name, number, value) MSG(name, number, xds_encode_varint(a, 1, value))
+#define INT(name, number, value) xds_encode_varint_field(a, number, value)
+#define WRAPPED(name, number, value) MSG(name, number, xds_encode_varint_field(a, 1, value))
 #define PERCENT(name, number, value) MSG(name, number, xds_encode_double(a, 1, value))
 #define DURATION(name, number, ms) xds_encode_duration(a, number, ms)
 #define ANY(name, number, type, ...)                                                               \

@@ -16,8 +16,9 @@ void xds_list_listener_names(struct xds_builder *m, struct xds_list *out)
     if (m->client->proxy.len)
         xds_list_append(m->arena, out, SPAN(XDS_PROXY));
     for (size_t i = 0; i < m->client->n_upstreams; i++)
-        xds_list_append(m->arena, out,
-                        mesh_format_name("", m->client->upstreams[i].name, m->arena));
+        xds_list_append(
+            m->arena, out,
+            mesh_format_namespaced_service_name("", m->client->upstreams[i].name, m->arena));
 }
 
 /* ---- logs and traces ---- */
@@ -215,7 +216,7 @@ static struct span outbound_chain(struct xds_builder *m, struct mesh_name to)
 {
     struct arena *a = m->arena;
     const struct xds_service *v = xds_lookup_service_and_track_dependency(m, to, true);
-    struct span name = mesh_format_name("", to, a);
+    struct span name = mesh_format_namespaced_service_name("", to, a);
     if (v->traffic.protocol != MESH_TCP)
         return http_filter(m, name, SPAN_NONE);
     return tcp_filter(
@@ -262,9 +263,10 @@ static struct span grpc_listener(struct xds_builder *m, struct span name)
     if (!mesh_parse_service_name(host, m->client->name.ns, a, &to))
         return SPAN_NONE;
     xds_lookup_service_and_track_dependency(m, to, true);
-    return ALL(BYTES(name, 1, name), MSG(api_listener, 19,
-                                         ANY(api_listener, 1, MANAGER,
-                                             manager(a, mesh_format_name("", to, a), SPAN_NONE))));
+    return ALL(BYTES(name, 1, name),
+               MSG(api_listener, 19,
+                   ANY(api_listener, 1, MANAGER,
+                       manager(a, mesh_format_namespaced_service_name("", to, a), SPAN_NONE))));
 }
 
 struct span xds_build_listener(struct xds_builder *m, struct span name)

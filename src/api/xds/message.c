@@ -20,7 +20,7 @@ struct span xds_encode_nested_field(struct arena *a, uint32_t field_number,
     return span_of(out, (size_t)(p - out));
 }
 
-struct span xds_encode_varint(struct arena *a, uint32_t field_number, uint64_t value)
+struct span xds_encode_varint_field(struct arena *a, uint32_t field_number, uint64_t value)
 {
     uint8_t *out = arena_alloc(a, HEAD_MAX);
     return span_of(out,

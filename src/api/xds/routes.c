@@ -122,8 +122,8 @@ static struct span virtual_host(struct xds_builder *m, struct mesh_name name, st
         xds_list_append(a, &routes,
                         MSG(routes, 3, match(a, &v->traffic.routes[i]),
                             action(m, v, &v->traffic.routes[i], retries)));
-    return MSG(virtual_hosts, 2, BYTES(name, 1, mesh_format_name("", name, a)), more, LIST(routes),
-               TEXT(response_headers_to_remove, 11, XDS_UNREACHED));
+    return MSG(virtual_hosts, 2, BYTES(name, 1, mesh_format_namespaced_service_name("", name, a)),
+               more, LIST(routes), TEXT(response_headers_to_remove, 11, XDS_UNREACHED));
 }
 
 /* Encodes a virtual host's domain, unless another service already has it. Service names with dots

@@ -38,8 +38,8 @@ static struct span common_tls(struct xds_builder *m, struct span peer, struct sp
 
 /* Encodes the mutual TLS settings for connections to `server`. TLS session resumption is turned
  * off, because it skips the checks for expired and revoked certificates. */
-struct span xds_encode_client_tls(struct xds_builder *m, struct mesh_name server,
-                                  enum mesh_protocol protocol)
+struct span xds_encode_upstream_mtls_settings(struct xds_builder *m, struct mesh_name server,
+                                              enum mesh_protocol protocol)
 {
     struct arena *a = m->arena;
     struct span peer =

@@ -53,7 +53,7 @@ uint64_t xds_get_client_status_change_counter(const struct xds *x)
 
 bool xds_mark_service_changed(struct xds *x, struct mesh_name name, bool config_changed)
 {
-    struct span text = mesh_format_name("", name, &x->scratch);
+    struct span text = mesh_format_namespaced_service_name("", name, &x->scratch);
     struct xds_service *v = (void *)tree_find(&x->services, &text);
     arena_reset(&x->scratch);
     if (!v)

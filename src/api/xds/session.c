@@ -279,8 +279,8 @@ static void visit_rejected(const struct xds_session *s, const struct xds_watch *
         struct xds_fact f = { .kind = XDS_REJECTED,
                               .service = e->use->service->name,
                               .text = buf_all(&w->reason) };
-        f.source.key =
-            mesh_format_name(rules ? MESH_CALLERS : MESH_TRAFFIC, f.service, &s->xds->scratch);
+        f.source.key = mesh_format_namespaced_service_name(rules ? MESH_CALLERS : MESH_TRAFFIC,
+                                                           f.service, &s->xds->scratch);
         f.source.version = e->config_version;
         visit(context, &s->client, &f);
     }

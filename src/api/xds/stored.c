@@ -36,7 +36,7 @@ static bool parse_traffic(const struct kv_version *v, struct mesh_name service, 
 void xds_load_traffic_config(const struct kv *kv, struct mesh_name service, struct arena *arena,
                              struct mesh_traffic *out, struct xds_source *source)
 {
-    struct span key = mesh_format_name(MESH_TRAFFIC, service, arena);
+    struct span key = mesh_format_namespaced_service_name(MESH_TRAFFIC, service, arena);
     struct mesh_name named;
     /* Fast path: parse the newest version directly, because it is nearly always valid. */
     const struct kv_version *v = kv_get(kv, ARENA_JOIN(arena, SPAN(MESH_CONFIGS), key), 0);
@@ -50,9 +50,9 @@ void xds_load_traffic_config(const struct kv *kv, struct mesh_name service, stru
     }
     *source = (struct xds_source){ 0 };
     if (valid)
-        *source = (struct xds_source){ key, kv_version_counted_across_deletes(v), kv_value(v) };
+        *source = (struct xds_source){ key, kv_get_cumulative_version_number(v), kv_value(v) };
     else
-        mesh_default_traffic_config(service, arena, out);
+        mesh_build_default_traffic_config(service, arena, out);
 }
 
 void xds_load_authorization_rules(const struct kv *kv, struct mesh_name service,
@@ -72,7 +72,7 @@ void xds_load_authorization_rules(const struct kv *kv, struct mesh_name service,
         for (int k = 0; k < MESH_LISTS; k++)
             if (one.lists[k].given && !out->lists[k].given) {
                 out->lists[k] = one.lists[k];
-                sources[k] = (struct xds_source){ key, v ? kv_version_counted_across_deletes(v) : 0,
+                sources[k] = (struct xds_source){ key, v ? kv_get_cumulative_version_number(v) : 0,
                                                   WHEN(v, kv_value(v)) };
             }
     }

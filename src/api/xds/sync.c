@@ -22,7 +22,7 @@ static struct xds_service_reference *use_of(struct xds_builder *m, struct mesh_n
 {
     struct xds_session *s = m->session;
     struct xds_service *v =
-        xds_acquire_cached_service(s->xds, mesh_format_name("", name, m->arena));
+        xds_acquire_cached_service(s->xds, mesh_format_namespaced_service_name("", name, m->arena));
     struct xds_service_reference *u = map_get(&s->use_of, (uintptr_t)v);
     if (u || s->uses.n == XDS_SERVICES_MAX) {
         s->over_limit |= !u;
@@ -55,7 +55,7 @@ struct xds_service *xds_lookup_service_and_track_dependency(struct xds_builder *
         return u->service;
     struct xds_service *none = ARENA_NEW(m->arena, struct xds_service);
     none->name = name;
-    mesh_default_traffic_config(name, m->arena, &none->traffic);
+    mesh_build_default_traffic_config(name, m->arena, &none->traffic);
     return none;
 }
 

@@ -201,8 +201,8 @@ struct span xds_encode_non_mtls_endpoint_metadata(struct arena *a);
 
 /* Encodes the fields of the TransportSocket with which a client connects to `server` by mutual
  * TLS. */
-struct span xds_encode_client_tls(struct xds_builder *m, struct mesh_name server,
-                                  enum mesh_protocol protocol);
+struct span xds_encode_upstream_mtls_settings(struct xds_builder *m, struct mesh_name server,
+                                              enum mesh_protocol protocol);
 struct span xds_encode_server_tls(struct xds_builder *m, bool tcp);
 struct span xds_encode_rbac(struct xds_builder *m, bool tcp);
 /* True if any enforced authorization rule for calls to the xDS client's own service matches on HTTP

@@ -72,7 +72,7 @@ const char *health_member_state(const json_t *member)
     return strcmp(state, "up") == 0 && jsonr_get_bool(member, "stalled") ? "stalled" : state;
 }
 
-void health_add_table_cells(struct table *t, const json_t *member)
+void health_add_member_cells_to_table(struct table *t, const json_t *member)
 {
     static const char *const numbers[] = { "lag", "version", "disk_free_bytes" };
     table_add_cell(t, "%s", health_member_state(member));

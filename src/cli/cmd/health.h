@@ -20,8 +20,8 @@ const char *health_fetch_write_failure_reason(const struct options *o, struct ar
  * is shown as "stalled". */
 const char *health_member_state(const json_t *member);
 
-/* The table columns that health_add_table_cells fills. That function takes a member's entry in the
- * health report, or NULL if there is none. */
+/* The table columns that health_add_member_cells_to_table fills. That function takes a member's
+ * entry in the health report, or NULL if there is none. */
 /* clang-format off */
 #define HEALTH_COLUMNS                                                                             \
     { "STATE", " state=%s", .optional = true },                                                    \
@@ -29,4 +29,4 @@ const char *health_member_state(const json_t *member);
     { "VERSION", " version=%s", .optional = true },                                                \
     { "DISK FREE", " disk_free_bytes=%s", .kind = COLUMN_SIZE, .optional = true }
 /* clang-format on */
-void health_add_table_cells(struct table *t, const json_t *member);
+void health_add_member_cells_to_table(struct table *t, const json_t *member);

@@ -110,7 +110,7 @@ static void add_row(struct table *t, const struct pb_member *m, const json_t *he
     table_add_cell(t, "%s", is_leader(health) ? "leader" : role);
     table_add_bytes_cell(t, first(m->peer_urls, m->n_peer_urls));
     table_add_bytes_cell(t, health && !client.len ? SPAN("-") : client);
-    health_add_table_cells(t, health);
+    health_add_member_cells_to_table(t, health);
     table_add_cell(t, "%s", is_leader(health) ? "leader" : "");
     table_end_row(t, NULL);
 }

@@ -134,7 +134,7 @@ static int show_callers(const struct options *o, struct buf *path, struct arena 
     for (size_t i = 0; i < json_array_size(all); i++) {
         json_t *one = json_array_get(all, i);
         const char *service = json_string_value(json_object_get(one, "service"));
-        if (!service || !span_is(mesh_format_name("", name, arena), service))
+        if (!service || !span_is(mesh_format_namespaced_service_name("", name, arena), service))
             continue;
         json_array_append(own, one);
     }
@@ -142,7 +142,7 @@ static int show_callers(const struct options *o, struct buf *path, struct arena 
         door_print(own, false);
     else if (result == EXIT_DONE && !json_array_size(own))
         printf("No running sidecar of %.*s has seen a call.\n",
-               SPAN_ARG(mesh_format_name("", name, arena)));
+               SPAN_ARG(mesh_format_namespaced_service_name("", name, arena)));
     else if (result == EXIT_DONE)
         table_print(caller_columns, NULL, own, request_cell);
     json_decref(own);

@@ -260,7 +260,7 @@ static int print_response(const struct options *o, const struct verb *v, json_t 
         return 0;
     }
     v->print(a);
-    return v->print == print_exposure ? cli_print_conflicts_lost_if_region_fails(o, a) : 0;
+    return v->print == print_exposure ? cli_print_conflicts_stored_only_in_region(o, a) : 0;
 }
 
 /* Sends the verb's request and prints the response. On entry *page is the page token, or NULL for

@@ -165,7 +165,7 @@ static void print_data(const json_t *answer)
         struct buf b;
         buf_open(&b, &cli_heap);
         printf("%s=", name);
-        jsonr_append_unquoted(value, &b);
+        jsonr_append_as_plain_string_or_json(value, &b);
         print_bytes(buf_all(&b));
         if (b.cap)
             explicit_bzero(b.data, b.cap);
@@ -212,7 +212,7 @@ static int print_field(const struct options *o, const json_t *answer, const char
         if (o->json)
             jsonr_write_lossless(value, &b);
         else
-            jsonr_append_unquoted(value, &b);
+            jsonr_append_as_plain_string_or_json(value, &b);
         if (o->json || terminal_stdout_is_tty())
             buf_u8(&b, '\n');
         if (!write_bytes(buf_all(&b)) || fflush(stdout) != 0)

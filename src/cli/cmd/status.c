@@ -16,7 +16,8 @@ static void print_members(const json_t *report)
         { "CLIENTS", NULL, .field = "client" },
         { 0 },
     };
-    table_print(columns, NULL, json_object_get(report, "members"), health_add_table_cells);
+    table_print(columns, NULL, json_object_get(report, "members"),
+                health_add_member_cells_to_table);
 }
 
 static void print_summary(const struct pb_status_response *r, const json_t *report)

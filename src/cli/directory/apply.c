@@ -409,7 +409,8 @@ static const char *proposal_kind(const struct options *o)
 
 static int check_proposal(struct directory_command *r)
 {
-    const char *obstacle = directory_validate_plan_as_draft(r, option_flag(&r->options, "rollout"));
+    const char *obstacle =
+        directory_check_plan_fits_one_draft_or_rollout(r, option_flag(&r->options, "rollout"));
     return obstacle
                ? cli_error(EXIT_REFUSED, "%s; split the change into separate applies", obstacle)
                : EXIT_DONE;

@@ -369,13 +369,13 @@ void directory_warn_if_configs_violate_schema(struct directory_command *r,
 
 /* Reports a change that would create too many environments, schemas, guards or quotas, or would
  * nest prefix quotas too deeply. */
-void directory_check_object_count_and_quota_nesting(struct directory_command *r);
+void directory_validate_plan_against_cluster_limits(struct directory_command *r);
 
 /* ---- permissions.c ---- */
 
 /* Warns if the caller lacks a permission that would be needed to undo the steps of a failed
  * apply. */
-void directory_warn_if_undo_lacks_permission(struct directory_command *r);
+void directory_warn_if_caller_cannot_undo_plan(struct directory_command *r);
 
 /* ---- quotas.c ---- */
 
@@ -444,7 +444,8 @@ int directory_build_plan(struct directory_command *r);
  * require approvals or a rollout do not fail the check. */
 int directory_dry_run_plan_steps(struct directory_command *r, bool as_draft);
 /* Returns why the changes cannot be one draft or one rollout, or NULL. */
-const char *directory_validate_plan_as_draft(struct directory_command *r, bool as_rollout);
+const char *directory_check_plan_fits_one_draft_or_rollout(struct directory_command *r,
+                                                           bool as_rollout);
 /* Call this after a guard has demanded a draft or a rollout. If the changes cannot form one,
  * returns the reason and what the user can do instead; otherwise returns NULL. For a rollout, it
  * sends a dry run to the server. */

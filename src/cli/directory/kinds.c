@@ -207,7 +207,7 @@ static void check_schema(const struct managed_object *x, struct arena *arena,
 static void check_guard(const struct managed_object *x, struct arena *arena,
                         struct directory_error *defect)
 {
-    defect->message = guard_text_validation_error(x->value, arena, &defect->pointer);
+    defect->message = guard_find_first_error_in_definition(x->value, arena, &defect->pointer);
     if (!defect->message)
         check_put(x, arena, defect);
 }

@@ -133,7 +133,7 @@ static void join_group(struct orderer *o, struct planned_change *c, struct load 
 {
     o->group[o->n_group++] = c;
     add_load(o->run, load, c);
-    plan_simulation_set_change_applied(&o->state, c, true);
+    plan_simulation_apply_or_revert_change(&o->state, c, true);
 }
 
 /* Tries to make the config or flag `t` valid by adding planned changes to the current transaction
@@ -227,7 +227,7 @@ static bool run_pass(struct orderer *o, enum pass pass)
         }
         c->failed_in_pass = o->pass;
         while (o->n_group)
-            plan_simulation_set_change_applied(&o->state, o->group[--o->n_group], false);
+            plan_simulation_apply_or_revert_change(&o->state, o->group[--o->n_group], false);
     }
     o->waiting.n = 0;
     for (size_t i = 0; i < n; i++)

@@ -88,7 +88,7 @@ void directory_collect_dependent_configs(struct directory_command *r, struct pla
 static void simulate_all(struct plan_simulation *s, bool applied)
 {
     for (size_t i = 0; i < s->run->changes.n; i++)
-        plan_simulation_set_change_applied(s, s->run->changes.items[i], applied);
+        plan_simulation_apply_or_revert_change(s, s->run->changes.items[i], applied);
 }
 
 static bool is_unresolved(struct plan_simulation *s, const struct simulated_value *v)

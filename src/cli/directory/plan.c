@@ -148,7 +148,7 @@ int directory_build_plan(struct directory_command *r)
         return directory_exit_status_for_errors(r);
     directory_split_plan_into_steps(r);
     directory_warn_if_undo_violates_schema(r);
-    directory_check_object_count_and_quota_nesting(r);
+    directory_validate_plan_against_cluster_limits(r);
     return directory_exit_status_for_errors(r);
 }
 
@@ -548,7 +548,7 @@ int directory_dry_run_plan_steps(struct directory_command *r, bool as_draft)
     if (status == EXIT_DONE)
         status = check_deleted_roles(r);
     if (status == EXIT_DONE)
-        directory_warn_if_undo_lacks_permission(r);
+        directory_warn_if_caller_cannot_undo_plan(r);
     if (status == EXIT_DONE)
         directory_warn_if_undo_exceeds_size_limit(r);
     VEC_CLOSE(&k.deleted, &cli_heap);
@@ -573,7 +573,8 @@ static void find_reach_of_each(struct directory_command *r)
 
 /* ---- drafts and rollouts ---- */
 
-const char *directory_validate_plan_as_draft(struct directory_command *r, bool as_rollout)
+const char *directory_check_plan_fits_one_draft_or_rollout(struct directory_command *r,
+                                                           bool as_rollout)
 {
     const char *proposal = as_rollout ? "rollout" : "draft";
     for (size_t i = 0; i < r->changes.n; i++) {
@@ -593,7 +594,7 @@ const char *directory_validate_plan_as_draft(struct directory_command *r, bool a
 
 const char *directory_explain_why_plan_cannot_be_draft(struct directory_command *r, bool as_rollout)
 {
-    const char *obstacle = directory_validate_plan_as_draft(r, as_rollout);
+    const char *obstacle = directory_check_plan_fits_one_draft_or_rollout(r, as_rollout);
     const struct jdoc *answer;
     if (obstacle)
         return arena_format(r->arena, "%s: split the change into separate applies", obstacle);
@@ -704,7 +705,7 @@ static int plan(struct directory_command *r)
         return cli_error(EXIT_USAGE, "--json and --markdown exclude each other");
     struct buf messages;
     buf_open(&messages, &cli_heap);
-    cli_copy_error_messages_to(&messages);
+    cli_set_buffer_for_copies_of_error_messages(&messages);
     int status = directory_build_plan(r);
     bool prepared = status == EXIT_DONE;
     if (prepared) {
@@ -718,7 +719,7 @@ static int plan(struct directory_command *r)
         find_reach_of_each(r);
         status = advise(r);
     }
-    cli_copy_error_messages_to(NULL);
+    cli_set_buffer_for_copies_of_error_messages(NULL);
     r->messages = arena_take(r->arena, &messages);
     if (!prepared) {
         directory_print_errors(r);
@@ -751,16 +752,16 @@ int directory_run_validate_command(const struct options *o, struct arena *arena)
     struct buf messages;
     directory_init_command_state(&r, o, arena);
     buf_open(&messages, &cli_heap);
-    cli_copy_error_messages_to(&messages);
+    cli_set_buffer_for_copies_of_error_messages(&messages);
     int status = directory_load(&r, o->args[0]);
     if (status == EXIT_DONE) {
         /* Without a server connection, every object counts as new. */
         directory_compute_changes(&r);
         directory_validate_changes(&r);
-        directory_check_object_count_and_quota_nesting(&r);
+        directory_validate_plan_against_cluster_limits(&r);
         status = directory_exit_status_for_errors(&r);
     }
-    cli_copy_error_messages_to(NULL);
+    cli_set_buffer_for_copies_of_error_messages(NULL);
     r.messages = arena_take(arena, &messages);
     for (size_t i = 0; i < r.warnings.n; i++)
         cli_error(EXIT_DONE, "warning: %s", r.warnings.items[i]);

@@ -303,8 +303,8 @@ struct simulation_result plan_simulation_validate_config_or_flag(struct plan_sim
     return s->result;
 }
 
-void plan_simulation_set_change_applied(struct plan_simulation *s, struct planned_change *c,
-                                        bool applied)
+void plan_simulation_apply_or_revert_change(struct plan_simulation *s, struct planned_change *c,
+                                            bool applied)
 {
     c->simulated = applied;
     if (c->kind == KIND(ENVIRONMENT))

@@ -71,7 +71,7 @@ void plan_simulation_open(struct plan_simulation *s, struct directory_command *r
 void plan_simulation_add_configs_to_validate(struct plan_simulation *s,
                                              const struct directory_objects *configs);
 void plan_simulation_close(struct plan_simulation *s);
-void plan_simulation_set_change_applied(struct plan_simulation *s, struct planned_change *c,
-                                        bool applied);
+void plan_simulation_apply_or_revert_change(struct plan_simulation *s, struct planned_change *c,
+                                            bool applied);
 struct simulation_result plan_simulation_validate_config_or_flag(struct plan_simulation *s,
                                                                  const struct simulated_value *v);

@@ -118,8 +118,8 @@ static json_t *request_confman(struct import *im, const char *path, const json_t
     if (status != EXIT_DONE && !answer.len)
         im->status = status;
     else if (status != EXIT_DONE &&
-             cli_http_error_exit_status(&im->options, client_http_status(im->client), answer) ==
-                 EXIT_UNREACHABLE)
+             cli_map_http_error_to_exit_status(&im->options, client_http_status(im->client),
+                                               answer) == EXIT_UNREACHABLE)
         im->status = client_print_last_error_response(im->client);
     return data_of(im, status == EXIT_DONE, answer);
 }

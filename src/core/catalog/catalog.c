@@ -156,8 +156,7 @@ static void touch_nodes(struct catalog *c, struct catalog_ns *ns, int64_t revisi
         touch_ns(c, ns)->nodes = true;
 }
 
-void catalog_mark_agent_blocking_queries_for_wakeup(struct catalog *c,
-                                                    const struct catalog_agent *a)
+void catalog_schedule_wakeup_of_queries_on_agent(struct catalog *c, const struct catalog_agent *a)
 {
     touch_nodes(c, a->ns, 0);
     for (size_t i = 0; i < a->instances.n; i++)
@@ -210,7 +209,7 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     catalog_set_instance_address(c, i, &(struct catalog_address){ .host = CATALOG_HOST_NAME });
     if (i->service) {
         struct catalog_service *s = i->service;
-        if (!i->hidden && !catalog_list_neighbor_has_same_tags(i))
+        if (!i->hidden && !catalog_instance_has_same_tags_as_neighbor(i))
             catalog_invalidate_service_list_hash(c, s);
         catalog_list_remove(&s->by_id, c->alloc, i, catalog_compare_by_id_and_agent);
         catalog_list_remove(i->hidden ? &s->hidden : &s->instances, c->alloc, i,
@@ -253,7 +252,7 @@ static bool index_record(struct catalog *c, struct catalog_instance *i,
 {
     catalog_set_check_timers(c, i, r, has_heartbeat);
     const struct catalog_tags *before = i->tags;
-    catalog_index_checks(c, i, r);
+    catalog_add_health_checks_to_index(c, i, r);
     i->tags = catalog_intern_tags(c, r->tags, r->n_tags);
     bool same_tags = i->tags == before;
     if (before)
@@ -310,7 +309,7 @@ static void inherit_node_revisions(struct catalog *c, struct catalog_service *s,
 {
     const struct kv_version *keys[] = { node->record, node->health, node->maintenance };
     for (size_t k = 0; k < CATALOG_KEY_KINDS; k++)
-        if (keys[k] && !kv_version_is_outside_store(keys[k]))
+        if (keys[k] && !kv_version_is_standalone(keys[k]))
             touch_service(c, s, keys[k]->mod_revision);
 }
 
@@ -348,7 +347,7 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
     /* Each service contributes a part to the service list hash. Recomputing a part is costly,
      * because it visits every instance. So invalidate this service's part only if its tags or its
      * visibility may have changed. */
-    if (fresh ? h.hidden || !catalog_list_neighbor_has_same_tags(i)
+    if (fresh ? h.hidden || !catalog_instance_has_same_tags_as_neighbor(i)
               : !had_record || !same_tags || h.hidden != was_hidden)
         catalog_invalidate_service_list_hash(c, s);
     if (h.hidden || was_hidden)
@@ -356,7 +355,7 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
     if (fresh && a->itself)
         inherit_node_revisions(c, s, a->itself);
     if (fresh)
-        touch_service(c, s, catalog_host_tombstone_revision(c, a));
+        touch_service(c, s, catalog_get_revision_of_host_record_deletion(c, a));
 }
 
 /* ---- tombstones ---- */
@@ -385,7 +384,8 @@ struct span catalog_find_newest_tombstone_key(const struct catalog *c,
     return record ? kv_key(record) : SPAN_NONE;
 }
 
-int64_t catalog_host_tombstone_revision(const struct catalog *c, const struct catalog_agent *a)
+int64_t catalog_get_revision_of_host_record_deletion(const struct catalog *c,
+                                                     const struct catalog_agent *a)
 {
     struct catalog_key_parts host = { .ns = a->ns->name, .agent = a->text };
     const struct kv_version *record = find_newest_tombstone(c, &host);

@@ -284,7 +284,8 @@ bool catalog_is_ready(const struct catalog *c);
 /* Returns the revision at which the host's own record was removed, or 0. That record is removed
  * when the host's maintenance ends or its last check is removed. Either event can change the status
  * of the host's instances. */
-int64_t catalog_host_tombstone_revision(const struct catalog *c, const struct catalog_agent *a);
+int64_t catalog_get_revision_of_host_record_deletion(const struct catalog *c,
+                                                     const struct catalog_agent *a);
 
 /* Sets the list of cluster members, in any order. If several share an address, the first is used.
  * Returns true if the members have changed. In that case, catalog_get_blocking_queries_to_wake then
@@ -293,7 +294,7 @@ bool catalog_set_members(struct catalog *c, const struct catalog_member *members
 /* Returns how often the list of cluster members has changed. Members appear as catalog nodes, but
  * changing them raises no revision. A cache must therefore check this count as well as
  * revisions. */
-uint64_t catalog_member_list_change_count(const struct catalog *c);
+uint64_t catalog_count_cluster_membership_changes(const struct catalog *c);
 
 /* Identifies query responses that the last catalog_apply_kv_changes may have changed, so that
  * blocking queries on them can be woken. */
@@ -440,7 +441,7 @@ void catalog_set_monotonic_clock(struct catalog *c, int64_t now_ms);
 void catalog_set_wall_clock(struct catalog *c, int64_t wall_ms);
 /* Sets whether changes come from replaying the log. A replayed registration does not count as a
  * heartbeat. */
-void catalog_set_replaying_log(struct catalog *c, bool is_replaying);
+void catalog_set_log_replay_mode(struct catalog *c, bool is_replaying);
 /* Records a heartbeat, received `ms_ago`, for the instance's check at index `check_index`. Does
  * nothing if a newer heartbeat is known or the check has no TTL. */
 void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, size_t check_index,
@@ -455,7 +456,7 @@ int64_t catalog_next_ttl_expiry(const struct catalog *c);
  *
  * One call examines a limited number of timers, so it can return NULL although a TTL has expired.
  * Call again at the time that catalog_next_ttl_expiry returns, which may be now. */
-struct catalog_check_timer *catalog_next_expired_ttl(struct catalog *c);
+struct catalog_check_timer *catalog_find_expired_ttl_timer(struct catalog *c);
 void catalog_timer_postpone(struct catalog *c, struct catalog_check_timer *t, int64_t until_ms);
 void catalog_timer_cancel(struct catalog *c, struct catalog_check_timer *t);
 
@@ -708,8 +709,9 @@ enum err catalog_build_external_registration_txn(const struct catalog_write_cont
  *
  * `service` is the escaped service name. The transaction's first compare requires the instance's
  * own stored record to be unchanged. */
-bool catalog_build_remove_duplicates_txn(const struct catalog_write_context *context,
-                                         struct span service, struct span id, struct txn *out);
+bool catalog_build_txn_to_remove_duplicate_ids(const struct catalog_write_context *context,
+                                               struct span service, struct span id,
+                                               struct txn *out);
 /* Builds the transaction that reverts the write of `keys` at `revision`. Returns false if one of
  * them has changed since, or if their previous values have been compacted. */
 bool catalog_build_revert_txn(const struct catalog_write_context *context, const struct span *keys,
@@ -767,9 +769,9 @@ enum err catalog_build_move_instance_txn(const struct catalog_write_context *con
                                          struct txn *out) MUST_CHECK;
 /* Builds the transaction that hides an instance from service lookups, because it has been critical
  * for too long. */
-enum err catalog_build_hide_critical_instance_txn(const struct catalog_write_context *context,
-                                                  const struct catalog_instance *i,
-                                                  struct txn *out) MUST_CHECK;
+enum err catalog_build_txn_to_hide_critical_instance(const struct catalog_write_context *context,
+                                                     const struct catalog_instance *i,
+                                                     struct txn *out) MUST_CHECK;
 
 /* ---- a client's write, independent of the API ---- */
 
@@ -875,8 +877,8 @@ enum err catalog_build_expire_instance_txn(const struct catalog_write_context *c
 /* Builds a transaction that deletes a batch of old tombstones. It skips a tombstone whose revision
  * is still the blocking index of some query. Deleting that tombstone would lower the index, which
  * must never decrease. */
-void catalog_build_purge_tombstones_txn(const struct catalog_write_context *context,
-                                        struct txn *out);
+void catalog_build_txn_to_purge_tombstones(const struct catalog_write_context *context,
+                                           struct txn *out);
 /* Each namespace stores a hash of its list of services. Adds a write to the transaction for each
  * stored hash that is outdated. */
 void catalog_add_changed_service_list_hashes_to_txn(struct catalog *c, struct txn *out);

@@ -240,18 +240,18 @@ struct span catalog_truncate_check_output(const struct catalog_write_context *co
                                           struct span output);
 /* Extends a registration's transaction so that it also puts the instance in maintenance mode. If
  * the instance is already in that mode, `reason` does not replace the stored reason. */
-enum err catalog_add_maintenance_to_txn(const struct catalog_write_context *context,
-                                        struct span service, struct span id, struct span reason,
-                                        struct txn *t) MUST_CHECK;
+enum err catalog_enable_maintenance_mode_in_txn(const struct catalog_write_context *context,
+                                                struct span service, struct span id,
+                                                struct span reason, struct txn *t) MUST_CHECK;
 
 /* Adds the instance's checks to the index by agent and check ID. A check with the default ID
  * "service:ID" or "service:ID:N" needs no entry, because that ID already names its instance. */
-void catalog_index_checks(struct catalog *c, struct catalog_instance *i,
-                          const struct catalog_record *r);
+void catalog_add_health_checks_to_index(struct catalog *c, struct catalog_instance *i,
+                                        const struct catalog_record *r);
 void catalog_unindex_checks(struct catalog *c, struct catalog_instance *i);
 /* True if another instance with the same address and port was created after the revision. */
-bool catalog_newer_instance_has_same_address(const struct catalog *c,
-                                             const struct catalog_instance *i, int64_t revision);
+bool catalog_has_newer_instance_at_same_address(const struct catalog *c,
+                                                const struct catalog_instance *i, int64_t revision);
 void catalog_free_check_and_address_indexes(struct catalog *c);
 void catalog_set_instance_address(struct catalog *c, struct catalog_instance *i,
                                   const struct catalog_address *address);
@@ -300,8 +300,7 @@ void catalog_add_builtin_consul_service(struct catalog *c, struct catalog_agent 
 void catalog_free_cluster_members(struct catalog *c);
 /* Marks the blocking queries on this host and its services to be woken, without increasing any
  * revision. */
-void catalog_mark_agent_blocking_queries_for_wakeup(struct catalog *c,
-                                                    const struct catalog_agent *a);
+void catalog_schedule_wakeup_of_queries_on_agent(struct catalog *c, const struct catalog_agent *a);
 
 /* list.c */
 /* Allocates an instance that is not yet in any list. */
@@ -314,7 +313,7 @@ int catalog_compare_by_id_and_agent(const struct catalog_instance *a,
 /* True if the visible instance `i` has the same tags as the previous or next instance of its
  * service. If so, adding or removing `i` cannot change the service's set of tags, and the service
  * list hash need not be recomputed. */
-bool catalog_list_neighbor_has_same_tags(const struct catalog_instance *i);
+bool catalog_instance_has_same_tags_as_neighbor(const struct catalog_instance *i);
 typedef int catalog_order(const struct catalog_instance *a, const struct catalog_instance *b);
 void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalog_instance *i,
                       catalog_order *order);

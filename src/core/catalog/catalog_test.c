@@ -218,10 +218,10 @@ TEST(catalog_rebuild_keeps_the_revision_at_which_a_node_was_removed)
     EXPECT(!catalog_rebuild_step(w.c, w.kv, 10));
     EXPECT(catalog_service_revision(w.c, SPAN("default"), SPAN("web")) == removed);
     struct catalog_write_context later = { .catalog = w.c, .now_ms = INT64_MAX, .arena = &w.arena };
-    catalog_build_purge_tombstones_txn(&later, &purge);
+    catalog_build_txn_to_purge_tombstones(&later, &purge);
     EXPECT(!purge.n_ops);
     put(&w, ROOT "web/10.0.0.5/1", "{}");
-    catalog_build_purge_tombstones_txn(&later, &purge);
+    catalog_build_txn_to_purge_tombstones(&later, &purge);
     EXPECT(purge.n_ops == 1);
     EXPECT(teardown(&w));
 }

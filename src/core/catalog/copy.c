@@ -35,8 +35,8 @@ static void *find_or_create(struct catalog_copier *c, const void *original, size
 
 static const struct kv_version *copy_version(struct catalog_copier *c, const struct kv_version *v)
 {
-    return v ? kv_alloc_version_outside_store(&c->alloc, kv_key(v), kv_value(v), v->mod_revision,
-                                              kv_create_revision(v), kv_updated_ms(v))
+    return v ? kv_alloc_standalone_version(&c->alloc, kv_key(v), kv_value(v), v->mod_revision,
+                                           kv_create_revision(v), kv_updated_ms(v))
              : NULL;
 }
 

@@ -118,7 +118,8 @@ enum err catalog_build_expire_instance_txn(const struct catalog_write_context *c
             return deregister(context, i, out);
         hides = hides || (!c->hide_after_ms && is_critical_too_long(i, c, context->now_ms));
     }
-    return hides && !i->hidden ? catalog_build_hide_critical_instance_txn(context, i, out) : ERR_OK;
+    return hides && !i->hidden ? catalog_build_txn_to_hide_critical_instance(context, i, out)
+                               : ERR_OK;
 }
 
 /* ---- tombstones ---- */
@@ -148,8 +149,8 @@ static bool is_needed(const struct catalog_tombstone *t)
                       : sets_revision_of_a_service(t);
 }
 
-void catalog_build_purge_tombstones_txn(const struct catalog_write_context *context,
-                                        struct txn *out)
+void catalog_build_txn_to_purge_tombstones(const struct catalog_write_context *context,
+                                           struct txn *out)
 {
     struct tree_path path;
     const struct catalog_tombstone *t;

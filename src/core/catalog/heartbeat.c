@@ -7,7 +7,7 @@
 #include "base/text.h"
 
 enum {
-    TIMERS_PER_CALL = 1000, /* timers examined per call of catalog_next_expired_ttl */
+    TIMERS_PER_CALL = 1000, /* timers examined per call of catalog_find_expired_ttl_timer */
     SPREAD_MS = 2000,
     /* Rate limits on writes that change only a check's output. Each allows a burst of BURST writes,
      * and then one write per PERIOD. The per-check period equals the default of Consul's
@@ -310,7 +310,7 @@ void catalog_set_wall_clock(struct catalog *c, int64_t wall_ms)
     c->wall_ms = wall_ms - c->now_ms;
 }
 
-void catalog_set_replaying_log(struct catalog *c, bool replays)
+void catalog_set_log_replay_mode(struct catalog *c, bool replays)
 {
     c->replays = replays;
 }
@@ -340,7 +340,7 @@ int64_t catalog_next_ttl_expiry(const struct catalog *c)
     return h->v.n ? h->v.items[0]->due_ms : INT64_MAX;
 }
 
-struct catalog_check_timer *catalog_next_expired_ttl(struct catalog *c)
+struct catalog_check_timer *catalog_find_expired_ttl_timer(struct catalog *c)
 {
     for (int i = 0; i < TIMERS_PER_CALL && catalog_next_ttl_expiry(c) <= c->now_ms; i++) {
         struct catalog_check_timer *t = c->dues[false].v.items[0];

@@ -50,7 +50,7 @@ static const struct catalog_instance *add(struct fixture *w, const char *id, int
 static const struct catalog_instance *expired_at(struct fixture *w, int64_t now_ms)
 {
     catalog_set_monotonic_clock(w->c, now_ms);
-    struct catalog_check_timer *t = catalog_next_expired_ttl(w->c);
+    struct catalog_check_timer *t = catalog_find_expired_ttl_timer(w->c);
     if (t)
         catalog_timer_cancel(w->c, t);
     return t ? t->instance : NULL;
@@ -98,7 +98,7 @@ TEST(catalog_ttls_of_many_in_order)
     int found = 0, looks = 0;
     for (int64_t now = 1; now < 1600; looks++) {
         catalog_set_monotonic_clock(w.c, now);
-        struct catalog_check_timer *t = catalog_next_expired_ttl(w.c);
+        struct catalog_check_timer *t = catalog_find_expired_ttl_timer(w.c);
         if (t) {
             EXPECT(t->due_ms >= last);
             last = t->due_ms;

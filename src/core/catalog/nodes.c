@@ -81,6 +81,6 @@ enum err catalog_build_external_registration_txn(const struct catalog_write_cont
     struct span reason;
     if (e == ERR_OK && i && !span_equal(old.name, now.name) &&
         catalog_instance_is_in_maintenance(i, context->arena, &reason))
-        e = catalog_add_maintenance_to_txn(context, now.name, id, reason, out);
+        e = catalog_enable_maintenance_mode_in_txn(context, now.name, id, reason, out);
     return e;
 }

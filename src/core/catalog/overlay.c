@@ -114,8 +114,8 @@ const struct kv_version *catalog_get_key_from_overlay_or_store(const struct cata
 
 bool catalog_instance_has_uncommitted_writes(const struct catalog_instance *i)
 {
-    return kv_version_is_outside_store(i->record) || kv_version_is_outside_store(i->health) ||
-           kv_version_is_outside_store(i->maintenance);
+    return kv_version_is_standalone(i->record) || kv_version_is_standalone(i->health) ||
+           kv_version_is_standalone(i->maintenance);
 }
 
 /* ---- quotas ---- */
@@ -397,7 +397,7 @@ static void remove_from_history(struct catalog *c, struct history_entry *h)
     struct span key = kv_key(h->version);
     tree_remove(&c->overlay.history, &key);
     c->overlay.history_bytes -= history_size(h->version);
-    kv_free_version_outside_store(c->alloc, h->version);
+    kv_free_standalone_version(c->alloc, h->version);
     mem_free(c->alloc, h, sizeof(*h));
 }
 
@@ -412,7 +412,7 @@ static void move_to_history(struct catalog *c, struct kv_version *v)
         h->age_periods = 0;
     if ((h && catalog_is_tombstone(kv_value(v))) ||
         c->overlay.history_bytes + history_size(v) > HISTORY_BYTES_MAX) {
-        kv_free_version_outside_store(c->alloc, v);
+        kv_free_standalone_version(c->alloc, v);
         return;
     }
     if (h)
@@ -474,7 +474,7 @@ struct catalog_overlay_entry *catalog_overlay_put_uncommitted_value(
         (struct catalog_overlay_entry *)tree_remove(&c->overlay.shadows, &key);
     const struct kv_version *stored = kv_get(context->kv, key, 0);
     int64_t next = kv_revision(context->kv) + 1;
-    struct kv_version *v = kv_alloc_version_outside_store(
+    struct kv_version *v = kv_alloc_standalone_version(
         c->alloc, key, value, next, stored ? kv_create_revision(stored) : next, context->now_ms);
     mark(c, key, !s);
     if (s) {

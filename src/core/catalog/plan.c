@@ -9,9 +9,9 @@
 static void guard_key(struct txn *t, struct span key, const struct kv_version *now)
 {
     txn_require_mod_revision(t, key,
-                             kv_version_is_outside_store(now) ? INT64_MAX
-                             : now                            ? now->mod_revision
-                                                              : 0);
+                             kv_version_is_standalone(now) ? INT64_MAX
+                             : now                         ? now->mod_revision
+                                                           : 0);
 }
 
 static void put(struct txn *t, struct span key, struct span value)
@@ -333,7 +333,7 @@ enum err catalog_build_register_txn(const struct catalog_write_context *context,
     struct span reason;
     if (e == ERR_OK && inherits && !ends_maintenance && former.was[MAINTENANCE] &&
         catalog_decode_maintenance(kv_value(former.was[MAINTENANCE]), context->arena, &reason))
-        e = catalog_add_maintenance_to_txn(context, r->name, id, reason, out);
+        e = catalog_enable_maintenance_mode_in_txn(context, r->name, id, reason, out);
     if (e == ERR_OK && ends_maintenance && d.there && maintained(context, &d)) {
         guard_key(out, d.key[MAINTENANCE], d.was[MAINTENANCE]);
         put(out, d.key[MAINTENANCE], SPAN(CATALOG_NOT_MAINTAINED));
@@ -394,8 +394,8 @@ enum err catalog_build_overwrite_instance_txn(const struct catalog_write_context
     return e == ERR_OK ? save(context, &d, out) : e;
 }
 
-bool catalog_build_remove_duplicates_txn(const struct catalog_write_context *context,
-                                         struct span service, struct span id, struct txn *out)
+bool catalog_build_txn_to_remove_duplicate_ids(const struct catalog_write_context *context,
+                                               struct span service, struct span id, struct txn *out)
 {
     const struct catalog_instance *i = catalog_find_instance_by_key(
         context->catalog, &(struct catalog_key_parts){ context->ns, service, context->agent, id });
@@ -548,9 +548,9 @@ enum err catalog_build_set_maintenance_txn(const struct catalog_write_context *c
     return ERR_OK;
 }
 
-enum err catalog_add_maintenance_to_txn(const struct catalog_write_context *context,
-                                        struct span service, struct span id, struct span reason,
-                                        struct txn *t)
+enum err catalog_enable_maintenance_mode_in_txn(const struct catalog_write_context *context,
+                                                struct span service, struct span id,
+                                                struct span reason, struct txn *t)
 {
     struct draft d;
     open_draft(context, catalog_escape_name(service, context->arena), id, &d);
@@ -681,7 +681,7 @@ enum err catalog_build_probe_result_txn(const struct catalog_write_context *cont
     bool fails = r->status == CATALOG_CRITICAL, was_out = c->status == CATALOG_CRITICAL;
     int64_t alive = d.h.alive ? d.h.alive : catalog_instance_mod_revision(i);
     if (d.h.hidden && was_out && !fails &&
-        catalog_newer_instance_has_same_address(context->catalog, i, alive)) {
+        catalog_has_newer_instance_at_same_address(context->catalog, i, alive)) {
         /* A probe of this hidden instance has succeeded, but a newer instance has since registered
          * the same address. It must be the newer instance that answered. So deregister the old
          * instance instead of reviving it. */
@@ -700,8 +700,9 @@ enum err catalog_build_probe_result_txn(const struct catalog_write_context *cont
     return e;
 }
 
-enum err catalog_build_hide_critical_instance_txn(const struct catalog_write_context *context,
-                                                  const struct catalog_instance *i, struct txn *out)
+enum err catalog_build_txn_to_hide_critical_instance(const struct catalog_write_context *context,
+                                                     const struct catalog_instance *i,
+                                                     struct txn *out)
 {
     struct draft d;
     *out = (struct txn){ .arena = context->arena };

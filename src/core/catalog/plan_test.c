@@ -220,10 +220,10 @@ TEST(catalog_hides_until_a_sign_of_life)
     struct fixture w;
     setup(&w);
     EXPECT(add(&w, "web", "1", "a"));
-    EXPECT(commit(&w, catalog_build_hide_critical_instance_txn(&w.x, get(&w, "1"), &w.plan)));
+    EXPECT(commit(&w, catalog_build_txn_to_hide_critical_instance(&w.x, get(&w, "1"), &w.plan)));
     EXPECT(!catalog_find_service(w.c, SPAN("default"), SPAN("web")) && get(&w, "1"));
     EXPECT(update_check(&w, "a", CATALOG_CRITICAL) && !get(&w, "1")->hidden);
-    EXPECT(commit(&w, catalog_build_hide_critical_instance_txn(&w.x, get(&w, "1"), &w.plan)));
+    EXPECT(commit(&w, catalog_build_txn_to_hide_critical_instance(&w.x, get(&w, "1"), &w.plan)));
     EXPECT(add(&w, "web", "1", "a") && !get(&w, "1")->hidden);
     EXPECT(teardown(&w));
 }
@@ -238,7 +238,8 @@ TEST(catalog_hidden_instance_goes_when_its_address_has_a_new_owner)
         EXPECT(add(&w, "web", "1", "a") && add(&w, "same-process", "2", ""));
         EXPECT(commit(&w, catalog_build_probe_result_txn(&w.x, &good, &w.plan)));
         EXPECT(commit(&w, catalog_build_probe_result_txn(&w.x, &bad, &w.plan)));
-        EXPECT(commit(&w, catalog_build_hide_critical_instance_txn(&w.x, get(&w, "1"), &w.plan)));
+        EXPECT(
+            commit(&w, catalog_build_txn_to_hide_critical_instance(&w.x, get(&w, "1"), &w.plan)));
         EXPECT(!taken_over || add(&w, "shop", "3", ""));
         EXPECT(commit(&w, catalog_build_probe_result_txn(&w.x, &good, &w.plan)));
         EXPECT(taken_over ? !get(&w, "1") : !get(&w, "1")->hidden);
@@ -407,14 +408,14 @@ TEST(catalog_retires)
            commit(&w, catalog_build_deregister_txn(&w.x, SPAN("4"), &w.plan)));
     int64_t revision = catalog_service_revision(w.c, SPAN("default"), SPAN("web"));
     w.x.now_ms += CATALOG_TOMBSTONE_MS - 1;
-    catalog_build_purge_tombstones_txn(&w.x, &w.plan);
+    catalog_build_txn_to_purge_tombstones(&w.x, &w.plan);
     EXPECT(!w.plan.n_ops);
     w.x.now_ms++;
-    catalog_build_purge_tombstones_txn(&w.x, &w.plan);
+    catalog_build_txn_to_purge_tombstones(&w.x, &w.plan);
     EXPECT(w.plan.n_ops == 1 && commit(&w, ERR_OK));
     EXPECT(!kv_get(w.kv, SPAN("confman/service/default/web/10.0.0.5/1"), 0));
     EXPECT(kv_get(w.kv, SPAN("confman/service/default/web/10.0.0.5/3"), 0));
-    catalog_build_purge_tombstones_txn(&w.x, &w.plan);
+    catalog_build_txn_to_purge_tombstones(&w.x, &w.plan);
     EXPECT(!w.plan.n_ops);
     EXPECT(catalog_service_revision(w.c, SPAN("default"), SPAN("web")) == revision);
     EXPECT(teardown(&w));

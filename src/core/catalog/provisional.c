@@ -136,7 +136,7 @@ static int64_t period_of(const struct catalog_write *w)
     return most < UINT32_MAX ? most : UINT32_MAX;
 }
 
-uint32_t provisional_hash_check_id(struct span id)
+uint32_t provisional_compute_hash_of_check_id(struct span id)
 {
     uint64_t hash = catalog_stable_hash(id, UINT64_C(0xcbf29ce484222325));
     return (uint32_t)(hash ^ hash >> 32);
@@ -145,7 +145,7 @@ uint32_t provisional_hash_check_id(struct span id)
 static void note_check(struct provisional_entry *e, struct span id)
 {
     CHECK(e->n_checks < CATALOG_CHECKS_MAX);
-    e->checks[e->n_checks++] = provisional_hash_check_id(id);
+    e->checks[e->n_checks++] = provisional_compute_hash_of_check_id(id);
 }
 
 static void note_checks(struct provisional_entry *e, const struct catalog_write *w)
@@ -380,8 +380,8 @@ bool provisional_writes_exist_for_instance(struct provisional *p, const struct c
     return provisional_writes_find_for_instance(p, &at) != NULL;
 }
 
-void provisional_writes_mark_newer_write_waiting(struct provisional *p,
-                                                 const struct catalog_key_parts *key_parts)
+void provisional_writes_mark_instance_alive(struct provisional *p,
+                                            const struct catalog_key_parts *key_parts)
 {
     struct provisional_instance_writes *g = provisional_writes_find_for_instance(p, key_parts);
     if (g)

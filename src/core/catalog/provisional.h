@@ -78,8 +78,8 @@ bool provisional_writes_exist_for_instance(struct provisional *p, const struct c
 /* Records that a client's new write is waiting for the instance's earlier provisional writes to be
  * committed. Those writes may themselves be waiting for a heartbeat that proves that the instance
  * is alive. The new write is proof enough, so they can be committed now. */
-void provisional_writes_mark_newer_write_waiting(struct provisional *p,
-                                                 const struct catalog_key_parts *key_parts);
+void provisional_writes_mark_instance_alive(struct provisional *p,
+                                            const struct catalog_key_parts *key_parts);
 /* Records that the instance sent a heartbeat or passed a check. Does not update the catalog's
  * index. */
 void provisional_writes_record_instance_heartbeat(struct provisional *p,
@@ -160,8 +160,8 @@ void provisional_writes_encode_write_age_reply(const struct provisional *p, stru
 /* Handles another member's reply to the request from provisional_writes_begin_merge_batch. The
  * reply says how long ago the committed writes that conflict with our provisional writes were
  * accepted. `response_age_ms` is the time since the member computed the reply. */
-void provisional_writes_on_write_age_reply(struct provisional *p, struct span response,
-                                           int64_t response_age_ms);
+void provisional_writes_record_ages_reported_by_peer(struct provisional *p, struct span response,
+                                                     int64_t response_age_ms);
 
 /* ---- merging ---- */
 

@@ -35,9 +35,8 @@ static void note_arrival(struct provisional *p, uint64_t id, struct provisional_
         map_set(&p->arrivals, id, (void *)((uintptr_t)(a.at_ms + BIAS) << 1 | a.exact));
 }
 
-struct provisional_write_time provisional_writes_get_time_write_was_accepted(struct provisional *p,
-                                                                             struct span key,
-                                                                             int64_t revision)
+struct provisional_write_time
+provisional_writes_get_acceptance_time(struct provisional *p, struct span key, int64_t revision)
 {
     enum { ESTIMATE_ERROR_MS = 500 };
     struct provisional_write_time a = get_arrival(p, version_id(key, revision));
@@ -322,8 +321,8 @@ void provisional_writes_encode_write_age_reply(const struct provisional *p, stru
         write_age(p, id, out);
 }
 
-void provisional_writes_on_write_age_reply(struct provisional *p, struct span answer,
-                                           int64_t response_age_ms)
+void provisional_writes_record_ages_reported_by_peer(struct provisional *p, struct span answer,
+                                                     int64_t response_age_ms)
 {
     struct decoder t = { .rest = answer };
     while (t.rest.len) {

@@ -37,7 +37,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     CHECK(e == ERR_OK || e == ERR_CORRUPT || e == ERR_JOURNAL_FULL);
     provisional_writes_encode_pending(p, 0, SIZE_MAX, &saved);
     CHECK(provisional_writes_decode_and_add_pending(p, buf_all(&saved), 0, false) != ERR_CORRUPT);
-    provisional_writes_on_write_age_reply(p, span_of(data, size), 0);
+    provisional_writes_record_ages_reported_by_peer(p, span_of(data, size), 0);
     provisional_writes_encode_write_age_reply(p, span_of(data, size), &saved);
     buf_reset(&saved);
     provisional_writes_select_all_for_next_merge(p);

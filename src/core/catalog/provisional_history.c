@@ -125,8 +125,8 @@ static const struct kv_version *committed(struct provisional *p, enum catalog_op
 }
 
 struct catalog_key_parts
-provisional_writes_find_committed_key_parts(struct provisional *p,
-                                            struct catalog_key_parts key_parts)
+provisional_writes_find_committed_instance_key(struct provisional *p,
+                                               struct catalog_key_parts key_parts)
 {
     const struct catalog_agent *a =
         catalog_find_agent_in_escaped_ns(p->catalog, key_parts.ns, key_parts.agent);
@@ -157,10 +157,11 @@ static bool is_deregistration(const struct provisional_entry *e, const struct ca
 }
 
 struct provisional_history
-provisional_writes_read_committed_history(struct provisional *p, const struct provisional_entry *e,
-                                          const struct catalog_key_parts *key_parts)
+provisional_writes_read_newer_committed_changes(struct provisional *p,
+                                                const struct provisional_entry *e,
+                                                const struct catalog_key_parts *key_parts)
 {
-    struct catalog_key_parts now = provisional_writes_find_committed_key_parts(p, *key_parts);
+    struct catalog_key_parts now = provisional_writes_find_committed_instance_key(p, *key_parts);
     const struct kv_version *v = committed(p, CATALOG_REGISTER, &now), *before;
     const struct kv_version *own = committed(p, CATALOG_REGISTER, key_parts);
     const struct kv_version *health = committed(p, CATALOG_CHECK_UPDATE, &now);

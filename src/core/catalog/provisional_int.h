@@ -139,7 +139,7 @@ int64_t provisional_writes_get_committed_key_revision(const struct provisional *
 /* True for operations whose conflicts are resolved by last-writer-wins. The other operations are
  * partial edits, which are applied on top of the instance's current record. */
 bool provisional_writes_op_is_last_writer_wins(enum catalog_op op);
-uint32_t provisional_hash_check_id(struct span id);
+uint32_t provisional_compute_hash_of_check_id(struct span id);
 /* True if the provisional write `e` defines a certain health check, either in a registration or by
  * adding the check. `check` is the hash of the check's ID. */
 bool provisional_write_defines_check(const struct provisional_entry *e, uint32_t check);
@@ -158,9 +158,8 @@ struct provisional_write_time {
     int64_t at_ms;
     bool exact; /* true if the member that accepted the write gave this time; false if estimated */
 };
-struct provisional_write_time provisional_writes_get_time_write_was_accepted(struct provisional *p,
-                                                                             struct span key,
-                                                                             int64_t revision);
+struct provisional_write_time
+provisional_writes_get_acceptance_time(struct provisional *p, struct span key, int64_t revision);
 /* Remembers that the provisional write `e` is committed. Other members may hold copies of `e`, and
  * they query us before they merge them. Our reply then tells them not to commit `e` a second
  * time. */
@@ -207,14 +206,15 @@ struct provisional_history {
     bool health_changed;
 };
 struct provisional_history
-provisional_writes_read_committed_history(struct provisional *p, const struct provisional_entry *e,
-                                          const struct catalog_key_parts *key_parts);
+provisional_writes_read_newer_committed_changes(struct provisional *p,
+                                                const struct provisional_entry *e,
+                                                const struct catalog_key_parts *key_parts);
 /* Returns `key_parts` with its service name replaced by the one that the instance has in the
  * committed store. The names differ if the same instance ID was registered again under another
  * service. */
 struct catalog_key_parts
-provisional_writes_find_committed_key_parts(struct provisional *p,
-                                            struct catalog_key_parts key_parts);
+provisional_writes_find_committed_instance_key(struct provisional *p,
+                                               struct catalog_key_parts key_parts);
 bool provisional_history_has_health_check_edit(const struct provisional_history *h,
                                                struct span check_id);
 bool provisional_history_has_health_check_removal(const struct provisional_history *h,

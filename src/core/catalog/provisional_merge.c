@@ -18,7 +18,7 @@ static bool was_written_later(struct provisional *p, struct span key,
     const struct kv_version *v = kv_get(p->now.kv, key, 0);
     if (!v)
         return false;
-    int64_t at_ms = provisional_writes_get_time_write_was_accepted(p, key, v->mod_revision).at_ms;
+    int64_t at_ms = provisional_writes_get_acceptance_time(p, key, v->mod_revision).at_ms;
     return at_ms == PROVISIONAL_NEVER ? provisional_write_predates_committed_version(p, v, e)
                                       : at_ms > e->accepted_ms;
 }
@@ -76,8 +76,7 @@ static enum provisional_fate compete(struct provisional *p,
                                      const struct provisional_entry *e, struct span key, bool *sure)
 {
     int64_t revision = provisional_writes_get_committed_key_revision(p, key);
-    struct provisional_write_time a =
-        provisional_writes_get_time_write_was_accepted(p, key, revision);
+    struct provisional_write_time a = provisional_writes_get_acceptance_time(p, key, revision);
     bool unchanged = revision == e->seen;
     bool recent = !e->estimated && p->now.clock_ms - e->accepted_ms < CATALOG_TOMBSTONE_MS;
     *sure = a.at_ms > e->accepted_ms && (a.exact || !unchanged);
@@ -125,7 +124,7 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
         return false;
     if (provisional_health_check_write_is_superseded(p, e, b, registered))
         return true;
-    struct provisional_history h = provisional_writes_read_committed_history(p, e, &b->place);
+    struct provisional_history h = provisional_writes_read_newer_committed_changes(p, e, &b->place);
     struct span record =
         provisional_writes_build_store_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
     if (e->op == CATALOG_MAINTAIN)
@@ -151,7 +150,7 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
 static bool is_within_ttl(struct provisional *p, const struct provisional_instance_writes *g,
                           const struct provisional_entry *e, const struct provisional_write *b)
 {
-    struct provisional_history h = provisional_writes_read_committed_history(p, e, &b->place);
+    struct provisional_history h = provisional_writes_read_newer_committed_changes(p, e, &b->place);
     const struct catalog_check *c = catalog_record_find_check(&h.record, b->write.check_id);
     for (size_t i = 0; g->entries.items[i] != e; i++) {
         if (g->entries.items[i]->op != CATALOG_CHECK_ADD)
@@ -172,7 +171,7 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_instan
 static bool survives_registration(struct provisional *p, const struct provisional_entry *e,
                                   const struct provisional_write *b)
 {
-    struct provisional_history h = provisional_writes_read_committed_history(p, e, &b->place);
+    struct provisional_history h = provisional_writes_read_newer_committed_changes(p, e, &b->place);
     const struct catalog_check *c = catalog_record_find_check(&h.record, b->write.check_id);
     return c && (b->write.status == c->initial || b->write.status == CATALOG_CRITICAL);
 }
@@ -478,7 +477,8 @@ static bool must_restore_check(const struct provisional *p,
         return false;
     for (size_t i = g->entries.n - 1; g->entries.items[i] != e; i--)
         if (g->entries.items[i]->fate == PROVISIONAL_WINS &&
-            provisional_write_defines_check(g->entries.items[i], provisional_hash_check_id(check)))
+            provisional_write_defines_check(g->entries.items[i],
+                                            provisional_compute_hash_of_check_id(check)))
             return false;
     return true;
 }
@@ -494,7 +494,7 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
         e->fate = PROVISIONAL_LOSES;
         return;
     }
-    struct provisional_history h = provisional_writes_read_committed_history(p, e, committed);
+    struct provisional_history h = provisional_writes_read_newer_committed_changes(p, e, committed);
     struct provisional_write later = { .place = b->place, .write.id = b->write.id };
     apply(p, g, e, b, true);
     if (e->fate != PROVISIONAL_WINS || b->write.anew)
@@ -582,7 +582,7 @@ static void hide(struct provisional *p, struct provisional_instance_writes *g,
     struct catalog_write_context x = scope_of(p, e, &b.place);
     const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
     struct txn t;
-    if (i && i->record && catalog_build_hide_critical_instance_txn(&x, i, &t) == ERR_OK)
+    if (i && i->record && catalog_build_txn_to_hide_critical_instance(&x, i, &t) == ERR_OK)
         apply_to_overlay(p, g, &x, &b.write, &t);
     catalog_reindex_uncommitted_values(p->catalog, x.kv, g->shadows);
 }
@@ -592,7 +592,7 @@ static bool is_committed_id(const struct provisional *p, const struct catalog_ke
 {
     const struct catalog_agent *a = catalog_find_agent_in_escaped_ns(p->catalog, at->ns, at->agent);
     const struct catalog_instance *i = a ? catalog_find_instance(a, at->id) : NULL;
-    return i && i->record && !kv_version_is_outside_store(i->record);
+    return i && i->record && !kv_version_is_standalone(i->record);
 }
 
 void provisional_writes_replay_onto_catalog(struct provisional *p,
@@ -610,7 +610,7 @@ void provisional_writes_replay_onto_catalog(struct provisional *p,
         /* Look up the instance's committed service name before replaying the first provisional
          * write, because a replayed registration can change the name. */
         if (k == 0)
-            committed = provisional_writes_find_committed_key_parts(p, b.place);
+            committed = provisional_writes_find_committed_instance_key(p, b.place);
         authorize(
             p, e, &b,
             provisional_writes_build_store_key_for_op(CATALOG_REGISTER, &b.place, &p->scratch));

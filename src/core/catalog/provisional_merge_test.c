@@ -154,7 +154,7 @@ static void begin_round(struct member *m, struct member *peer)
     provisional_writes_select_all_for_next_merge(journal(m));
     provisional_writes_begin_merge_batch(m->p, &request);
     provisional_writes_encode_write_age_reply(journal(peer), buf_all(&request), &ages);
-    provisional_writes_on_write_age_reply(m->p, buf_all(&ages), 0);
+    provisional_writes_record_ages_reported_by_peer(m->p, buf_all(&ages), 0);
     buf_close(&request);
     buf_close(&ages);
 }

@@ -137,9 +137,9 @@ static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uin
     arena_close(&scratch);
 }
 
-size_t catalog_build_service_export_kv_ops(const struct catalog *c, const struct kv *kv,
-                                           const struct catalog_chunk_id *service,
-                                           struct arena *arena, struct kv_op **out)
+size_t catalog_build_ops_to_publish_service_to_regions(const struct catalog *c, const struct kv *kv,
+                                                       const struct catalog_chunk_id *service,
+                                                       struct arena *arena, struct kv_op **out)
 {
     const struct catalog_ns *ns =
         (const struct catalog_ns *)tree_find(&c->namespaces, &service->ns);
@@ -293,10 +293,10 @@ static void update_nodes(struct catalog_mirror *m, const struct catalog_chunk_id
             put_node(m->kv, &e, revision, arena);
 }
 
-void catalog_mirror_apply_remote_region_change(struct catalog_mirror *m,
-                                               const struct catalog_chunk_id *chunk_id,
-                                               struct span old_value, struct span new_value,
-                                               int64_t revision, struct arena *arena)
+void catalog_mirror_apply_change_from_remote_region(struct catalog_mirror *m,
+                                                    const struct catalog_chunk_id *chunk_id,
+                                                    struct span old_value, struct span new_value,
+                                                    int64_t revision, struct arena *arena)
 {
     struct kv_put list = { .key = catalog_build_instance_store_key(
                                CATALOG_LISTS, chunk_id->ns, SPAN(""), SPAN(""), SPAN(""), arena) };

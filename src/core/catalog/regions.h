@@ -41,9 +41,9 @@ bool catalog_parse_exported_service_key(struct span key, struct catalog_chunk_id
 
 /* Builds the puts and deletes that publish a service to other regions, and returns their count. The
  * caller must write them in order. Only the region, namespace and name in `service` are used. */
-size_t catalog_build_service_export_kv_ops(const struct catalog *c, const struct kv *kv,
-                                           const struct catalog_chunk_id *service,
-                                           struct arena *arena, struct kv_op **out);
+size_t catalog_build_ops_to_publish_service_to_regions(const struct catalog *c, const struct kv *kv,
+                                                       const struct catalog_chunk_id *service,
+                                                       struct arena *arena, struct kv_op **out);
 
 /* ---- mirrors ---- */
 
@@ -57,10 +57,10 @@ void catalog_remote_region_mirror_close(struct catalog_mirror *m);
  * changed from `old_value` to `new_value` at the given revision. Either value may be empty.
  * Malformed instances are skipped. Afterwards catalog_get_blocking_queries_to_wake reports what
  * changed. */
-void catalog_mirror_apply_remote_region_change(struct catalog_mirror *m,
-                                               const struct catalog_chunk_id *chunk_id,
-                                               struct span old_value, struct span new_value,
-                                               int64_t revision, struct arena *arena);
+void catalog_mirror_apply_change_from_remote_region(struct catalog_mirror *m,
+                                                    const struct catalog_chunk_id *chunk_id,
+                                                    struct span old_value, struct span new_value,
+                                                    int64_t revision, struct arena *arena);
 
 /* ---- choosing a region ---- */
 

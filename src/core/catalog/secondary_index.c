@@ -55,8 +55,8 @@ static struct catalog_named *index_add(struct catalog *c, uint64_t hash, struct 
     return n;
 }
 
-void catalog_index_checks(struct catalog *c, struct catalog_instance *i,
-                          const struct catalog_record *r)
+void catalog_add_health_checks_to_index(struct catalog *c, struct catalog_instance *i,
+                                        const struct catalog_record *r)
 {
     struct span id;
     i->plain = r->n_checks == 1 && parse_instance_id(r->checks[0].id, &id) &&
@@ -156,8 +156,8 @@ static bool is_successor(const struct catalog_instance *other, const struct cata
            catalog_instance_get_create_revision(other) > revision;
 }
 
-bool catalog_newer_instance_has_same_address(const struct catalog *c,
-                                             const struct catalog_instance *i, int64_t revision)
+bool catalog_has_newer_instance_at_same_address(const struct catalog *c,
+                                                const struct catalog_instance *i, int64_t revision)
 {
     char text[CATALOG_ADDRESS_TEXT];
     struct span ns = i->agent->ns->name;

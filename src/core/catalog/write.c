@@ -86,7 +86,7 @@ static enum err plan_overwrite(const struct catalog_write_context *x, const stru
         e = require_old_copy_unchanged(x, w, out);
     if (e != ERR_OK || !w->text.len)
         return e;
-    return catalog_add_maintenance_to_txn(x, w->record->name, w->id, w->text, out);
+    return catalog_enable_maintenance_mode_in_txn(x, w->record->name, w->id, w->text, out);
 }
 
 /* Builds a deregistration. If the instance has moved to another host (w->moved_to), the transaction

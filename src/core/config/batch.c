@@ -128,8 +128,8 @@ int64_t batch_next_id(const struct config_callbacks *callbacks, const struct kv 
     return id;
 }
 
-struct span batch_key_prefix_of_import_or_rollback(const struct change_set *c, const struct kv *kv,
-                                                   struct arena *arena)
+struct span batch_get_key_prefix_of_import_or_rollback(const struct change_set *c,
+                                                       const struct kv *kv, struct arena *arena)
 {
     struct batch undone;
     if (c->import)
@@ -142,7 +142,7 @@ struct span batch_key_prefix_of_import_or_rollback(const struct change_set *c, c
 int64_t batch_find_concurrent_overlapping_batch_id(const struct change_set *c, const struct kv *kv,
                                                    int64_t since_revision, struct arena *arena)
 {
-    struct span scope = batch_key_prefix_of_import_or_rollback(c, kv, arena);
+    struct span scope = batch_get_key_prefix_of_import_or_rollback(c, kv, arena);
     struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);
     size_t n = c->dry_run ? 0 : batch_list(kv, 0, 2 * BATCHES_KEPT, arena, all);
     for (const struct batch *b = all; b < all + n; b++) {
@@ -182,7 +182,7 @@ bool batch_overlaps_concurrent_bulk_write(const struct change_set *c, const stru
 {
     const struct kv_version *fence = kv_get(kv, keys_prefix(KEYS_FENCE), 0);
     struct kv_cursor cursor = { .revision = since_revision + 1 };
-    struct span scope = batch_key_prefix_of_import_or_rollback(c, kv, arena);
+    struct span scope = batch_get_key_prefix_of_import_or_rollback(c, kv, arena);
     struct kv_change put;
     if (batch_find_concurrent_overlapping_batch_id(c, kv, since_revision, arena))
         return true;
@@ -250,14 +250,14 @@ void batch_build_txn_to_store_metadata(const struct batch *b, struct arena *aren
     build_txn(arena, mod_revision_equals(key, b->head ? b->head->mod_revision : 0), op, 1, out);
 }
 
-void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct arena *arena,
-                              struct kv_txn *out)
+void batch_build_txn_to_create_batch(const struct batch *b, const struct kv *kv,
+                                     struct arena *arena, struct kv_txn *out)
 {
     struct kv_range heads = batch_key_range(BATCH_HEAD, 0, arena);
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, 2);
     batch_build_txn_to_store_metadata(b, arena, out);
     compares[0] = out->compares[0];
-    compares[1] = config_build_no_puts_in_range_precondition(kv, heads.key, heads.range_end);
+    compares[1] = config_build_precondition_against_puts_in_range(kv, heads.key, heads.range_end);
     out->compares = compares;
     out->n_compares = 2;
 }

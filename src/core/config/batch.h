@@ -77,8 +77,8 @@ size_t batch_list(const struct kv *kv, int64_t before, size_t limit, struct aren
 int64_t batch_next_id(const struct config_callbacks *callbacks, const struct kv *kv,
                       struct arena *arena);
 /* Returns the key prefix that an import, an undo or the rollback of a prefix works on. */
-struct span batch_key_prefix_of_import_or_rollback(const struct change_set *c, const struct kv *kv,
-                                                   struct arena *arena);
+struct span batch_get_key_prefix_of_import_or_rollback(const struct change_set *c,
+                                                       const struct kv *kv, struct arena *arena);
 /* Returns the ID of a concurrent batch that works on some of the same keys as `c`. A batch is
  * concurrent if it is still running, or if it ended after `since_revision`. Returns 0 if there is
  * none, or if `c` is a dry run. */
@@ -100,8 +100,8 @@ void batch_build_txn_to_store_metadata(const struct batch *b, struct arena *aren
 /* Builds the transaction that stores a new batch's metadata. The transaction fails if another batch
  * starts or changes its state first, because the caller's check for overlapping batches would then
  * be out of date. */
-void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct arena *arena,
-                              struct kv_txn *out);
+void batch_build_txn_to_create_batch(const struct batch *b, const struct kv *kv,
+                                     struct arena *arena, struct kv_txn *out);
 /* Builds the transaction that stores a batch's next step, with as many of the changes in `items` as
  * fit. Returns their number. The transaction requires the batch's metadata to be at `revision`. */
 size_t batch_build_txn_to_store_next_step(const struct batch *b, int64_t revision, int64_t step,

@@ -42,7 +42,7 @@ void change_set_add_error(struct change_set *c, enum err e, struct span pointer,
     (void)add_error(c, e, pointer, detail);
 }
 
-struct span change_set_json_pointer_to_change_field(const struct change_set *c, size_t index,
+struct span change_set_format_json_pointer_to_field(const struct change_set *c, size_t index,
                                                     const char *field, struct arena *arena)
 {
     return arena_format_span(arena, "%s/%zu%s%s", c->list_at, index, field ? "/" : "",
@@ -130,7 +130,7 @@ static bool is_unchanged(const struct change *x)
 
 static void check_version(struct change_set *c, const struct change *x)
 {
-    int64_t version = x->before ? kv_version_counted_across_deletes(x->before) : 0;
+    int64_t version = x->before ? kv_get_cumulative_version_number(x->before) : 0;
     if (!x->has_version && !(x->must_exist && !version))
         return;
     if (x->has_version && x->version == version)
@@ -153,7 +153,7 @@ bool change_would_end_active_rollout(const struct change_set *c, struct span key
 {
     if (!c->world || !c->world->rollouts || !c->consent || c->consent->as_draft ||
         !rollout_find_active_by_changed_key(
-            rollout_get_active_not_ended_by_direct_write(c->world->rollouts), key))
+            rollout_get_rollouts_still_in_effect(c->world->rollouts), key))
         return false;
     return c->consent->now || c->consent->accepted ||
            (span_starts(key, keys_prefix(KEYS_FLAG)) && flagset_is_flag_switched_off(value, arena));
@@ -165,7 +165,7 @@ void change_set_record_unchanged_key(struct change_set *c, struct span key)
     if (!c->world || !c->world->rollouts)
         return;
     const struct rollout *r = rollout_find_active_by_changed_key(
-        rollout_get_active_not_ended_by_direct_write(c->world->rollouts), key);
+        rollout_get_rollouts_still_in_effect(c->world->rollouts), key);
     if (r)
         c->unchanged_key_rollout = r->id;
 }
@@ -195,8 +195,7 @@ int64_t change_set_find_rollout_on_unchanged_key(const struct change_set *c, str
      * none in that case. */
     if (!c->world || !c->world->rollouts || (c->dry_run && c->n && c->consent->now))
         return 0;
-    const struct rollout_set *active =
-        rollout_get_active_not_ended_by_direct_write(c->world->rollouts);
+    const struct rollout_set *active = rollout_get_rollouts_still_in_effect(c->world->rollouts);
     for (size_t i = 0; i < active->n; i++) {
         const struct rollout *r = active->items[i];
         bool found = r->id == c->unchanged_key_rollout;
@@ -218,10 +217,10 @@ int64_t change_set_find_rollout_on_unchanged_key(const struct change_set *c, str
 enum rewrite {
     REWRITE_NEVER,
     REWRITE_FOR_ROLLOUTS, /* write an unchanged value if doing so ends the key's rollout */
-    /* Also write a flag that is already off, if kill_switch_must_rewrite_already_off_flag requires
-     * it. A scheduled draft may be about to switch the flag on, and the write makes that draft fail
-     * with a conflict. Imports do not use this mode, because a periodic import would make such
-     * drafts fail by accident. */
+    /* Also write a flag that is already off, if kill_switch_needs_write_even_if_flag_is_off
+     * requires it. A scheduled draft may be about to switch the flag on, and the write makes that
+     * draft fail with a conflict. Imports do not use this mode, because a periodic import would
+     * make such drafts fail by accident. */
     REWRITE_FOR_KILL_SWITCHES,
 };
 
@@ -240,7 +239,7 @@ static bool must_rewrite(struct rewriter *r, const struct change_set *c, const s
     return change_would_end_active_rollout(c, x->key, x->value, arena) ||
            (r->when == REWRITE_FOR_KILL_SWITCHES && span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
             flagset_is_flag_switched_off(x->value, arena) &&
-            kill_switch_must_rewrite_already_off_flag(&r->kill_switch, x->before));
+            kill_switch_needs_write_even_if_flag_is_off(&r->kill_switch, x->before));
 }
 
 /* Removes the changes that have no effect from the change set. They stay in the array, from index
@@ -281,8 +280,8 @@ void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct are
     drop_unchanged(c, kv, REWRITE_NEVER, arena);
 }
 
-void change_set_drop_noops_except_keys_in_rollout(struct change_set *c, const struct kv *kv,
-                                                  struct arena *arena)
+void change_set_drop_noops_unless_they_end_rollout(struct change_set *c, const struct kv *kv,
+                                                   struct arena *arena)
 {
     drop_unchanged(c, kv, REWRITE_FOR_ROLLOUTS, arena);
 }

@@ -17,7 +17,7 @@ struct change_parser {
 static void add_field_error(struct change_parser *r, const char *member, const char *detail)
 {
     change_set_add_error(r->c, ERR_BAD_REQUEST,
-                         change_set_json_pointer_to_change_field(r->c, r->at, member, r->arena),
+                         change_set_format_json_pointer_to_field(r->c, r->at, member, r->arena),
                          detail);
 }
 
@@ -54,7 +54,7 @@ const char *change_parse_feature_flag_definition(struct span name, const struct 
     return e == ERR_OK ? NULL : e == ERR_BODY_TOO_LARGE ? err_native_text(e) : why;
 }
 
-const char *flagset_validation_error(struct span text, struct arena *arena)
+const char *flagset_validate_shared_rules(struct span text, struct arena *arena)
 {
     const struct rule *rule;
     struct fval all;
@@ -92,7 +92,7 @@ static void read_flagset(struct change_parser *r)
     const char *at, *detail = "is missing";
     if (value &&
         config_value_from_json(value, NULL, r->arena, &r->x->value, &r->x->type, &at, &detail))
-        detail = flagset_validation_error(r->x->value, r->arena);
+        detail = flagset_validate_shared_rules(r->x->value, r->arena);
     r->x->type = KV_JSON;
     if (detail)
         add_field_error(r, "value", detail);
@@ -225,7 +225,7 @@ static void read_item(struct change_parser *r)
     struct span op = string_field(r, "op", SPAN("set")),
                 kind = string_field(r, "kind", SPAN("config"));
     const struct kind *k = NULL;
-    r->x->pointer = change_set_json_pointer_to_change_field(r->c, r->at, NULL, r->arena);
+    r->x->pointer = change_set_format_json_pointer_to_field(r->c, r->at, NULL, r->arena);
     r->x->deletes = span_is(op, "delete");
     r->x->must_exist = r->x->deletes;
     for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++)

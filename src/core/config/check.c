@@ -270,7 +270,7 @@ static void require_rollout(struct validator *c, const struct guard_iterator *w)
      * flag. */
     if (v->kind == LINK_FLAG &&
         (!v->change || (!v->source[IMPACT_BEFORE].len &&
-                        value_memo_evaluate_predicate_cached(
+                        value_memo_get_or_compute_predicate_result(
                             &c->impact.memo, flagset_flag_is_off_and_serves_false,
                             v->stored[IMPACT_AFTER].value, &c->kept))))
         return;
@@ -441,8 +441,7 @@ static void check_new_leases(struct validator *c, size_t from, size_t to)
 /* Returns the running rollouts, except those that the transaction ends by writing their keys. */
 static const struct rollout_set *other_rollouts(struct validator *c)
 {
-    const struct rollout_set *all =
-        rollout_get_active_not_ended_by_direct_write(c->callbacks->rollouts);
+    const struct rollout_set *all = rollout_get_rollouts_still_in_effect(c->callbacks->rollouts);
     struct rollout_set *others = ARENA_NEW(&c->kept, struct rollout_set);
     for (size_t i = 0; i < all->n; i++) {
         const struct rollout_plan *p = &all->items[i]->plan;
@@ -566,11 +565,11 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         arena_reset(c->scratch);
     }
     if (c->guards)
-        impact_visit_changes_only_rollout_clients_see(&all, on_staged_reader, c);
+        impact_visit_changes_specific_to_rollout_clients(&all, on_staged_reader, c);
     const struct rollout *user = impact_find_rollout_broken_by_write(&all, c->scratch);
     if (user && !c->consent->forced)
         add_staged_error(c, ERR_ROLLOUT_OVERLAPS, user, "a flag's shared rule would fail");
-    impact_visit_configs_also_affected_by_rollout(&c->impact, &all, on_staged_config, c);
+    impact_visit_overlap_of_write_and_rollouts(&c->impact, &all, on_staged_config, c);
 }
 
 static bool must_check_rollouts(const struct validator *c)
@@ -606,7 +605,7 @@ static void check_impact(struct validator *c, size_t from, size_t to)
     }
     check_new_ancestors(c);
     if (c->consent->approvals && m->structural && m->seen)
-        impact_collect_guarded_config_dependencies(m);
+        impact_collect_dependencies_of_guarded_values(m);
     if (c->guards && !m->over && links_guard_may_refuse_raw(c->callbacks->links))
         check_new_leases(c, from, to);
     if (must_check_rollouts(c))
@@ -630,7 +629,7 @@ static void report_reach(struct validator *c)
     if (c->impact.values && !c->errors->reaches.len &&
         (c->err == ERR_GUARD_APPROVALS || c->err == ERR_GUARD_ROLLOUT ||
          c->err == ERR_GUARD_DELETES || c->err == ERR_GUARD_SIZE))
-        c->errors->reaches = impact_affected_environments_and_guards_json(&c->impact, c->arena);
+        c->errors->reaches = impact_list_environments_and_guards_as_json(&c->impact, c->arena);
 }
 
 /* ---- transactions ---- */
@@ -649,7 +648,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
 {
     size_t n = txn->n_compares, fixed = CONFIG_RULE_COMPARES, more = 0;
     bool fenced = c->callbacks->guards_11 && (c->guards || c->schemas);
-    bool links = flag_acl_write_needs_fence_key(c->prerequisites);
+    bool links = flag_prerequisite_acl_checker_needs_fence_key(c->prerequisites);
     struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
     ranges[0] = config_build_prefix_unchanged_precondition(c->kv, KEYS_SCHEMA);
     ranges[1] = config_build_prefix_unchanged_precondition(c->kv, KEYS_GUARD);
@@ -659,8 +658,8 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     if (c->changes_environments && !fenced)
         ranges[fixed++] = config_build_prefix_unchanged_precondition(c->kv, KEYS_ENV);
     if (links || !fenced)
-        fixed += flag_prerequisite_acl_checker_build_compares(c->prerequisites, &ranges[fixed],
-                                                              n + fixed, c->arena);
+        fixed += flag_build_compares_for_prerequisite_acl_check(c->prerequisites, &ranges[fixed],
+                                                                n + fixed, c->arena);
     c->impact.structural |= links;
     c->impact.seen = &c->seen;
     fenced |= links;
@@ -675,8 +674,8 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
         memcpy(all, txn->compares, n * sizeof(*all));
     memcpy(all + n, ranges, fixed * sizeof(*all));
     if (fenced) {
-        more = impact_build_race_detecting_txn_compares(&c->impact, txn, all + n + fixed, available,
-                                                        c->arena);
+        more = impact_build_compares_against_concurrent_writes(&c->impact, txn, all + n + fixed,
+                                                               available, c->arena);
     } else if (!read_set_build_compares(&c->seen, c->callbacks, c->kv, all + n + fixed, available,
                                         &more)) {
         struct span text = SPAN("these configs have too many references to validate in one write: "
@@ -720,7 +719,7 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
     if (!c->callbacks->rollouts || meant->rollout || meant->as_draft || meant->batch_step)
         return;
     const struct rollout *r = rollout_find_active_by_changed_key(
-        rollout_get_active_not_ended_by_direct_write(c->callbacks->rollouts), key);
+        rollout_get_rollouts_still_in_effect(c->callbacks->rollouts), key);
     if ((!r && (c->conflicts_with_rollouts || !can_be_rolled_out(key))) ||
         (op->type == KV_OP_PUT && span_starts(key, keys_prefix(KEYS_FLAG)) &&
          flagset_is_flag_switched_off(op->put.value, c->scratch)))

@@ -482,7 +482,7 @@ void change_set_add_error(struct change_set *c, enum err e, struct span pointer,
                           const char *detail);
 /* Returns the JSON Pointer "<list_at>/<index>/<field>". The last part is omitted if field is
  * NULL. */
-struct span change_set_json_pointer_to_change_field(const struct change_set *c, size_t index,
+struct span change_set_format_json_pointer_to_field(const struct change_set *c, size_t index,
                                                     const char *field, struct arena *arena);
 /* Parses the request's JSON array of changes (c->list) into c->items. Parse errors are saved in the
  * change set, and reported after the keys have been read. */
@@ -528,14 +528,12 @@ struct change_walk {
 /* Joins the key ranges `a` and `b` by name, which is the key without its prefix. Calls `each` once
  * per name, with the matching key from each range. Returns ERR_HISTORY_WIDE if there are more than
  * CHANGE_KEYS_SCAN_MAX keys, or an error of kv_page. */
-enum err config_visit_two_key_ranges_paired_by_name(const struct kv *kv,
-                                                    const struct change_walk *a,
-                                                    const struct change_walk *b,
-                                                    struct arena *arena,
-                                                    void (*each)(void *context, struct span rest,
-                                                                 const struct kv_version *x,
-                                                                 const struct kv_version *y),
-                                                    void *context) MUST_CHECK;
+enum err config_join_key_ranges_by_name(const struct kv *kv, const struct change_walk *a,
+                                        const struct change_walk *b, struct arena *arena,
+                                        void (*each)(void *context, struct span rest,
+                                                     const struct kv_version *x,
+                                                     const struct kv_version *y),
+                                        void *context) MUST_CHECK;
 
 /* An import of a file into one environment. The file normally holds names and values, which become
  * configs. A file of the form {"flags": {name: definition}, "$evaluators": {name: rule}} is
@@ -566,8 +564,8 @@ void import_convert_file_to_changes(struct change_set *c, struct arena *arena);
 /* Adds a compare on the fence key (fence.c) to the transaction. Imports, rollbacks and writes that
  * change dependencies between configs all put that key, so the transaction fails if one of them
  * commits first. */
-void config_txn_require_no_import_or_reference_change(const struct kv *kv, struct kv_txn *txn,
-                                                      struct arena *arena);
+void config_txn_require_fence_key_unchanged(const struct kv *kv, struct kv_txn *txn,
+                                            struct arena *arena);
 /* Adds a put of the key "confman/fence" to the transaction of an import, rollback or undo.
  * Concurrent writes compare that key, and so notice that this transaction committed first
  * (fence.c). */

@@ -305,8 +305,8 @@ struct change_set *draft_find_flags_due_to_be_enabled_or_deleted(const struct kv
 /* Removes the changes that would only write a key's current value again, like
  * change_set_drop_noops. It keeps such a change if writing it would end a running rollout of the
  * key (see change_would_end_active_rollout). */
-void change_set_drop_noops_except_keys_in_rollout(struct change_set *c, const struct kv *kv,
-                                                  struct arena *arena);
+void change_set_drop_noops_unless_they_end_rollout(struct change_set *c, const struct kv *kv,
+                                                   struct arena *arena);
 /* Builds the transaction, unless the set has errors, is empty or is too large.
  * Call change_set_drop_noops first. */
 void change_set_build_txn(struct change_set *c, struct arena *arena, struct change_outcome *out);
@@ -378,7 +378,7 @@ bool batch_for_each_key_written_by_step(const struct kv_version *completed_step,
 const char *change_parse_feature_flag_definition(struct span name, const struct jdoc *value,
                                                  struct arena *arena, struct change *change);
 /* Validates the rules shared by an environment's flags. Returns an error message, or NULL. */
-const char *flagset_validation_error(struct span text, struct arena *arena);
+const char *flagset_validate_shared_rules(struct span text, struct arena *arena);
 const char *flag_name_validation_error(struct span name);
 /* Returns "<prefix><environment>", followed by "/<name>" if name is not empty. */
 struct span flag_build_store_key(enum keys_prefix_id keys, struct span environment,
@@ -388,8 +388,8 @@ struct span flag_build_store_key(enum keys_prefix_id keys, struct span environme
 
 /* If the value that `change` imports equals the stored value, keeps the stored type and number
  * formatting, so that importing a file twice changes nothing. */
-void import_keep_stored_format_if_value_is_equal(const struct import *import, const struct kv *kv,
-                                                 struct change *change, struct arena *arena);
+void import_preserve_format_of_unchanged_value(const struct import *import, const struct kv *kv,
+                                               struct change *change, struct arena *arena);
 
 /* ---- gather.c ---- */
 

@@ -85,7 +85,7 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
         out->forced = jdoc_get_bool(state, "force");
         out->now = jdoc_get_bool(state, "now");
         out->why = jdoc_get_text(state, "why");
-        draft_load_rollout(kv, out, arena);
+        draft_refresh_state_from_its_rollout(kv, out, arena);
     }
     return jdoc_is(out->changes, JDOC_ARRAY) && jdoc_is(out->base, JDOC_ARRAY) &&
            out->base->n == out->changes->n && out->changes->n <= CHANGES_MAX &&
@@ -143,7 +143,7 @@ void draft_parse_changes(struct change_set *c, const struct draft *d, struct are
  * rewritten for replication. */
 static struct span version_mark(const struct kv_version *v, char out[2 * NUMBER_TEXT_MAX])
 {
-    size_t n = number_text(v ? (double)kv_version_counted_across_deletes(v) : 0, out);
+    size_t n = number_text(v ? (double)kv_get_cumulative_version_number(v) : 0, out);
     out[n++] = '@';
     return span_of(out, n + number_text(v ? (double)kv_updated_ms(v) : 0, out + n));
 }
@@ -610,7 +610,7 @@ static void check_publishable(struct change_set *c, struct draft *d, const struc
 static void publish(struct change_set *c, struct draft *d, const struct kv *kv, struct arena *arena)
 {
     check_publishable(c, d, kv, arena);
-    change_set_drop_noops_except_keys_in_rollout(c, kv, arena);
+    change_set_drop_noops_unless_they_end_rollout(c, kv, arena);
     require_draft_unchanged(c, d, arena);
     put_state(c, d, DRAFT_PUBLISHED, 0, SPAN_NONE, arena);
 }

@@ -30,8 +30,8 @@ static bool replaces_flag(struct impact *m, const struct impact_value *v)
 {
     return v->kind == LINK_FLAG && v->source[IMPACT_BEFORE].len && v->source[IMPACT_AFTER].len &&
            !span_equal(v->source[IMPACT_BEFORE], v->source[IMPACT_AFTER]) &&
-           !value_memo_evaluate_predicate_cached(&m->memo, flagset_is_flag_switched_off,
-                                                 v->stored[IMPACT_AFTER].value, m->arena);
+           !value_memo_get_or_compute_predicate_result(&m->memo, flagset_is_flag_switched_off,
+                                                       v->stored[IMPACT_AFTER].value, m->arena);
 }
 
 static void add_replaced(struct draft_conflicts *all, struct span key, struct arena *arena)
@@ -58,8 +58,8 @@ struct draft_conflicts draft_find_conflicts(const struct change_set *c, const st
         add_replaced(&all, v->source[IMPACT_BEFORE], arena);
         const struct kv_version *old = kv_get(kv, v->source[IMPACT_BEFORE], 0);
         if (!old || !draft_key_is_newer(old, d->record) ||
-            !value_memo_evaluate_predicate_cached(&m->memo, flagset_is_flag_switched_off,
-                                                  kv_value(old), m->arena))
+            !value_memo_get_or_compute_predicate_result(&m->memo, flagset_is_flag_switched_off,
+                                                        kv_value(old), m->arena))
             continue;
         for (size_t i = 0; i < c->n; i++)
             if (!all.why[i] && span_equal(c->items[i].key, v->cause))
@@ -70,7 +70,7 @@ struct draft_conflicts draft_find_conflicts(const struct change_set *c, const st
     return all;
 }
 
-void draft_load_rollout(const struct kv *kv, struct draft *d, struct arena *arena)
+void draft_refresh_state_from_its_rollout(const struct kv *kv, struct draft *d, struct arena *arena)
 {
     struct span prefix = SPAN("rollout "); /* as written by draft_mark_rolling */
     if (d->state != DRAFT_ROLLING || !span_starts(d->why, prefix) ||

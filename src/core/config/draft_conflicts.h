@@ -22,7 +22,8 @@ struct draft_conflicts draft_find_conflicts(const struct change_set *c, const st
 /* If the draft's stored state is "rolling", sets d->rollout. A direct write may have ended that
  * rollout already. The leader will then soon store the draft as failed, so this function marks `d`
  * as failed right away. */
-void draft_load_rollout(const struct kv *kv, struct draft *d, struct arena *arena);
+void draft_refresh_state_from_its_rollout(const struct kv *kv, struct draft *d,
+                                          struct arena *arena);
 /* True if the result of the ended rollout `r` must still be recorded in the draft `d`.
  *
  * If a direct write to its keys ends a rollout, the draft is not updated at once. Users may change

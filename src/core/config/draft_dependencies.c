@@ -554,7 +554,7 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
     return any;
 }
 
-void impact_collect_guarded_config_dependencies(struct impact *m)
+void impact_collect_dependencies_of_guarded_values(struct impact *m)
 {
     struct closure after = { .impact = m, .side = IMPACT_AFTER };
     CHECK(m->seen);
@@ -636,7 +636,7 @@ bool rollout_build_txn_to_commit_staged_values(const struct rollout *r, const st
          x++) {
         struct keys_buffer buffer;
         const struct kv_version *v =
-            kv_get(kv, rollout_staged_value_key(r->id, false, x->key, &buffer), 0);
+            kv_get(kv, rollout_build_staged_value_key(r->id, false, x->key, &buffer), 0);
         if (x->deletes)
             *ops++ = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = x->key } };
         else if (v)
@@ -708,8 +708,8 @@ static void search_rollout(struct staged_search *s, const struct rollout *r, str
     s->write->over = m.over;
 }
 
-void impact_visit_changes_only_rollout_clients_see(struct impact *write_impact,
-                                                   staged_reader_callback *visit, void *context)
+void impact_visit_changes_specific_to_rollout_clients(struct impact *write_impact,
+                                                      staged_reader_callback *visit, void *context)
 {
     struct staged_search s = { .write = write_impact, .visit = visit, .context = context };
     struct arena arena;
@@ -730,7 +730,7 @@ void impact_visit_changes_only_rollout_clients_see(struct impact *write_impact,
     map_close(&s.rules);
 }
 
-bool impact_write_may_affect_active_rollouts(struct impact *write)
+bool impact_may_include_active_rollouts(struct impact *write)
 {
     struct staged_search s = { .write = write };
     struct arena arena;

@@ -85,7 +85,7 @@ static bool compare_file_step(struct batch_planner *g, size_t budget)
         g->err = c->import->flags ? config_authorize_read(c->world, x->key, SPAN_NONE) : ERR_OK;
         if (g->err != ERR_OK)
             return false;
-        import_keep_stored_format_if_value_is_equal(c->import, g->kv, x, &g->scratch);
+        import_preserve_format_of_unchanged_value(c->import, g->kv, x, &g->scratch);
         const struct kv_version *now = kv_get(g->kv, x->key, 0);
         x->there = now != NULL;
         x->same = now && now->type == x->type && span_equal(kv_value(now), x->value);
@@ -259,7 +259,7 @@ static void undo_key(void *context, struct span key, bool deleted)
      * makes the undo fail. */
     struct change *x = add_change(g, key, was, now != NULL);
     x->has_version = !g->c->consent->forced;
-    x->version = now ? kv_version_counted_across_deletes(now) : 0;
+    x->version = now ? kv_get_cumulative_version_number(now) : 0;
 }
 
 struct step_check {

@@ -201,9 +201,8 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
         .world = callbacks, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
     };
     m.seen = fence ? &seen : NULL;
-    m.rollouts = callbacks->rollouts
-                     ? rollout_get_active_not_ended_by_direct_write(callbacks->rollouts)
-                     : NULL;
+    m.rollouts =
+        callbacks->rollouts ? rollout_get_rollouts_still_in_effect(callbacks->rollouts) : NULL;
     if (!w.over)
         impact_find_values_affected_by_txn(&m, 0, txn.n_success);
     for (const struct impact_value *v = m.values; v && !m.over && verdict != GUARD_RAW_REFUSED;
@@ -212,7 +211,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
         verdict = one > verdict ? one : verdict;
     }
     if (verdict != GUARD_RAW_REFUSED)
-        impact_visit_changes_only_rollout_clients_see(&m, on_staged_reader, &verdict);
+        impact_visit_changes_specific_to_rollout_clients(&m, on_staged_reader, &verdict);
     /* If the write is too complex to analyze, allow it only if the caller may override all guards.
      * This decision does not depend on stored values, so it needs no compares. */
     if (w.over || m.over)

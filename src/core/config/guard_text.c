@@ -14,7 +14,8 @@ static void keep_first(void *context, struct span pointer, const char *why)
         *first = (struct first_error){ pointer, why };
 }
 
-const char *guard_text_validation_error(struct span text, struct arena *arena, struct span *pointer)
+const char *guard_find_first_error_in_definition(struct span text, struct arena *arena,
+                                                 struct span *pointer)
 {
     struct first_error first = { 0 };
     struct guard guard;

@@ -222,7 +222,7 @@ static enum impact_change compare_flags(struct impact *m, struct span before, st
     impact_analysis_consume_cpu_budget(m, IMPACT_FLAG_PARSE_COST * (before.len + after.len));
     change = ARENA_NEW(m->arena, enum impact_change);
     *change =
-        flagset_change_only_switches_off(before, after, &m->scratch) ? IMPACT_KILL : IMPACT_CHANGED;
+        flagset_change_is_kill_switch(before, after, &m->scratch) ? IMPACT_KILL : IMPACT_CHANGED;
     map_set(&m->compared_flags, hash, change);
     return *change;
 }

@@ -250,9 +250,9 @@ typedef void staged_config_callback(void *context, const struct staged_config *x
  * - `write_impact` is the normal one. The work done and the keys read are added to it.
  * - `worst_case_impact` treats every written key as changed. Compute it with `ignore_values` and
  *   `rollouts` set. */
-void impact_visit_configs_also_affected_by_rollout(struct impact *write_impact,
-                                                   struct impact *worst_case_impact,
-                                                   staged_config_callback *visit, void *context);
+void impact_visit_overlap_of_write_and_rollouts(struct impact *write_impact,
+                                                struct impact *worst_case_impact,
+                                                staged_config_callback *visit, void *context);
 /* Returns a running rollout that the write would break, because one of the rollout's flags would
  * lose a shared rule or no longer compile. Returns NULL if there is none. */
 const struct rollout *impact_find_rollout_broken_by_write(struct impact *worst_case,
@@ -379,7 +379,7 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
 /* Finds the store keys that guarded values will depend on after the transaction, and adds them to
  * m->seen (the set of keys that validation has read). This covers each config or flag that the
  * transaction affects and whose guard requires approvals. */
-void impact_collect_guarded_config_dependencies(struct impact *m);
+void impact_collect_dependencies_of_guarded_values(struct impact *m);
 /* A callback that receives one value `v` which the rollout `r` affects. `staged` is the impact
  * analysis of that rollout. `v` and `staged` are valid only during the call. */
 typedef void staged_reader_callback(void *context, const struct rollout *r, struct impact *staged,
@@ -391,11 +391,11 @@ typedef void staged_reader_callback(void *context, const struct rollout *r, stru
  *
  * Compute `write_impact` with `ignore_values` and `rollouts` set. If write_impact->over is set
  * afterwards, a limit was exceeded and values may have been missed. */
-void impact_visit_changes_only_rollout_clients_see(struct impact *write_impact,
-                                                   staged_reader_callback *visit, void *context);
+void impact_visit_changes_specific_to_rollout_clients(struct impact *write_impact,
+                                                      staged_reader_callback *visit, void *context);
 /* True if a value being rolled out (write->rollouts) may depend on a value that the write
  * affects. */
-bool impact_write_may_affect_active_rollouts(struct impact *write);
+bool impact_may_include_active_rollouts(struct impact *write);
 /* Builds the transaction that writes the rollout's new values. Returns false if one of its staged
  * values is missing. */
 bool rollout_build_txn_to_commit_staged_values(const struct rollout *r, const struct kv *kv,
@@ -458,13 +458,13 @@ const char *guard_merge_required_rollout_plans(struct impact *m, struct rollout_
 /* True if the caller is allowed to see the name of the iterator's current guard. */
 bool guard_is_visible_to_caller(const struct impact *m, const struct guard_iterator *iterator);
 /* Returns the JSON array of the environments and guards that the transaction affects. */
-struct span impact_affected_environments_and_guards_json(struct impact *m, struct arena *arena);
+struct span impact_list_environments_and_guards_as_json(struct impact *m, struct arena *arena);
 
 /* ---- fence.c ---- */
 
 /* Returns a compare that fails if a key in the range is put after the current revision. */
-struct kv_compare config_build_no_puts_in_range_precondition(const struct kv *kv, struct span key,
-                                                             struct span end);
+struct kv_compare config_build_precondition_against_puts_in_range(const struct kv *kv,
+                                                                  struct span key, struct span end);
 
 /* Returns a compare that fails if the key "confman/fence" has been written since this call. */
 struct kv_compare config_build_fence_precondition(const struct kv *kv);
@@ -475,9 +475,9 @@ enum { FENCE_COMPARES_MIN = 2 };
  * `m`, and returns their number. `capacity` is at least FENCE_COMPARES_MIN. If m->structural is
  * set, also adds a put of the key "confman/fence", which makes the compares of concurrent writes
  * fail (fence.c). */
-size_t impact_build_race_detecting_txn_compares(const struct impact *m, struct kv_txn *txn,
-                                                struct kv_compare *out, size_t capacity,
-                                                struct arena *arena);
+size_t impact_build_compares_against_concurrent_writes(const struct impact *m, struct kv_txn *txn,
+                                                       struct kv_compare *out, size_t capacity,
+                                                       struct arena *arena);
 /* Builds the compares that make a raw write fail if a concurrent write invalidates the impact
  * analysis `m`. The caller passes one range, [deleted, deleted_end), that encloses everything the
  * raw write deletes. The compares also fail if a concurrent write puts a key in that range. */

@@ -239,7 +239,7 @@ static const struct rollout *find_pinning_rollout(struct impact *write, struct i
         if (!r || span_equal(key, own))
             continue;
         const struct kv_version *copy =
-            kv_get(all->kv, rollout_staged_value_key(r->id, false, key, &buffer), 0);
+            kv_get(all->kv, rollout_build_staged_value_key(r->id, false, key, &buffer), 0);
         if (copy && replaces_copied_value(write, key, kv_value(copy)))
             return r;
     }
@@ -259,7 +259,7 @@ const struct rollout *impact_find_conflicting_rollout(struct impact *write,
     bool kills = span_starts(v->cause, keys_prefix(KEYS_FLAG)) &&
                  config_lookup_after_txn(worst_case->kv, worst_case->txn, NULL, v->cause, 0,
                                          &written, &flag) &&
-                 value_memo_evaluate_predicate_cached(&write->memo, flagset_is_flag_switched_off,
-                                                      flag.value, write->arena);
+                 value_memo_get_or_compute_predicate_result(
+                     &write->memo, flagset_is_flag_switched_off, flag.value, write->arena);
     return kills ? NULL : r;
 }

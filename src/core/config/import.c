@@ -62,8 +62,8 @@ static bool has_same_order(const struct jdoc *a, const struct jdoc *b)
     return true;
 }
 
-void import_keep_stored_format_if_value_is_equal(const struct import *import, const struct kv *kv,
-                                                 struct change *change, struct arena *arena)
+void import_preserve_format_of_unchanged_value(const struct import *import, const struct kv *kv,
+                                               struct change *change, struct arena *arena)
 {
     const struct kv_version *now = kv_get(kv, change->key, 0);
     uint64_t steps = 0;
@@ -185,7 +185,7 @@ static void import_shared_rules(struct importer *i, const struct jdoc *v, struct
                           .pointer = pointer_of(i, v),
                           .value = arena_take(i->arena, &b),
                           .type = KV_JSON };
-    const char *detail = flagset_validation_error(x->value, scratch);
+    const char *detail = flagset_validate_shared_rules(x->value, scratch);
     if (detail)
         change_set_add_error(i->c, ERR_BAD_REQUEST, x->pointer,
                              arena_text(i->arena, span_text(detail)));
@@ -279,16 +279,16 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
             m->flags ? config_authorize_read(c->world, c->items[i].key, SPAN_NONE) : ERR_OK;
         if (e != ERR_OK)
             return e;
-        import_keep_stored_format_if_value_is_equal(m, kv, &c->items[i], arena);
+        import_preserve_format_of_unchanged_value(m, kv, &c->items[i], arena);
     }
     if (!m->replace || c->n_faults)
         return ERR_OK;
     struct change_walk all = { .prefixes = { import_get_target_key_prefix(c, arena) }, .n = 1 };
     /* The import deletes every key that is not in the file. Make it fail and be planned again if a
      * key is written under the prefix meanwhile, or that key would survive. */
-    c->guards[0] = config_build_no_puts_in_range_precondition(
+    c->guards[0] = config_build_precondition_against_puts_in_range(
         kv, all.prefixes[0], kv_prefix_end(all.prefixes[0], arena));
     c->n_guards = 1;
     struct removal_scan r = { .c = c, .arena = arena, .n = c->n };
-    return config_visit_two_key_ranges_paired_by_name(kv, &all, &all, arena, remove_missing, &r);
+    return config_join_key_ranges_by_name(kv, &all, &all, arena, remove_missing, &r);
 }

@@ -3,11 +3,11 @@
 #include "core/config/kill_switch.h"
 #include "core/config/config_int.h"
 
-bool kill_switch_must_rewrite_already_off_flag(struct kill_switch_check *k,
-                                               const struct kv_version *flag)
+bool kill_switch_needs_write_even_if_flag_is_off(struct kill_switch_check *k,
+                                                 const struct kv_version *flag)
 {
     struct span key = kv_key(flag);
-    if (kv_version_counted_across_deletes(flag) / KV_ERA_VERSIONS < k->era)
+    if (kv_get_cumulative_version_number(flag) / KV_ERA_VERSIONS < k->era)
         return true;
     if (!k->scheduled)
         k->scheduled = draft_find_flags_due_to_be_enabled_or_deleted(k->kv, k->arena);

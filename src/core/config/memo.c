@@ -17,8 +17,8 @@ static int compare_result(const void *key, const struct tree_node *node)
     return memcmp(key, r->key, sizeof(r->key));
 }
 
-bool value_memo_evaluate_predicate_cached(struct value_memo *memo, value_test *test,
-                                          struct span value, struct arena *arena)
+bool value_memo_get_or_compute_predicate_result(struct value_memo *memo, value_test *test,
+                                                struct span value, struct arena *arena)
 {
     static const struct tree_type type = { .compare = compare_result };
     struct result wanted = { .key = { (uintptr_t)value.data, value.len, (uintptr_t)test } };
@@ -46,5 +46,5 @@ bool value_memo_has_references(struct value_memo *memo, struct span value, struc
 {
     return value.len <= SCAN_BYTES_MAX
                ? resolve_has_references(value)
-               : value_memo_evaluate_predicate_cached(memo, has_references, value, arena);
+               : value_memo_get_or_compute_predicate_result(memo, has_references, value, arena);
 }

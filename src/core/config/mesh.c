@@ -33,7 +33,7 @@ static bool registered(void *context, struct mesh_name name, struct span tag)
 static bool speaks_tcp(const struct resolve_context *scope, struct mesh_name name,
                        struct arena *arena)
 {
-    struct span key = mesh_format_name(MESH_CONFIGS MESH_TRAFFIC, name, arena);
+    struct span key = mesh_format_namespaced_service_name(MESH_CONFIGS MESH_TRAFFIC, name, arena);
     struct mesh_config_parser r = { .arena = arena };
     struct mesh_traffic t;
     struct typed_value found;

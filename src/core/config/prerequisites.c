@@ -325,7 +325,7 @@ static struct span staged_definition(struct prerequisite_checker *c, struct span
     const struct rollout *r =
         c->callbacks->rollouts
             ? rollout_find_active_by_changed_key(
-                  rollout_get_active_not_ended_by_direct_write(c->callbacks->rollouts), key)
+                  rollout_get_rollouts_still_in_effect(c->callbacks->rollouts), key)
             : NULL;
     struct kv_txn txn;
     struct typed_value found;
@@ -476,14 +476,14 @@ bool flag_put_uses_unauthorized_prerequisite(struct prerequisite_checker *c,
     return denied;
 }
 
-bool flag_acl_write_needs_fence_key(const struct prerequisite_checker *c)
+bool flag_prerequisite_acl_checker_needs_fence_key(const struct prerequisite_checker *c)
 {
     return c && c->links_unreadable && c->callbacks->guards_11;
 }
 
-size_t flag_prerequisite_acl_checker_build_compares(const struct prerequisite_checker *c,
-                                                    struct kv_compare *out, size_t used,
-                                                    struct arena *arena)
+size_t flag_build_compares_for_prerequisite_acl_check(const struct prerequisite_checker *c,
+                                                      struct kv_compare *out, size_t used,
+                                                      struct arena *arena)
 {
     struct span flags = keys_prefix(KEYS_FLAG);
     size_t n = 1;
@@ -491,12 +491,12 @@ size_t flag_prerequisite_acl_checker_build_compares(const struct prerequisite_ch
         may_read(c, flags, keys_prefix_end(KEYS_FLAG)))
         return 0;
     if (!c->links_unreadable) {
-        out[0] =
-            config_build_no_puts_in_range_precondition(c->kv, keys_prefix(KEYS_FENCE), SPAN_NONE);
+        out[0] = config_build_precondition_against_puts_in_range(c->kv, keys_prefix(KEYS_FENCE),
+                                                                 SPAN_NONE);
         return 1;
     }
-    out[0] =
-        config_build_no_puts_in_range_precondition(c->kv, flags, keys_prefix_end(KEYS_FLAGSET));
+    out[0] = config_build_precondition_against_puts_in_range(c->kv, flags,
+                                                             keys_prefix_end(KEYS_FLAGSET));
     for (const struct level *l = c->levels; l; l = l->next) {
         if (!l->linked)
             continue;
@@ -505,8 +505,8 @@ size_t flag_prerequisite_acl_checker_build_compares(const struct prerequisite_ch
              * over all flags and shared rules. */
             return 1;
         struct span prefix = flagset_key(arena, l->name, SPAN_NONE);
-        out[n++] =
-            config_build_no_puts_in_range_precondition(c->kv, prefix, kv_prefix_end(prefix, arena));
+        out[n++] = config_build_precondition_against_puts_in_range(c->kv, prefix,
+                                                                   kv_prefix_end(prefix, arena));
     }
     /* Narrow the compare out[0]. So far it covers all flags and the shared rules, whose keys sort
      * after the flags. The loop above has added separate compares for the flags, so out[0] can
@@ -552,7 +552,7 @@ void flag_txn_require_env_inheritance_unchanged(const struct config_callbacks *c
     /* Add a compare that fails if an environment's parent changes before the write commits. If the
      * guard check has already added compares, they detect such a change too. */
     if (!fence->condition.n_compares && !raw_write_is_denied(&c, r) &&
-        flag_prerequisite_acl_checker_build_compares(&c, compare, KV_OPS_MAX - 1, arena))
+        flag_build_compares_for_prerequisite_acl_check(&c, compare, KV_OPS_MAX - 1, arena))
         fence->condition = (struct kv_txn){ .compares = compare, .n_compares = 1 };
 }
 

@@ -16,7 +16,7 @@ bool flag_put_uses_unauthorized_prerequisite(struct prerequisite_checker *c,
 /* True if the transaction must put the fence key, so that concurrent writes are validated again
  * (fence.c). That is needed if the write changes an environment's parent, and an environment whose
  * flags the caller may not read thereby gains an ancestor or a descendant. `c` may be NULL. */
-bool flag_acl_write_needs_fence_key(const struct prerequisite_checker *c);
+bool flag_prerequisite_acl_checker_needs_fence_key(const struct prerequisite_checker *c);
 enum { PARENT_COMPARES_MAX = 32 };
 /* Builds transaction compares that keep the permission check on a flag's prerequisites valid. That
  * check depends on each environment's parent. The compares therefore detect a race between a flag
@@ -24,9 +24,9 @@ enum { PARENT_COMPARES_MAX = 32 };
  *
  * `used` is the number of compares that the transaction already has. If there is no room for one
  * compare per environment, a single compare covers all flags. */
-size_t flag_prerequisite_acl_checker_build_compares(const struct prerequisite_checker *c,
-                                                    struct kv_compare *out, size_t used,
-                                                    struct arena *arena);
+size_t flag_build_compares_for_prerequisite_acl_check(const struct prerequisite_checker *c,
+                                                      struct kv_compare *out, size_t used,
+                                                      struct arena *arena);
 /* Adds a compare to `fence` so that the raw write `r` fails if any environment's parent changes
  * before the write commits. The caller's permissions on the dependencies of the written flags have
  * been checked, but that check holds only for the current parents. Does nothing if `fence` already

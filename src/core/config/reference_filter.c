@@ -131,7 +131,7 @@ void reference_filter_add_rollouts(struct reference_filter *f, const struct roll
             const struct rollout_change *c = &r->plan.changes[k];
             struct keys_buffer buffer;
             const struct kv_version *v =
-                kv_get(f->kv, rollout_staged_value_key(r->id, false, c->key, &buffer), 0);
+                kv_get(f->kv, rollout_build_staged_value_key(r->id, false, c->key, &buffer), 0);
             if (c->flag || (v && !resolve_has_references(kv_value(v))))
                 continue;
             /* A deletion counts too, because it can expose an inherited config. */
@@ -161,7 +161,7 @@ static bool passes_name(const struct reference_filter *f, struct span name)
     return entry && entry->passes;
 }
 
-bool reference_filter_config_may_be_affected(const struct reference_filter *f, struct span key)
+bool reference_filter_may_match_config(const struct reference_filter *f, struct span key)
 {
     struct span environment, name;
     if (!f->built)
@@ -186,9 +186,9 @@ static bool is_visible(const struct kv *kv, struct span key, const struct span *
     return visible;
 }
 
-bool reference_filter_environments_may_be_affected(const struct reference_filter *f,
-                                                   const struct span *levels, size_t n_levels,
-                                                   size_t n_configs)
+bool reference_filter_any_config_may_be_affected(const struct reference_filter *f,
+                                                 const struct span *levels, size_t n_levels,
+                                                 size_t n_configs)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
     struct arena scratch;

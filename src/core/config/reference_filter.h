@@ -51,13 +51,13 @@ void reference_filter_build(struct reference_filter *f);
 
 /* True if the config with this store key may depend on one of the changed configs or secrets. False
  * means that it certainly does not. */
-bool reference_filter_config_may_be_affected(const struct reference_filter *f, struct span key);
-/* Like reference_filter_config_may_be_affected, but for all configs that a reader in the
+bool reference_filter_may_match_config(const struct reference_filter *f, struct span key);
+/* Like reference_filter_may_match_config, but for all configs that a reader in the
  * environment levels[0] gets from the environments in `levels`. False means that none of them
  * depends on a change; true means that some might.
  *
  * `n_configs` is the number of configs that the caller would otherwise check one by one. If that
  * would be cheaper, this function skips its own check and returns true. */
-bool reference_filter_environments_may_be_affected(const struct reference_filter *f,
-                                                   const struct span *levels, size_t n_levels,
-                                                   size_t n_configs);
+bool reference_filter_any_config_may_be_affected(const struct reference_filter *f,
+                                                 const struct span *levels, size_t n_levels,
+                                                 size_t n_configs);

@@ -306,7 +306,7 @@ int64_t rollout_find_id_using_secret(const struct rollout_index *rollouts, const
                                      struct span name_space, struct span path, struct arena *arena)
 {
     const struct rollout_set *set =
-        rollouts ? rollout_get_active_not_ended_by_direct_write(rollouts) : NULL;
+        rollouts ? rollout_get_rollouts_still_in_effect(rollouts) : NULL;
     struct secret_search search = { .name_space = name_space, .path = path };
     for (size_t i = 0; set && i < set->n; i++) {
         const struct rollout *r = set->items[i];
@@ -314,7 +314,7 @@ int64_t rollout_find_id_using_secret(const struct rollout_index *rollouts, const
             const struct rollout_change *c = &r->plan.changes[k];
             struct keys_buffer buffer;
             const struct kv_version *v =
-                kv_get(kv, rollout_staged_value_key(r->id, false, c->key, &buffer), 0);
+                kv_get(kv, rollout_build_staged_value_key(r->id, false, c->key, &buffer), 0);
             if (v && !c->flag)
                 config_for_each_reference(kv_value(v), v->type, arena, match_secret, &search);
             if (search.found)

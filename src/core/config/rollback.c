@@ -65,14 +65,12 @@ static const struct kv_version *advance_levels(struct scan_cursor *levels, size_
     return nearest;
 }
 
-enum err config_visit_two_key_ranges_paired_by_name(const struct kv *kv,
-                                                    const struct change_walk *a,
-                                                    const struct change_walk *b,
-                                                    struct arena *arena,
-                                                    void (*each)(void *context, struct span rest,
-                                                                 const struct kv_version *x,
-                                                                 const struct kv_version *y),
-                                                    void *context)
+enum err config_join_key_ranges_by_name(const struct kv *kv, const struct change_walk *a,
+                                        const struct change_walk *b, struct arena *arena,
+                                        void (*each)(void *context, struct span rest,
+                                                     const struct kv_version *x,
+                                                     const struct kv_version *y),
+                                        void *context)
 {
     struct scan_cursor *sides = ARENA_ARRAY(arena, struct scan_cursor, a->n + b->n);
     for (size_t i = 0; i < a->n; i++)
@@ -221,7 +219,7 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, str
     for (size_t i = 0; i < c->n_scopes && e == ERR_OK; i++) {
         struct change_walk then = { { c->scopes[i] }, 1, c->revision };
         struct change_walk now = { { c->scopes[i] }, 1, 0 };
-        e = config_visit_two_key_ranges_paired_by_name(kv, &then, &now, arena, undo_each, &u);
+        e = config_join_key_ranges_by_name(kv, &then, &now, arena, undo_each, &u);
     }
     return e;
 }

@@ -34,7 +34,7 @@ static struct kv_op state_op(int64_t id, const struct rollout_state *s, struct a
 
 static struct span staged_key(int64_t id, bool mix, struct span key, struct arena *arena)
 {
-    return rollout_staged_value_key(id, mix, key, ARENA_NEW(arena, struct keys_buffer));
+    return rollout_build_staged_value_key(id, mix, key, ARENA_NEW(arena, struct keys_buffer));
 }
 
 static const char *key_error_message(struct span key, const char *why, struct arena *arena)
@@ -268,7 +268,7 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ch
     p->changes = ARENA_ARRAY(arena, struct rollout_change, c->n);
     for (const struct change *x = c->items; x < c->items + c->n; x++) {
         const struct rollout *other = rollout_find_active_by_changed_key(
-            rollout_get_active_not_ended_by_direct_write(c->world->rollouts), x->key);
+            rollout_get_rollouts_still_in_effect(c->world->rollouts), x->key);
         bool flag = span_starts(x->key, keys_prefix(KEYS_FLAG));
         if (!flag && !span_starts(x->key, keys_prefix(KEYS_CONFIG)))
             return refuse(out, ERR_ROLLOUT_INVALID,
@@ -296,7 +296,7 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ch
                                             arena));
         p->changes[p->n_changes++] =
             (struct rollout_change){ x->key, x->deletes, flag,
-                                     x->before ? kv_version_counted_across_deletes(x->before) : 0,
+                                     x->before ? kv_get_cumulative_version_number(x->before) : 0,
                                      rollout_value_checksum(x->before) };
     }
     p->seed = span_from(p->changes[0].key, SPAN("confman/").len);
@@ -331,7 +331,7 @@ static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
      * looks small could then reach nearly all clients of other users. Newer cluster versions
      * prevent that with a cap on the clients per wave (`wave_limits`). Without that cap, require
      * that the first wave selects clients by label. */
-    if (!wave_limits && p->reporters && rollout_plan_changes_any_key_of_kind(p, false) &&
+    if (!wave_limits && p->reporters && rollout_plan_has_change_of_kind(p, false) &&
         !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
         return "a guard requires a rollout in stages: until all members are upgraded, a rollout "
                "with reporters must begin with a wave that selects by label";
@@ -383,8 +383,7 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
 
 static void check_free_slot(const struct config_callbacks *callbacks, struct change_outcome *out)
 {
-    const struct rollout_set *active =
-        rollout_get_active_not_ended_by_direct_write(callbacks->rollouts);
+    const struct rollout_set *active = rollout_get_rollouts_still_in_effect(callbacks->rollouts);
     struct span user = user_name_for_fair_share_limit(callbacks);
     size_t own = 0;
     for (size_t i = 0; i < active->n && user.len; i++)
@@ -877,8 +876,8 @@ void rollout_build_txn_to_delete_staged_values(const struct rollout *r, struct a
     txn->n_success = 1;
 }
 
-bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *arena,
-                             struct kv_txn *out)
+bool rollout_build_txn_to_prune_finished_rollouts(const struct kv *kv, size_t keep,
+                                                  struct arena *arena, struct kv_txn *out)
 {
     struct kv_range_result all = rollout_list_state_records(kv, 0, arena);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2 * PRUNE_MAX);
@@ -956,13 +955,13 @@ static bool environment_refers_to_plan(const struct rollout_plan *p,
     bool does = found.more && !reader->exact && !reader->flags;
     arena_open(&scratch, arena->alloc);
     bool filtered = reader->filter->built;
-    if (!reference_filter_environments_may_be_affected(reader->filter, reader->levels,
-                                                       reader->n_levels, found.n))
+    if (!reference_filter_any_config_may_be_affected(reader->filter, reader->levels,
+                                                     reader->n_levels, found.n))
         found.n = 0;
     for (size_t i = 0; i < found.n && !does && filtered == reader->filter->built; i++) {
         struct rollout_change own = { .key = kv_key(found.items[i]) };
         does = resolve_has_references(kv_value(found.items[i])) &&
-               reference_filter_config_may_be_affected(reader->filter, own.key) &&
+               reference_filter_may_match_config(reader->filter, own.key) &&
                reads_directly(&own, reader, kv, &scratch) &&
                refers_to_plan(p, found.items[i], reader, kv, &scratch, &work);
         arena_reset(&scratch);

@@ -55,8 +55,8 @@ void rollout_build_txn_to_delete_staged_values(const struct rollout *r, struct a
                                                struct kv_txn *txn);
 /* Builds a transaction that deletes some of the ended rollouts beyond the newest `keep`. Returns
  * false if there are none. */
-bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *arena,
-                             struct kv_txn *out);
+bool rollout_build_txn_to_prune_finished_rollouts(const struct kv *kv, size_t keep,
+                                                  struct arena *arena, struct kv_txn *out);
 
 /* True if the caller may bypass the running rollout `r` by writing `key` with now=true. If a guard
  * requires a rollout for that key's change, the caller needs the "approve" permission. That holds

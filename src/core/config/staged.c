@@ -115,9 +115,9 @@ static void visit_values(struct search *s, const struct impact *m)
             visit_subsets(s, v, 0, 0);
 }
 
-void impact_visit_configs_also_affected_by_rollout(struct impact *write_impact,
-                                                   struct impact *worst_case_impact,
-                                                   staged_config_callback *visit, void *context)
+void impact_visit_overlap_of_write_and_rollouts(struct impact *write_impact,
+                                                struct impact *worst_case_impact,
+                                                staged_config_callback *visit, void *context)
 {
     struct search s = { .write = write_impact,
                         .rollouts = worst_case_impact->rollouts,
@@ -130,7 +130,7 @@ void impact_visit_configs_also_affected_by_rollout(struct impact *write_impact,
     /* A rollout's new value may refer to a key that this write changes. The index of references
      * does not cover a rollout's new values, so the search above can miss affected configs. If such
      * a reference may exist, also visit every config that each rollout affects. */
-    bool more = impact_write_may_affect_active_rollouts(worst_case_impact);
+    bool more = impact_may_include_active_rollouts(worst_case_impact);
     for (size_t i = 0; more && i < s.rollouts->n && !write_impact->over; i++) {
         struct kv_txn txn;
         struct impact m = { .world = worst_case_impact->world,
@@ -263,7 +263,8 @@ static const struct rollout *find_broken_mix(struct impact *all, const struct im
             const struct rollout_change *x = &r->plan.changes[k];
             struct keys_buffer buffer;
             const struct kv_version *mix =
-                x->flag ? kv_get(all->kv, rollout_staged_value_key(r->id, true, x->key, &buffer), 0)
+                x->flag ? kv_get(all->kv,
+                                 rollout_build_staged_value_key(r->id, true, x->key, &buffer), 0)
                         : NULL;
             if (mix && flag_might_have_dependencies(kv_value(mix)) &&
                 mix_breaks_flag(&after, x->key, kv_value(mix)) &&

@@ -191,7 +191,7 @@ void schema_validate_existing_configs(const struct config_callbacks *callbacks, 
     arena_open(&s.scratch, arena->alloc);
     load_declared(&s);
     if (callbacks->rollouts)
-        survey_rollouts(&s, rollout_get_active_not_ended_by_direct_write(callbacks->rollouts));
+        survey_rollouts(&s, rollout_get_rollouts_still_in_effect(callbacks->rollouts));
     for (int i = 0; !s.over && environment_next_name(kv, &from, arena, &environment); i++) {
         s.over = i == ENVIRONMENTS_MAX;
         if (!s.over)

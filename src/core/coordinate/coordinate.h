@@ -168,7 +168,7 @@ enum err consul_kv_plan_txn(const struct kv *kv, int64_t now_ms, const struct co
 /* Copies the plan's results out of the store, so that they stay valid after a compaction. Needed
  * only for a read-only plan: consul_kv_plan_txn has already copied the results of a plan that
  * writes. */
-void consul_kv_copy_results(struct consul_kv_plan *plan, struct arena *arena);
+void consul_kv_copy_plan_results_to_arena(struct consul_kv_plan *plan, struct arena *arena);
 /* Returns the plan's compares and writes as one store transaction. If there are more than
  * KV_OPS_MAX writes, they are grouped into nested transactions. */
 struct kv_txn consul_kv_plan_to_txn(const struct consul_kv_plan *plan, struct arena *arena);

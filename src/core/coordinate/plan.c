@@ -641,7 +641,7 @@ static bool write_all(struct plan *p)
     return true;
 }
 
-void consul_kv_copy_results(struct consul_kv_plan *plan, struct arena *arena)
+void consul_kv_copy_plan_results_to_arena(struct consul_kv_plan *plan, struct arena *arena)
 {
     for (size_t i = 0; i < plan->n_results; i++) {
         struct coordinate_result *t = &plan->results[i];
@@ -700,7 +700,7 @@ enum err consul_kv_plan_txn(const struct kv *kv, int64_t now_ms, const struct co
     if (!write_all(&p))
         return ERR_TOO_MANY_OPS;
     if (out->n_ops)
-        consul_kv_copy_results(out, arena);
+        consul_kv_copy_plan_results_to_arena(out, arena);
     return ERR_OK;
 }
 

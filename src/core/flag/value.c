@@ -67,7 +67,7 @@ static bool read_object(struct reader *r, struct fval *out)
     for (bool more = json_scan_first_child(s, '}'); more; more = json_scan_next_child(s, '}')) {
         list = grow(s->arena, list, n, sizeof(*list));
         struct fval_member *m = &list[n++];
-        if (!json_scan_name(s, &m->name))
+        if (!json_scan_field_name(s, &m->name))
             return false;
         size_t start = s->at;
         if (!read_value(r, &m->value))
@@ -117,7 +117,7 @@ enum err fval_read(struct span text, struct arena *arena, struct fval *out, char
         return ERR_BODY_TOO_LARGE;
     struct reader r = { .scan = { .text = text, .arena = arena, .any_exponent = true } };
     bool is_utf8 = json_scan_begin(&r.scan);
-    if (is_utf8 && read_value(&r, out) && json_scan_end(&r.scan))
+    if (is_utf8 && read_value(&r, out) && json_scan_expect_end_of_input(&r.scan))
         return ERR_OK;
     why_put(why, r.scan.why, is_utf8 ? (int64_t)r.scan.at : -1);
     return ERR_BODY_NOT_JSON;

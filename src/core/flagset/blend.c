@@ -173,7 +173,7 @@ static bool only_switches_off(struct span before, struct span after, struct aren
     return is_disabled(&new) || !falls_back_to_on(&old);
 }
 
-bool flagset_change_only_switches_off(struct span before, struct span after, struct arena *arena)
+bool flagset_change_is_kill_switch(struct span before, struct span after, struct arena *arena)
 {
     if (!flagset_is_flag_switched_off(after, arena))
         return false;
@@ -368,9 +368,9 @@ static void copy_member(const struct side *s, const char *name, struct buf *out)
     }
 }
 
-const char *flagset_combine_old_and_new_flag_by_condition(struct span before, struct span after,
-                                                          struct span condition,
-                                                          struct arena *arena, struct buf *out)
+const char *flagset_build_conditional_flag_definition(struct span before, struct span after,
+                                                      struct span condition, struct arena *arena,
+                                                      struct buf *out)
 {
     struct side sides[2], *old = &sides[0], *new = &sides[1];
     const struct flag *flag;

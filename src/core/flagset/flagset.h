@@ -133,9 +133,9 @@ enum err flagset_document(struct flagset *s, enum flagset_hash hash, struct span
 
 /* Appends one definition that evaluates as `after` where the rule `condition` holds, and as
  * `before` elsewhere. NULL, or why there is no such definition. */
-const char *flagset_combine_old_and_new_flag_by_condition(struct span before, struct span after,
-                                                          struct span condition,
-                                                          struct arena *arena, struct buf *out);
+const char *flagset_build_conditional_flag_definition(struct span before, struct span after,
+                                                      struct span condition, struct arena *arena,
+                                                      struct buf *out);
 /* Whether the definition switches its flag off for everybody. */
 bool flagset_is_flag_switched_off(struct span definition, struct arena *arena);
 /* Keeps only the last of the fields with the same name, at every depth. A stored flag may repeat a
@@ -143,7 +143,7 @@ bool flagset_is_flag_switched_off(struct span definition, struct arena *arena);
 struct span flagset_drop_repeated_fields(struct span definition, struct arena *arena);
 /* True if `after` switches the flag off and differs from `before` in nothing else. A kill that
  * can switch somebody on, because the default variant is true or "on", does not count. */
-bool flagset_change_only_switches_off(struct span before, struct span after, struct arena *arena);
+bool flagset_change_is_kill_switch(struct span before, struct span after, struct arena *arena);
 /* Returns `definition`, switched off in the way that `off` is. It is disabled instead if a kill
  * could switch somebody on. If `definition` is no JSON object, returns `off`. */
 struct span flagset_apply_kill_switch(struct span definition, struct span off, struct arena *arena);

@@ -47,7 +47,7 @@ static void drop_note(struct kv *kv, const struct kv_key *key)
         mem_free(kv->alloc, note, sizeof(*note));
 }
 
-void kv_free_creation_time_and_author(struct kv *kv)
+void kv_free_creation_metadata_of_all_keys(struct kv *kv)
 {
     struct map *m = &kv->keeping.births;
     for (size_t i = 0; i < m->cap; i++)
@@ -91,8 +91,8 @@ bool kv_get_creation_time_and_author(const struct kv *kv, const struct kv_versio
 
 /* ---- dropping versions ---- */
 
-void kv_preserve_creation_time_and_author(struct kv *kv, const struct kv_key *key,
-                                          const struct kv_version *gone)
+void kv_save_creation_info_before_freeing_version(struct kv *kv, const struct kv_key *key,
+                                                  const struct kv_version *gone)
 {
     const struct kv_version *next = key_newest(key) ? key_at(key, 0) : NULL;
     const struct birth *note = find_note(kv, key);

@@ -59,7 +59,7 @@ size_t kv_history_key(const struct kv *kv, struct span key, struct kv_cursor *cu
 bool kv_is_same_write(const struct kv_version *v, const struct kv_version *older)
 {
     return v->stamped && !v->tombstone && !older->tombstone &&
-           kv_version_counted_across_deletes(v) == kv_version_counted_across_deletes(older) &&
+           kv_get_cumulative_version_number(v) == kv_get_cumulative_version_number(older) &&
            kv_updated_ms(v) == kv_updated_ms(older) && span_equal(kv_value(v), kv_value(older));
 }
 
@@ -122,7 +122,7 @@ int64_t kv_revision_of(const struct kv *kv, struct span name, int64_t number)
     size_t first = key ? kv_first_retained_version_index(&kv->keeping.rules, key, kv->compact) : 0;
     for (size_t i = key ? key_before(key, kv->revision + 1, 0) : 0; i > first; i--) {
         const struct kv_version *v = key_at(key, i - 1);
-        if (!v->tombstone && kv_version_counted_across_deletes(v) == number)
+        if (!v->tombstone && kv_get_cumulative_version_number(v) == number)
             return v->mod_revision;
     }
     return 0;

@@ -54,7 +54,7 @@ bool kv_trim_old_versions(struct kv *kv, struct kv_key *key, size_t passed)
     size_t n = kv_first_retained_version_index(&kv->keeping.rules, key, kv->compact);
     for (n = n < passed ? n : passed; n > 0; n--) {
         struct kv_version *v = key_take_oldest(kv->alloc, key);
-        kv_preserve_creation_time_and_author(kv, key, v);
+        kv_save_creation_info_before_freeing_version(kv, key, v);
         kv_forget(kv, v);
     }
     if (key_newest(key))
@@ -197,8 +197,8 @@ void kv_enable_history_retention(struct kv *kv)
         }
         const struct kv_version *v = key_newest(key);
         if (v->tombstone && v->mod_revision > kv->compact &&
-            kv_version_counted_across_deletes(v) > first.number)
-            first.number = kv_version_counted_across_deletes(v);
+            kv_get_cumulative_version_number(v) > first.number)
+            first.number = kv_get_cumulative_version_number(v);
     }
     k->rules.on = true;
     k->rules.floor = kv->compact > 0 ? kv->compact : 0;
@@ -209,13 +209,13 @@ void kv_enable_history_retention(struct kv *kv)
 
 /* ---- version numbers ---- */
 
-int64_t kv_version_counted_across_deletes(const struct kv_version *v)
+int64_t kv_get_cumulative_version_number(const struct kv_version *v)
 {
     return kv_version(v) + version_base(v);
 }
 
-int64_t kv_next_version_offset_across_deletes(const struct kv *kv, const struct kv_key *key,
-                                              struct span name)
+int64_t kv_get_version_number_offset_for_next_put(const struct kv *kv, const struct kv_key *key,
+                                                  struct span name)
 {
     const struct kv_keeping *k = &kv->keeping;
     if (!k->rules.on || !keys_is_history_retained(name))
@@ -225,13 +225,13 @@ int64_t kv_next_version_offset_across_deletes(const struct kv *kv, const struct 
     return version_base(key_newest(key));
 }
 
-int64_t kv_version_offset_from_previous(const struct kv *kv, const struct kv_version *prev,
-                                        bool kept, bool tombstone)
+int64_t kv_compute_default_version_number_offset(const struct kv *kv, const struct kv_version *prev,
+                                                 bool kept, bool tombstone)
 {
     if (!kept || !prev)
         return 0;
     if (tombstone)
-        return kv_version_counted_across_deletes(prev);
+        return kv_get_cumulative_version_number(prev);
     return prev->tombstone && !kv->keeping.rules.on ? 0 : version_base(prev);
 }
 
@@ -240,7 +240,7 @@ int64_t kv_record_last_version_of_deleted_key(struct kv *kv, const struct kv_key
     struct kv_keeping *k = &kv->keeping;
     if (!keys_is_history_retained(key_span(key)))
         return 0;
-    int64_t ended = kv_version_counted_across_deletes(key_newest(key));
+    int64_t ended = kv_get_cumulative_version_number(key_newest(key));
     k->ended = ended > k->ended ? ended : k->ended;
     return ended;
 }

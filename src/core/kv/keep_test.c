@@ -115,7 +115,7 @@ static bool record_write(struct model *w, int key, const struct kv_change *chang
         return true;
     const struct kv_version *v = changes->now;
     const struct event *before = last(w, key, w->revision);
-    int64_t number = kv_version_counted_across_deletes(v), high = w->high[key];
+    int64_t number = kv_get_cumulative_version_number(v), high = w->high[key];
     bool good = w->n < EVENTS && v->mod_revision == ++w->revision;
     if (w->on && key < KEPT && !v->tombstone) {
         bool follows = high && before && !before->lost;
@@ -160,7 +160,7 @@ static bool write_once(struct model *w)
             good = good && record_write(w, key, changes, n);
         else if (n)
             good = good &&
-                   kv_version_counted_across_deletes(changes->now) == w->events[w->n - 1].number;
+                   kv_get_cumulative_version_number(changes->now) == w->events[w->n - 1].number;
     }
     return good;
 }
@@ -170,7 +170,7 @@ static bool write_once(struct model *w)
 static bool same(const struct kv_version *v, const struct event *e)
 {
     return v->mod_revision == e->mod && v->tombstone == e->tombstone &&
-           kv_version_counted_across_deletes(v) == e->number &&
+           kv_get_cumulative_version_number(v) == e->number &&
            (e->tombstone || v->value[0] == e->value);
 }
 

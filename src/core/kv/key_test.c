@@ -12,7 +12,7 @@ static bool version_matches(const struct kv_version *v, struct span key, const s
            v->mod_revision == f->mod_revision && kv_create_revision(v) == f->create_revision &&
            kv_version(v) == f->version && kv_lease(v) == f->lease && kv_sub_revision(v) == f->sub &&
            kv_updated_ms(v) == f->updated_at_ms && version_author(v) == f->author &&
-           kv_version_counted_across_deletes(v) == f->version + f->base && v->type == f->type &&
+           kv_get_cumulative_version_number(v) == f->version + f->base && v->type == f->type &&
            !v->tombstone && kv_stamp_of(v, &stamp) == (f->stamp != NULL) &&
            (!f->stamp || (stamp.hlc == f->stamp->hlc && stamp.dot == f->stamp->dot));
 }

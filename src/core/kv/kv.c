@@ -35,7 +35,7 @@ void kv_close(struct kv *kv)
     VEC_CLOSE(&kv->keeping.days, kv->alloc);
     buf_close(&kv->keeping.at);
     buf_close(&kv->loading.name);
-    kv_free_creation_time_and_author(kv);
+    kv_free_creation_metadata_of_all_keys(kv);
     mem_free(kv->alloc, kv, sizeof(*kv));
 }
 

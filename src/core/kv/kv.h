@@ -57,7 +57,7 @@ struct span kv_author(const struct kv *kv, const struct kv_version *v);   /* "":
 /* The version as confman's own API counts: version starts at 1 with each life of a key, this goes
  * on from the life before. Of keys that keep no history it is version. Of a tombstone, the number
  * of the version that it ended. */
-int64_t kv_version_counted_across_deletes(const struct kv_version *v);
+int64_t kv_get_cumulative_version_number(const struct kv_version *v);
 
 /* When the life of a key began that a version (no tombstone) belongs to, and who wrote it then.
  * False: that is not known any more; always known of keys that keep their history, for what was
@@ -66,11 +66,11 @@ bool kv_get_creation_time_and_author(const struct kv *kv, const struct kv_versio
                                      int64_t *at_ms, struct span *author);
 
 /* A version outside any store. */
-struct kv_version *kv_alloc_version_outside_store(struct alloc *alloc, struct span key,
-                                                  struct span value, int64_t mod_revision,
-                                                  int64_t create_revision, int64_t at_ms);
-void kv_free_version_outside_store(struct alloc *alloc, struct kv_version *v);
-bool kv_version_is_outside_store(const struct kv_version *v); /* false for NULL */
+struct kv_version *kv_alloc_standalone_version(struct alloc *alloc, struct span key,
+                                               struct span value, int64_t mod_revision,
+                                               int64_t create_revision, int64_t at_ms);
+void kv_free_standalone_version(struct alloc *alloc, struct kv_version *v);
+bool kv_version_is_standalone(const struct kv_version *v); /* false for NULL */
 /* An empty version of v's key, as if written at that revision. Valid until a compaction step. */
 const struct kv_version *kv_stand_in(const struct kv_version *v, int64_t revision,
                                      struct arena *arena);
@@ -194,7 +194,7 @@ enum kv_compare_target {
     KV_IF_MOD,
     KV_IF_VALUE,
     KV_IF_LEASE,
-    /* Compares kv_version_counted_across_deletes; not in etcd. Needs kv_is_retention_enabled. */
+    /* Compares kv_get_cumulative_version_number; not in etcd. Needs kv_is_retention_enabled. */
     KV_IF_NUMBER = 1 << 20,
 };
 enum kv_compare_result { KV_IF_EQUAL, KV_IF_GREATER, KV_IF_LESS, KV_IF_NOT_EQUAL };
@@ -352,7 +352,7 @@ bool kv_stamp_of(const struct kv_version *v, struct kv_stamp *out); /* false: it
 typedef const struct kv_stamp *kv_stamper(void *context, struct span key, int64_t *era);
 enum { KV_ERA_VERSIONS = 100000000 }; /* the size of each era's range */
 struct kv_counts {
-    /* kv_version_counted_across_deletes and kv_version; the version of a deleted key is 0 */
+    /* kv_get_cumulative_version_number and kv_version; the version of a deleted key is 0 */
     int64_t number, version;
 };
 /* Returns the counts of the put that follows a version with the given ones. */
@@ -360,7 +360,7 @@ struct kv_counts kv_counts_next(struct kv_counts last, int64_t era);
 /* True if the put created its key. Its version is then the first of its era, normally 1. */
 bool kv_is_creation(const struct kv_version *v);
 void kv_stamp_with(struct kv *kv, kv_stamper *stamper, void *context);
-/* A put with the given kv_version_counted_across_deletes, version and stamp. */
+/* A put with the given kv_get_cumulative_version_number, version and stamp. */
 void kv_put_copy(struct kv *kv, const struct kv_put *put, int64_t number, int64_t version,
                  const struct kv_stamp *stamp);
 
@@ -393,7 +393,7 @@ enum err kv_compact_with_retention(struct kv *kv, int64_t revision,
                                    const struct kv_keep *keep) MUST_CHECK;
 
 /* From here on keys keep their history, and numbers go on over deletions
- * (kv_version_counted_across_deletes). To be called at the same place among all calls that change
+ * (kv_get_cumulative_version_number). To be called at the same place among all calls that change
  * something, on every node. Costs a look at each key that keeps its history. Checkpoints have
  * another format from then on, which records this setting. */
 void kv_enable_history_retention(struct kv *kv);
@@ -448,7 +448,7 @@ size_t kv_distinct_versions(const struct kv *kv, struct span key, int64_t revisi
 /* The newest revision that wrote a key of [key, range_end) at that time or before, by what is kept;
  * 0: none did. Costs a look at the kept versions of each key, newest first, until one is so old. */
 int64_t kv_revision_at(const struct kv *kv, struct span key, struct span range_end, int64_t at_ms);
-/* The revision that wrote this version (kv_version_counted_across_deletes) of a key; 0: it is not
+/* The revision that wrote this version (kv_get_cumulative_version_number) of a key; 0: it is not
  * there, or not kept. */
 int64_t kv_revision_of(const struct kv *kv, struct span key, int64_t number);
 

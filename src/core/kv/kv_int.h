@@ -120,7 +120,7 @@ struct kv_version *key_last(const struct kv_key *key, int64_t revision);
 struct kv_facts {
     struct span value;
     int64_t mod_revision, create_revision, version, lease, updated_at_ms;
-    int64_t base; /* what kv_version_counted_across_deletes adds to the version */
+    int64_t base; /* what kv_get_cumulative_version_number adds to the version */
     const struct kv_stamp *stamp;
     uint32_t sub, author;
     uint8_t type;
@@ -339,10 +339,10 @@ struct kv_key *kv_next_key_with_retained_history(const struct kv *kv, struct buf
 
 /* ---- birth.c ---- */
 
-void kv_free_creation_time_and_author(struct kv *kv);
+void kv_free_creation_metadata_of_all_keys(struct kv *kv);
 /* The oldest version of a key that keeps its history was taken out, and is about to be freed. */
-void kv_preserve_creation_time_and_author(struct kv *kv, const struct kv_key *key,
-                                          const struct kv_version *gone);
+void kv_save_creation_info_before_freeing_version(struct kv *kv, const struct kv_key *key,
+                                                  const struct kv_version *gone);
 /* The record C of the first version of its key that is saved, if it needs one. */
 void kv_save_creation_time_and_author(const struct kv *kv, const struct kv_version *v,
                                       struct buf *out);
@@ -352,13 +352,13 @@ void kv_load_creation_time_and_author(struct kv *kv, const struct kv_version *v)
 /* ---- keep.c ---- */
 
 /* The base of the next version of a key (NULL: there is none): what
- * kv_version_counted_across_deletes adds. */
-int64_t kv_next_version_offset_across_deletes(const struct kv *kv, const struct kv_key *key,
-                                              struct span name);
+ * kv_get_cumulative_version_number adds. */
+int64_t kv_get_version_number_offset_for_next_put(const struct kv *kv, const struct kv_key *key,
+                                                  struct span name);
 /* What follows from the version before (NULL: none is kept): of a put its base, of a deletion what
  * it ended. kept: the key keeps its history. Checkpoints tell it only where it is another one. */
-int64_t kv_version_offset_from_previous(const struct kv *kv, const struct kv_version *prev,
-                                        bool kept, bool tombstone);
+int64_t kv_compute_default_version_number_offset(const struct kv *kv, const struct kv_version *prev,
+                                                 bool kept, bool tombstone);
 /* The key is being deleted: the base of its tombstone. */
 int64_t kv_record_last_version_of_deleted_key(struct kv *kv, const struct kv_key *key);
 /* the transaction at work is over, and took a revision */
@@ -495,5 +495,5 @@ void kv_put_checked(struct kv *kv, const struct kv_put *put, struct kv_put_resul
  * be older than the compact revision. */
 bool kv_record_follows(const struct kv *kv, const struct kv_version *prev,
                        const struct kv_record *v, bool kept);
-/* number: as kv_version_offset_from_previous. */
+/* number: as kv_compute_default_version_number_offset. */
 struct kv_facts kv_record_facts(const struct kv_record *r, int64_t number);

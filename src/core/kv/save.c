@@ -93,7 +93,7 @@ static void save_number(const struct kv_save *s, const struct kv_version *v, str
 {
     const struct kv_version *prev = s->at > s->first ? key_at(s->key, s->at - 1) : NULL;
     int64_t number = version_base(v);
-    if (number == kv_version_offset_from_previous(s->kv, prev, true, v->tombstone))
+    if (number == kv_compute_default_version_number_offset(s->kv, prev, true, v->tombstone))
         return;
     buf_u8(out, 'N');
     buf_varint(out, (uint64_t)number);

@@ -28,7 +28,7 @@ static bool holds(const struct kv_compare *c, const struct kv_version *v)
     else if (c->target == KV_IF_LEASE)
         order = compare_number(v ? kv_lease(v) : 0, c->number);
     else if (c->target == KV_IF_NUMBER)
-        order = compare_number(v ? kv_version_counted_across_deletes(v) : 0, c->number);
+        order = compare_number(v ? kv_get_cumulative_version_number(v) : 0, c->number);
     else if (c->target == KV_IF_VALUE)
         order = span_compare(v ? kv_value(v) : SPAN_NONE, c->value);
     if (c->result == KV_IF_EQUAL)

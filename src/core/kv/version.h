@@ -5,7 +5,7 @@
  * number is always 1 and its create revision equals its mod revision. Any other version is preceded
  * by a struct kv_detail.
  *
- * Rarely used fields follow the value: the lease, the offset that kv_version_counted_across_deletes
+ * Rarely used fields follow the value: the lease, the offset that kv_get_cumulative_version_number
  * adds to the version number, and the region stamp. */
 #pragma once
 #include <stdbool.h>
@@ -21,7 +21,7 @@ struct kv_version {
     bool tombstone : 1;
     bool leased : 1;
     /* True if an offset is stored with the value. The version number in the REST API is etcd's
-     * version plus that offset (kv_version_counted_across_deletes). */
+     * version plus that offset (kv_get_cumulative_version_number). */
     bool based : 1;
     bool stamped : 1; /* true if the version has a timestamp for replication between regions */
     /* If this version shares one allocation with its key, this is its offset from the key, in units

@@ -182,7 +182,7 @@ void kv_put_checked(struct kv *kv, const struct kv_put *put, struct kv_put_resul
         .create_revision = prev ? kv_create_revision(prev) : kv->revision + 1,
         .version = prev ? kv_version(prev) + 1 : 1,
         .lease = put->ignore_lease && prev ? kv_lease(prev) : put->lease,
-        .base = kv_next_version_offset_across_deletes(kv, key, put->key),
+        .base = kv_get_version_number_offset_for_next_put(kv, key, put->key),
         .stamp = stamp,
         .type = put->ignore_value && prev ? (uint8_t)prev->type : put->type,
     };

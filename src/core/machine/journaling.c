@@ -126,7 +126,7 @@ static void add_replicated_user_deletions(struct machine *m, struct journal_entr
     line.what = JOURNAL_USER_DELETE;
     line.who = SPAN_NONE;
     line.more = SPAN("in another region");
-    struct span from_marker = region_last_user_deleted_by_anti_entropy(m->region);
+    struct span from_marker = region_get_user_just_deleted_by_anti_entropy(m->region);
     for (size_t i = 0; i < count; i++) {
         line.name = logged_out[i];
         if (!auth_who(m->auth, line.name) && !span_equal(line.name, from_marker))

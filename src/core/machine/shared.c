@@ -41,7 +41,7 @@ void machine_prepare_for_first_region_command(struct machine *m)
      * even if the cluster's version is higher. Every existing release does this, and all members
      * must compute the same state. Changing it would therefore need a new cluster version. */
     unsigned level = m->level < MACHINE_LEVEL_CONFLICTS ? m->level : MACHINE_LEVEL_CONFLICTS;
-    region_set_cluster_version_features(m->region, features_of(level));
+    region_set_features_enabled_by_cluster_version(m->region, features_of(level));
 }
 
 bool machine_all_regions_have_min_cluster_version(const struct machine *m)
@@ -113,7 +113,7 @@ enum err machine_check_request_is_allowed_in_local_region(const struct machine *
 
 void machine_enable_supported_replication_features(struct machine *m)
 {
-    region_set_cluster_version_features(m->region, features_of(m->level));
+    region_set_features_enabled_by_cluster_version(m->region, features_of(m->level));
 }
 
 enum err machine_validate_request_for_replicated_keys(struct machine *m, struct request *r,

@@ -73,7 +73,7 @@ struct span mesh_build_allowed_callers_key(struct mesh_name service, int wildcar
     if (wildcard_level == 1)
         service.service = SPAN("*");
     return wildcard_level == 2 ? SPAN(MESH_CALLERS "*")
-                               : mesh_format_name(MESH_CALLERS, service, arena);
+                               : mesh_format_namespaced_service_name(MESH_CALLERS, service, arena);
 }
 
 static bool any_matches(const struct span *patterns, size_t n, struct span text)

@@ -46,7 +46,8 @@ bool mesh_is_host_name(struct span text); /* True if the name has no empty label
 bool mesh_parse_service_name(struct span text, struct span ns, struct arena *arena,
                              struct mesh_name *out);
 bool mesh_name_equal(struct mesh_name a, struct mesh_name b);
-struct span mesh_format_name(const char *prefix, struct mesh_name name, struct arena *arena);
+struct span mesh_format_namespaced_service_name(const char *prefix, struct mesh_name name,
+                                                struct arena *arena);
 /* Returns "spiffe://DOMAIN/ns/NS/svc/SERVICE". */
 struct span mesh_format_spiffe_id(struct span domain, struct mesh_name name, struct arena *arena);
 bool mesh_parse_spiffe_id(struct span uri, struct span *domain, struct mesh_name *out);
@@ -113,8 +114,8 @@ struct mesh_traffic {
  * *out must not be used. */
 bool mesh_parse_traffic_config(struct mesh_config_parser *r, struct span text,
                                struct mesh_name service, struct mesh_traffic *out);
-void mesh_default_traffic_config(struct mesh_name service, struct arena *arena,
-                                 struct mesh_traffic *out);
+void mesh_build_default_traffic_config(struct mesh_name service, struct arena *arena,
+                                       struct mesh_traffic *out);
 /* Returns the subset's index, or -1. */
 int mesh_subset_index(const struct mesh_traffic *t, struct span name);
 

@@ -5,10 +5,10 @@
 #include "core/mesh/mesh.h"
 #include "wire/jdoc/jdoc.h"
 
-void mesh_report_error(struct mesh_config_parser *r, const struct jdoc *location,
-                       struct span message, bool is_missing_target);
+void mesh_config_parser_report_error(struct mesh_config_parser *r, const struct jdoc *location,
+                                     struct span message, bool is_missing_target);
 #define MESH_ERROR(r, at, ...)                                                                     \
-    mesh_report_error(r, at, arena_format_span((r)->arena, __VA_ARGS__), false)
+    mesh_config_parser_report_error(r, at, arena_format_span((r)->arena, __VA_ARGS__), false)
 #define MESH_WORDS(...) ((const char *const[]){ __VA_ARGS__, NULL })
 
 const struct jdoc *mesh_parse_json(struct mesh_config_parser *r, struct span text);

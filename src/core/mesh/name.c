@@ -44,7 +44,8 @@ bool mesh_name_equal(struct mesh_name a, struct mesh_name b)
     return span_equal(a.ns, b.ns) && span_equal(a.service, b.service);
 }
 
-struct span mesh_format_name(const char *prefix, struct mesh_name name, struct arena *arena)
+struct span mesh_format_namespaced_service_name(const char *prefix, struct mesh_name name,
+                                                struct arena *arena)
 {
     return arena_format_span(arena, "%s%.*s/%.*s", prefix, SPAN_ARG(name.ns),
                              SPAN_ARG(name.service));

@@ -2,8 +2,8 @@
 #include "core/mesh/mesh_int.h"
 #include "base/format.h"
 
-void mesh_report_error(struct mesh_config_parser *r, const struct jdoc *location,
-                       struct span message, bool nowhere)
+void mesh_config_parser_report_error(struct mesh_config_parser *r, const struct jdoc *location,
+                                     struct span message, bool nowhere)
 {
     struct buf b;
     buf_open(&b, r->arena->alloc);
@@ -41,7 +41,7 @@ static unsigned one_of(struct mesh_config_parser *r, const struct jdoc *at, stru
     struct span text = span_text(complaint);
     for (size_t i = 0; words[i]; i++)
         text = arena_format_span(r->arena, "%.*s%s %s", SPAN_ARG(text), i ? "," : "", words[i]);
-    mesh_report_error(r, at, text, false);
+    mesh_config_parser_report_error(r, at, text, false);
     return 0;
 }
 

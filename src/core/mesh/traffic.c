@@ -55,8 +55,8 @@ static void check_target(struct mesh_config_parser *r, const struct jdoc *at,
     struct span tag = s->subset < 0 ? SPAN_NONE : t->subsets[s->subset].value;
     if (!s->percent || !r->registered || is_registered(r, s, tag))
         return;
-    struct span name = mesh_format_name("", s->to, r->arena);
-    mesh_report_error(
+    struct span name = mesh_format_namespaced_service_name("", s->to, r->arena);
+    mesh_config_parser_report_error(
         r, at,
         tag.len ? arena_format_span(r->arena, "no instance of %s has the tag %.*s", name.data,
                                     SPAN_ARG(tag))
@@ -205,8 +205,8 @@ bool mesh_parse_traffic_config(struct mesh_config_parser *r, struct span text,
     return !r->first.len;
 }
 
-void mesh_default_traffic_config(struct mesh_name service, struct arena *arena,
-                                 struct mesh_traffic *out)
+void mesh_build_default_traffic_config(struct mesh_name service, struct arena *arena,
+                                       struct mesh_traffic *out)
 {
     struct mesh_config_parser r = { .arena = arena };
     bool good = mesh_parse_traffic_config(&r, SPAN("{}"), service, out);

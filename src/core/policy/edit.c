@@ -95,7 +95,7 @@ static json_t *intersect(json_t *these, json_t *those)
     return json_pack("[o]", rule);
 }
 
-json_t *policy_find_paths_losing_access(json_t *policy, json_t *edit)
+json_t *policy_find_paths_restricted_by_edit(json_t *policy, json_t *edit)
 {
     json_t *paths = json_object_get(policy, "path"), *narrowed = json_object(), *edited;
     const char *pattern;
@@ -114,7 +114,7 @@ json_t *policy_find_paths_losing_access(json_t *policy, json_t *edit)
 
 bool policy_remove_access_revoked_by_edit(json_t *policy, json_t *edit)
 {
-    json_t *narrowed = policy_find_paths_losing_access(policy, edit);
+    json_t *narrowed = policy_find_paths_restricted_by_edit(policy, edit);
     bool changed = json_object_size(narrowed) > 0;
     json_object_update(json_object_get(policy, "path"), narrowed);
     json_decref(narrowed);

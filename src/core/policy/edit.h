@@ -24,7 +24,7 @@ json_t *policy_parse_to_canonical_json(struct span text);
 json_t *policy_diff(json_t *before, json_t *after);
 /* Computes what policy_remove_access_revoked_by_edit would change, without changing the policy.
  * Returns a new object that maps each affected path pattern to its new rules. */
-json_t *policy_find_paths_losing_access(json_t *policy, json_t *edit);
+json_t *policy_find_paths_restricted_by_edit(json_t *policy, json_t *edit);
 /* Removes from a normalized policy the access that the edit removed. Returns true if the policy
  * changed. */
 bool policy_remove_access_revoked_by_edit(json_t *policy, json_t *edit);

@@ -341,7 +341,7 @@ static uint64_t parameters_weight(json_t *parameters)
     return weight;
 }
 
-bool policy_parameters_are_within_comparison_limit(const struct policy_match *m, json_t *parameters)
+bool policy_parameter_check_cost_is_within_limit(const struct policy_match *m, json_t *parameters)
 {
     uint64_t weight = 0;
     for (const struct policy_rule *r = m->rules; r; r = r->next)

@@ -88,10 +88,9 @@ void policy_generate_password(json_t *policy, const uint64_t random[2 * POLICY_P
 
 /* False if checking these parameters against the matching rules would exceed
  * POLICY_COMPARISONS_MAX. */
-bool policy_parameters_are_within_comparison_limit(const struct policy_match *m,
-                                                   json_t *parameters);
+bool policy_parameter_check_cost_is_within_limit(const struct policy_match *m, json_t *parameters);
 /* Checks that a policy that is about to be written does not grow too large when it is parsed. A
  * block's label is its name, such as "a/b" in `path "a/b" { ... }`. In JSON, many blocks can share
  * one label, but parsing gives each block its own copy. Returns false if these copies total more
  * than POLICY_BYTES_MAX bytes. */
-bool policy_check_size_after_label_expansion(struct span text, char *why);
+bool policy_check_total_size_of_block_labels(struct span text, char *why);

@@ -98,7 +98,7 @@ bool policy_collect_hcl_blocks(json_t *blocks, json_t *out, char *why)
     return true;
 }
 
-bool policy_check_size_after_label_expansion(struct span text, char *why)
+bool policy_check_total_size_of_block_labels(struct span text, char *why)
 {
     json_t *root = text.len <= POLICY_BYTES_MAX ? hcl_parse_to_json(text, why) : NULL;
     json_t *blocks, *block, *bodies;

@@ -68,7 +68,7 @@ void sync_add_peers_from_table(struct region_sync *sync)
         if (sync_peer_find(sync, name) || span_equal(name, regions_local_name(s->table)))
             continue;
         struct sync_peer *p = mem_zero(sync->alloc, sizeof(*p));
-        region_name_set(&p->name, name);
+        region_name_copy_from_span(&p->name, name);
         arena_open_small(&p->arena, sync->alloc);
         p->last_seen_ms = sync->now_ms;
         for (size_t group = 0; group <= REGION_GROUPS_MAX; group++)
@@ -311,8 +311,8 @@ enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span 
     return err;
 }
 
-void region_sync_set_peer_heartbeat_freshness(struct region_sync *sync, struct span region,
-                                              int64_t peer_state_as_of_ms)
+void region_sync_set_time_of_peer_heartbeat(struct region_sync *sync, struct span region,
+                                            int64_t peer_state_as_of_ms)
 {
     struct sync_peer *p = sync_peer_find(sync, region);
     if (!p)
@@ -489,7 +489,7 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
     if (group == AUTH_GROUP && !revocation_is_enforced_by_local_region(*y->state) &&
         regions_get_key_version_range_index((*y->state)->table, REGION_OWN_RULE) &&
         !version_vector_dominates(&(*y->state)->groups[group].stable, v) &&
-        revocation_any_not_yet_enforced_by_home_region(*y->state, &y->enforced))
+        revocation_is_home_enforcement_pending(*y->state, &y->enforced))
         lower_to(v, y->alloc, &y->enforced);
     return all;
 }
@@ -500,7 +500,7 @@ void region_sync_propose_stable_version_vector(struct region_sync *sync, uint32_
     const struct group *g = &s->groups[group];
     struct version_vector v = { 0 };
     if (!region_self_is_in_replication_group(s, group) || region_is_catching_up(s, group) ||
-        anti_entropy_group_under_repair(sync) == group)
+        anti_entropy_get_id_of_group_being_repaired(sync) == group)
         return;
     version_vector_copy(&v, sync->alloc, &g->applied);
     if (lower_to_peer_minimum(sync, group, &v) &&

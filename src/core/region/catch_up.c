@@ -213,7 +213,7 @@ void anti_entropy_start_if_needed(struct region_sync *sync)
     schedule_requested_repairs(sync, *sync->state);
     sync->status.no_source = false;
     for (size_t i = 0; i < t->n_groups && !sync->pending &&
-                       (!sync->comparison || anti_entropy_group_under_repair(sync));
+                       (!sync->comparison || anti_entropy_get_id_of_group_being_repaired(sync));
          i++) {
         uint32_t group = t->groups[i].id;
         /* Abandon an anti-entropy run that failed or that a previous leader began. */

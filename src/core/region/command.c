@@ -97,7 +97,7 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
 static void protect_previous_groups(const struct region_state *s, struct region_change *c)
 {
     if (region_has_copy_recovery(s) &&
-        region_change_adds_regions_to_vacated_group(state_table(s), c))
+        region_change_expands_former_group_of_a_prefix(state_table(s), c))
         c->force = true;
 }
 
@@ -139,7 +139,8 @@ static enum err do_table(struct execution *x)
 {
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
-    uint64_t cut = state_table(s)->cut, confirmed = region_last_acked_prefix_rule_change_time(s);
+    uint64_t cut = state_table(s)->cut,
+             confirmed = region_get_time_of_last_acked_prefix_rule_change(s);
     struct saved_failover_epoch eras = key_version_range_save_before_rule_change(s, x->arena);
     bool new_cluster = epoch && s->cluster && x->c->cluster && s->cluster != x->c->cluster;
     record_cluster_identity(x);
@@ -210,9 +211,9 @@ static enum err do_move(struct execution *x)
     struct region_record_stamp mark =
         region_write_replication_record(s, group, region_next_hlc(s), ops, n, &about);
     for (size_t i = 0; i < n; i++)
-        region_apply_home_change_op(s, &ops[i], mark);
+        region_apply_home_region_move(s, &ops[i], mark);
     if (starts_eras)
-        key_version_range_advance_to_unused(s, rule, x->now_ms);
+        key_version_range_advance_past_used_versions(s, rule, x->now_ms);
     if (m.kind == REGION_MOVE_TAKE)
         key_version_range_advance_if_writes_may_be_lost(s, rule, earlier_home, x->now_ms);
     revocation_enforce_all_and_resend_discarded(s, NULL);
@@ -421,6 +422,6 @@ struct region_command_result region_execute_command(struct region_state *s,
     if (!err)
         region_resolve_concurrent_home_takeovers(s, now_ms);
     s->command_ms = 0;
-    crdt_store_merged_value_before_next_key(s, SPAN_NONE);
+    crdt_flush_merged_value_when_key_changes(s, SPAN_NONE);
     return (struct region_command_result){ err, x.outcome, s->began };
 }

@@ -150,7 +150,7 @@ void anti_entropy_close(struct region_sync *sync)
     struct comparison *c = sync->comparison;
     if (!c)
         return;
-    anti_entropy_restore_original_source_peer(sync, &c->verification);
+    anti_entropy_switch_back_to_source_region(sync, &c->verification);
     if (sync->exchange.peer) {
         struct buf *q = sync_begin_request_to_peer(sync, MESSAGE_CLOSE);
         if (c->requests_repair)
@@ -171,7 +171,7 @@ void anti_entropy_close(struct region_sync *sync)
     sync->comparison = NULL;
 }
 
-uint32_t anti_entropy_group_under_repair(const struct region_sync *sync)
+uint32_t anti_entropy_get_id_of_group_being_repaired(const struct region_sync *sync)
 {
     return sync->comparison && sync->comparison->repair ? sync->comparison->group : 0;
 }
@@ -195,7 +195,7 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
     if (c->repair)
         return version_vector_dominates(&h.applied, &s->groups[c->group].stable) ? CONTINUING
                                                                                  : FAILED;
-    p->clock_ahead = region_clock_skew_wait_ms(s, h.last_hlc, y->wall_ms) > 0;
+    p->clock_ahead = region_ms_to_wait_for_future_timestamp(s, h.last_hlc, y->wall_ms) > 0;
     if (p->clock_ahead)
         return FAILED;
     c->verification = (struct fork_check){
@@ -207,7 +207,7 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
 
 static enum progress step_begun(struct region_sync *y, struct comparison *c)
 {
-    if (!anti_entropy_continue_log_divergence_check(y, &c->verification))
+    if (!anti_entropy_continue_fork_check(y, &c->verification))
         return WAITING;
     y->status.unverified += c->verification.unverified.n > 0;
     CHECK(!c->pin);
@@ -639,7 +639,7 @@ static void finish(struct region_sync *y, struct comparison *c)
     }
 }
 
-bool anti_entropy_client_continue_comparing_with_peer(struct region_sync *sync)
+bool anti_entropy_continue_comparison_with_peer(struct region_sync *sync)
 {
     static enum progress (*const phases[PHASES])(struct region_sync *, struct comparison *) = {
         step_opened,      step_begun,           step_save_strays,   step_hashing, step_digested,

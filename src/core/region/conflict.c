@@ -93,13 +93,13 @@ static bool takes_effect(const struct region_state *s, const struct region_entry
     if (lost->space == REGION_KEY && is_bookkeeping(s, lost->key))
         return true;
     if (s->features.denylists && lost->space == REGION_KEY && region_is_denylist_key(lost->key))
-        return !denylist_losing_revocation_is_stricter(lost->value, won->value, 0);
-    if (secret_losing_write_made_only_revocations(s, lost, won))
+        return !denylist_is_conflict_loser_stricter_than_current(lost->value, won->value, 0);
+    if (secret_conflict_loser_contains_only_revocations(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
         return (won->there != THERE_VALUE && !may_be_undone) || entry_is_marker(lost) ||
                region_deletion_overrides_concurrent_writes(s, lost) ||
-               revocation_mount_or_approle_was_deleted_too(s, lost, won);
+               revocation_is_covered_by_mount_or_role_deletion(s, lost, won);
     return won->there == THERE_VALUE && lost->type == won->type &&
            span_equal(lost->value, won->value);
 }
@@ -281,9 +281,9 @@ bool conflict_encode_command_to_save_losing_write(const struct region_state *s, 
     return fits;
 }
 
-void region_store_write_conflict(struct region_state *s, uint32_t group,
-                                 const struct region_entry *loser,
-                                 const struct region_entry *winner, const char *why)
+void region_save_losing_write_as_conflict(struct region_state *s, uint32_t group,
+                                          const struct region_entry *loser,
+                                          const struct region_entry *winner, const char *why)
 {
     add(s, group, loser, winner, winner->origin, why);
 }

@@ -17,8 +17,8 @@ bool region_is_denylist_key(struct span key)
            span_starts(key, keys_prefix(KEYS_MESH_REVOKED));
 }
 
-bool denylist_losing_revocation_is_stricter(struct span losing_value, struct span current,
-                                            int64_t now_ms)
+bool denylist_is_conflict_loser_stricter_than_current(struct span losing_value, struct span current,
+                                                      int64_t now_ms)
 {
     int64_t until_ms;
     if (!number_read(span_cut(&losing_value, ' '), &until_ms) || until_ms <= now_ms)
@@ -27,16 +27,16 @@ bool denylist_losing_revocation_is_stricter(struct span losing_value, struct spa
     return !current.len || (immediate && memchr(current.data, ' ', current.len));
 }
 
-bool denylist_local_entry_is_stricter(const struct region_state *s,
-                                      const struct region_entry *local,
-                                      const struct region_entry *remote)
+bool denylist_local_revocation_is_stricter(const struct region_state *s,
+                                           const struct region_entry *local,
+                                           const struct region_entry *remote)
 {
     /* Pass 0 as the current time, so that the revocation of a token or certificate is kept even if
      * it seems to have expired. Only the home region may delete expired revocations, after checking
      * its clock. */
     return s->features.denylists && local->fate == FATE_REVIEW && local->space == REGION_KEY &&
            region_is_denylist_key(local->key) &&
-           denylist_losing_revocation_is_stricter(local->value, remote->value, 0);
+           denylist_is_conflict_loser_stricter_than_current(local->value, remote->value, 0);
 }
 
 struct discarded {

@@ -58,7 +58,7 @@ static void read_stamp(const struct region_state *s, struct kv_stamp stamp, stru
     e->fate = e->number > row->cut ? row->fate : FATE_VALID;
     if (e->fate == FATE_REISSUE && entry_is_in_vector(e, &row->seen))
         e->fate = FATE_REVIEW;
-    if (!e->fate && region_entry_written_under_old_prefix_rule(s, row->group, e))
+    if (!e->fate && region_entry_was_written_under_old_prefix_rule(s, row->group, e))
         e->fate = FATE_UNSTAMPED;
 }
 
@@ -80,7 +80,7 @@ struct region_entry region_entry_from_kv_version(const struct region_state *s,
                               .time_ms = kv_updated_ms(v),
                               .author = kv_author(s->kv, v),
                               .type = v->type,
-                              .count = kv_version_counted_across_deletes(v),
+                              .count = kv_get_cumulative_version_number(v),
                               .version = kv_version(v),
                               .value = kv_value(v) };
     if (kv_stamp_of(v, &stamp))
@@ -131,7 +131,7 @@ uint32_t region_entry_replication_group_id(const struct region_state *s,
 {
     if (e->space == REGION_PART) {
         const struct region_prefix_rule *rule =
-            region_find_prefix_rule_for_key(s->table, crdt_get_owning_key_of_part(e->key));
+            region_find_prefix_rule_for_key(s->table, crdt_get_key_from_part_name(e->key));
         return rule && rule->type ? rule->group : 0;
     }
     return e->space == REGION_KEY ? region_get_replication_group_of_key(s->table, e->key)
@@ -203,7 +203,7 @@ static void store_key(struct region_state *s, uint32_t group, const struct regio
 static void store_part(struct region_state *s, const struct region_entry *e)
 {
     region_begin_store_txn_if_needed(s, e->time_ms, e->author);
-    crdt_store_merged_value_before_next_key(s, crdt_get_owning_key_of_part(e->key));
+    crdt_flush_merged_value_when_key_changes(s, crdt_get_key_from_part_name(e->key));
 }
 
 /* True if storing `e` would erase a revocation marker that is waiting to be replicated again. A

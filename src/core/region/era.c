@@ -117,7 +117,7 @@ static void write_takeover(struct region_state *s, uint32_t group, struct region
                            int64_t now_ms)
 {
     struct region_write_info about = { .time_ms = now_ms };
-    region_apply_home_change_op(
+    region_apply_home_region_move(
         s, &op, region_write_replication_record(s, group, region_next_hlc(s), &op, 1, &about));
 }
 
@@ -195,7 +195,8 @@ void region_assign_unused_key_version_after_fork(struct region_state *s, struct 
  *   can then still arrive.
  * - This region holds writes that replication has discarded (`voids`). It was expelled or rolled
  *   back, and may have kept acting as the home. */
-bool region_write_may_be_split_brain(const struct region_state *s, const struct region_entry *e)
+bool region_key_may_have_had_two_home_regions(const struct region_state *s,
+                                              const struct region_entry *e)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
     const struct region_prefix_rule *rule = rule_with_eras(s->table, e->key);
@@ -260,8 +261,9 @@ static bool note_version(void *context, struct span key, const struct kv_version
  * The range is derived from the number of times that the home region has moved (era.h). That count
  * is lost while a prefix has no home. So this function raises the count, by recording moves that
  * did not really happen, until the range is high enough. */
-void key_version_range_advance_to_unused(struct region_state *s,
-                                         const struct region_prefix_rule *rule, int64_t now_ms)
+void key_version_range_advance_past_used_versions(struct region_state *s,
+                                                  const struct region_prefix_rule *rule,
+                                                  int64_t now_ms)
 {
     const struct regions *r = s->table;
     struct version_search x = { .prefix = rule->prefix };
@@ -297,7 +299,7 @@ void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, in
          * never assign the same version number. */
         if (span_equal(rule->heir, rule->founder))
             start_eras(s, rule, now_ms);
-        key_version_range_advance_to_unused(s, rule, now_ms);
+        key_version_range_advance_past_used_versions(s, rule, now_ms);
     }
 }
 

@@ -37,8 +37,8 @@ static int compare_parts(const void *key, const struct tree_node *node)
 {
     const struct extra_name *name = key;
     const struct non_kv_item *x = (const struct non_kv_item *)(const void *)node;
-    int order = span_compare(crdt_get_owning_key_of_part(name->key),
-                             crdt_get_owning_key_of_part(span_of(x->bytes, x->key_len)));
+    int order = span_compare(crdt_get_key_from_part_name(name->key),
+                             crdt_get_key_from_part_name(span_of(x->bytes, x->key_len)));
     return order ? order : compare(key, node);
 }
 
@@ -196,7 +196,8 @@ static void count_as_held(struct region_state *s, struct non_kv_item *x)
     x->held = true;
 }
 
-void region_count_tombstone_if_kept_for_rejoin(struct region_state *s, struct non_kv_item *item)
+void region_count_tombstone_kept_for_removed_region(struct region_state *s,
+                                                    struct non_kv_item *item)
 {
     struct region_entry e = region_entry_from_non_kv_item(s, item);
     const struct group *g = &s->groups[item->list == AUTH_LIST ? AUTH_GROUP : item->list];

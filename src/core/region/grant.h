@@ -38,7 +38,7 @@ uint64_t grant_id_for_role_membership(
  * Removing a secret revokes the ids of its versions and settings in all regions. If another region
  * changed the settings during a split brain, the changed settings have a different id, and so
  * survive the removal. */
-uint64_t secret_hash_settings_for_revocation(const struct region_entry *e, struct arena *arena);
+uint64_t secret_compute_grant_id_for_settings(const struct region_entry *e, struct arena *arena);
 
 bool region_entry_contains_access_grant(const struct region_entry *e, uint64_t grant_id,
                                         bool track_soft_deletes, struct alloc *alloc);
@@ -67,6 +67,6 @@ void secret_entry_advance_updated_timestamp(struct region_entry *e, struct arena
 
 /* Compares two concurrent writes of a secret. True if `kept` has the same settings as `loser`, and
  * contains each of loser's secret versions in the same state. */
-bool secret_has_all_versions_of_conflict_loser(const struct region_entry *kept,
-                                               const struct region_entry *loser,
-                                               struct arena *arena);
+bool secret_contains_all_versions_of_losing_write(const struct region_entry *kept,
+                                                  const struct region_entry *loser,
+                                                  struct arena *arena);

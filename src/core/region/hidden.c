@@ -51,7 +51,7 @@ static struct span encode(struct region_state *s, const struct region_entry *e)
     return buf_all(&s->scratch);
 }
 
-void anti_entropy_back_up_losing_copied_entry(struct region_state *s, uint32_t group,
+void anti_entropy_back_up_losing_remote_entry(struct region_state *s, uint32_t group,
                                               const struct region_entry *winner,
                                               const struct region_entry *loser)
 {
@@ -87,7 +87,7 @@ void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_
         return;
     bool certain = entry_is_valid(local) && entry_is_in_vector(local, applied);
     store(s, group, remote, certain ? encode(s, local) : hidden_by(s, local));
-    anti_entropy_back_up_losing_copied_entry(s, group, remote, local);
+    anti_entropy_back_up_losing_remote_entry(s, group, remote, local);
 }
 
 static void store_if_newer(struct region_state *s, uint32_t group, const struct region_entry *here,

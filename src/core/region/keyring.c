@@ -54,8 +54,8 @@ static bool has_deleted_version(struct region_state *s, struct span ring_key, st
     bool found = false;
     if (!s->features.rejoin_after_failover || secret_keys_read(value, &s->out, &keys) != ERR_OK)
         return false;
-    struct entry_list markers =
-        entries_below(s, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &s->out));
+    struct entry_list markers = entries_below(
+        s, keyring_build_store_prefix_of_key_archive(KEYRING_DELETED, ring_key, &s->out));
     for (size_t i = 0; !found && i < markers.entries.n; i++)
         found = keyring_deletion_marker_lists_any_version(markers.entries.items[i].value, &keys);
     VEC_CLOSE(&markers.entries, s->alloc);
@@ -69,7 +69,7 @@ static void save_if_hidden(struct region_state *s, const struct region_entry *ar
     if (store_key_holds_archived_transit_key(archived->key) &&
         secret_keys_read(archived->value, &s->out, &keys) == ERR_OK &&
         keyring_deletion_marker_lists_any_version(marker->value, &keys))
-        region_store_write_conflict(s, AUTH_GROUP, archived, marker, "revoked");
+        region_save_losing_write_as_conflict(s, AUTH_GROUP, archived, marker, "revoked");
 }
 
 /* Deleting a Vault transit key leaves a deletion marker, which makes the archived copies of the
@@ -88,11 +88,11 @@ void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct
         return;
     struct region_entry e = region_find_replicated_entry_by_key(s, REGION_KEY, key);
     struct span prefix =
-        is_marker
-            ? ARENA_JOIN(&s->out, SPAN(KEYRING_KEPT),
-                         span_of(key.data + skip, key.len - skip - HASH_DIGITS))
-            : keyring_archive_key_prefix(
-                  KEYRING_DELETED, keyring_archive_path_to_transit_key_path(key, &s->out), &s->out);
+        is_marker ? ARENA_JOIN(&s->out, SPAN(KEYRING_KEPT),
+                               span_of(key.data + skip, key.len - skip - HASH_DIGITS))
+                  : keyring_build_store_prefix_of_key_archive(
+                        KEYRING_DELETED,
+                        keyring_get_transit_store_key_from_archive_key(key, &s->out), &s->out);
     struct entry_list others = entries_below(s, prefix);
     for (size_t i = 0; i < others.entries.n; i++) {
         const struct region_entry *other = &others.entries.items[i];
@@ -101,7 +101,7 @@ void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct
     VEC_CLOSE(&others.entries, s->alloc);
 }
 
-void keyring_save_copied_deleted_keys_as_conflicts(struct region_state *s)
+void keyring_save_remotely_deleted_keys_as_conflicts(struct region_state *s)
 {
     struct entry_list all = entries_below(s, SPAN(KEYRING_KEPT));
     for (size_t i = 0; i < all.entries.n; i++)
@@ -126,10 +126,11 @@ bool keyring_archive_keys_of_conflict_loser(struct region_state *s,
         if (winner->there != THERE_NOTHING)
             return true;
         if (store_key_holds_archived_transit_key(loser->key) &&
-            has_deleted_version(s, keyring_archive_path_to_transit_key_path(loser->key, &s->out),
+            has_deleted_version(s,
+                                keyring_get_transit_store_key_from_archive_key(loser->key, &s->out),
                                 loser->value))
-            region_store_write_conflict(s, region_entry_replication_group_id(s, loser), loser,
-                                        winner, "revoked");
+            region_save_losing_write_as_conflict(s, region_entry_replication_group_id(s, loser),
+                                                 loser, winner, "revoked");
         else
             keep(s, again, winner);
         return true;
@@ -139,7 +140,7 @@ bool keyring_archive_keys_of_conflict_loser(struct region_state *s,
         winner->there == THERE_DELETED, &s->out);
     if (store_key_holds_vault_transit_key(loser->key) &&
         has_deleted_version(s, loser->key, loss.keep.value)) {
-        region_store_write_conflict(s, AUTH_GROUP, loser, winner, "revoked");
+        region_save_losing_write_as_conflict(s, AUTH_GROUP, loser, winner, "revoked");
         return true;
     }
     keep(s, loss.keep, winner);
@@ -195,15 +196,15 @@ void keyring_back_up_keys_destroyed_in_split_brain(struct region_state *s,
 {
     if (keyring_entry_holds_archived_transit_keys(s, local) && !local->fate &&
         incoming->there != THERE_VALUE) {
-        struct region_entry ring = { .key = keyring_archive_path_to_transit_key_path(local->key,
-                                                                                     &s->out) };
-        if (region_write_may_be_split_brain(s, &ring))
-            region_store_write_conflict(s, region_entry_replication_group_id(s, local), local,
-                                        incoming, "revoked");
+        struct region_entry ring = { .key = keyring_get_transit_store_key_from_archive_key(
+                                         local->key, &s->out) };
+        if (region_key_may_have_had_two_home_regions(s, &ring))
+            region_save_losing_write_as_conflict(s, region_entry_replication_group_id(s, local),
+                                                 local, incoming, "revoked");
     }
     if (s->features.failover && local->space == REGION_KEY && local->there == THERE_VALUE &&
         !local->fate && store_key_holds_vault_transit_key(local->key) &&
-        region_write_may_be_split_brain(s, local) &&
+        region_key_may_have_had_two_home_regions(s, local) &&
         destroys_versions(s, local->value, incoming->value))
-        region_store_write_conflict(s, AUTH_GROUP, local, incoming, "revoked");
+        region_save_losing_write_as_conflict(s, AUTH_GROUP, local, incoming, "revoked");
 }

@@ -157,7 +157,7 @@ enum err anti_entropy_finish_merging_remote_entries(struct region_state *s,
         !heads_acceptable(s, c->group, &heads))
         return ERR_REGION_PENDING;
     if (c->group == AUTH_GROUP)
-        keyring_save_copied_deleted_keys_as_conflicts(s);
+        keyring_save_remotely_deleted_keys_as_conflicts(s);
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
         struct writer_state *row = region_find_writer_replication_state(s, c->group, h->origin);
         if (!row || h->applied.number < version_vector_get(&g->applied, h->origin))
@@ -247,7 +247,7 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
         (s->table->restore_rules && region_resent_entry_is_older_than_local(s, theirs, here)) ||
         (here->fate > FATE_DROP && !superseded &&
          anti_entropy_must_replace_local_entry(s, group, here)))
-        region_store_write_conflict(s, group, here, theirs, NULL);
+        region_save_losing_write_as_conflict(s, group, here, theirs, NULL);
     else
         keyring_back_up_keys_destroyed_in_split_brain(s, here, theirs);
 }
@@ -274,8 +274,8 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
     bool redundant = is_redundant_past_deletion(s, &here, theirs);
     if (redundant ||
         (entry_is_valid(&here) && region_entry_compare_write_order(s, theirs, &here) < 0))
-        anti_entropy_back_up_losing_copied_entry(s, group, &here, theirs);
-    if (redundant || denylist_local_entry_is_stricter(s, &here, theirs))
+        anti_entropy_back_up_losing_remote_entry(s, group, &here, theirs);
+    if (redundant || denylist_local_revocation_is_stricter(s, &here, theirs))
         return;
     if (!theirs->there) {
         if (here.fate ? anti_entropy_must_replace_local_entry(s, group, &here)
@@ -299,7 +299,7 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
             replace(s, group, &here, theirs, !known_there);
         } else if (order < 0 && !known_here && !theirs->past) {
             clock_correction_save_losing_write_if_needed(s, group, &here, theirs);
-            region_store_write_conflict(s, group, theirs, &here, NULL);
+            region_save_losing_write_as_conflict(s, group, theirs, &here, NULL);
         }
     }
 }
@@ -390,7 +390,7 @@ enum err anti_entropy_apply_repair_command(struct region_state *s, const struct 
     struct region_entry here = region_find_replicated_entry_by_key(s, theirs.space, theirs.key);
     region_store_replicated_entry(s, c->group, &theirs);
     if (here.there)
-        region_store_write_conflict(s, c->group, &here, &theirs, "repair");
+        region_save_losing_write_as_conflict(s, c->group, &here, &theirs, "repair");
     s->counts.repaired += !revocation_entry_is_regrant_marker(&theirs);
     return ERR_OK;
 }

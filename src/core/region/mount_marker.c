@@ -50,16 +50,17 @@ static bool visit_record(void *context, struct span key, const struct kv_version
     return true;
 }
 
-void mount_list_store_keys_by_uuid(const struct region_state *s, struct span marker_key,
-                                   struct arena *arena, struct revocation_children *out)
+void mount_find_store_keys_for_revocation_marker(const struct region_state *s,
+                                                 struct span marker_key, struct arena *arena,
+                                                 struct revocation_children *out)
 {
     struct search x = { span_from(marker_key, strlen(MOUNT_MARKERS)), arena, out };
     kv_scan(s->kv, SPAN(MOUNT_RECORDS), 0, visit_record, &x);
 }
 
-struct region_entry mount_default_record_for_builtin_auth(const struct region_state *s,
-                                                          struct span marker_key,
-                                                          struct arena *arena)
+struct region_entry mount_build_default_record_for_builtin_auth(const struct region_state *s,
+                                                                struct span marker_key,
+                                                                struct arena *arena)
 {
     for (size_t i = 0; i < sizeof(built_in) / sizeof(*built_in); i++) {
         if (!span_is(span_from(marker_key, strlen(MOUNT_MARKERS)), built_in[i].uuid))

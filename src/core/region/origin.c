@@ -39,7 +39,7 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
     if (version_vector_get(&g->stable, origin) > to.number)
         version_vector_set(&g->stable, s->alloc, origin, to.number);
     region_undo_home_moves_after_record(s->table, group, origin, to.number);
-    region_table_mark_group_needs_catch_up(s->table, group);
+    region_table_mark_group_for_catch_up(s->table, group);
     anti_entropy_abort_merging_remote_entries(s, group);
     g->voids = g->voids || fate != FATE_REISSUE;
     s->jumps++;
@@ -193,7 +193,7 @@ void region_handle_diverged_replication_log(struct region_state *s, const struct
 
 /* ---- switching to a new writer id (origin) ---- */
 
-void region_encode_writer_last_record_per_group(
+void region_encode_final_positions_of_writer(
     const struct region_state *s, const struct writer_final_position *last_record_by_group,
     struct buf *out)
 {
@@ -315,10 +315,10 @@ enum err region_switch_to_new_writer_id(struct region_state *s, const struct reg
             s, group, region_next_hlc(s), first[group].ops, first[group].n,
             &(struct region_write_info){ .time_ms = now_ms });
         for (size_t i = 0; i < first[group].n; i++)
-            region_apply_home_change_op(s, &first[group].ops[i], mark);
+            region_apply_home_region_move(s, &first[group].ops[i], mark);
         /* This region must catch up by anti-entropy, because it may have missed deletions whose
          * tombstones have since been dropped. */
-        region_table_mark_group_needs_catch_up(s->table, group);
+        region_table_mark_group_for_catch_up(s->table, group);
     }
     return ERR_OK;
 }

@@ -168,7 +168,7 @@ bool revocation_find_vault_mount_disabled_by_write(const struct region_state *s,
     return empty;
 }
 
-bool store_key_is_vault_storage_name_reservation(struct span key)
+bool store_key_reserves_vault_storage_name(struct span key)
 {
     return span_starts(key, SPAN(MOUNT_STORES));
 }

@@ -40,4 +40,4 @@ bool revocation_find_vault_mount_disabled_by_write(const struct region_state *s,
                                                    struct arena *arena,
                                                    struct revocation_parent *out);
 /* True for the key that marks a mount's storage name as in use. */
-bool store_key_is_vault_storage_name_reservation(struct span key);
+bool store_key_reserves_vault_storage_name(struct span key);

@@ -78,7 +78,7 @@ region_decide_if_received_record_must_wait(const struct region_state *s,
         return REGION_WAIT_EPOCH;
     if (outcome == REGION_OWN || outcome == REGION_ENDED || outcome == REGION_BUSY)
         return REGION_WAIT;
-    if (region_clock_skew_wait_ms(s, received->record->hlc, received->wall_ms))
+    if (region_ms_to_wait_for_future_timestamp(s, received->record->hlc, received->wall_ms))
         return REGION_WAIT_CLOCK;
     /* Earlier records of the stream may be in the Raft log but not applied yet
      * (received->proposed). `outcome` is computed from the applied state, so it may then report a
@@ -114,8 +114,8 @@ static bool had_seen(const struct region_state *s, uint32_t group, const struct 
 static void receive_entry(struct region_state *s, uint32_t group, const struct region_entry *op,
                           const struct region_record *r)
 {
-    if (region_entry_written_under_old_prefix_rule(s, group, op)) {
-        region_save_old_prefix_rule_write_as_conflict(s, op);
+    if (region_entry_was_written_under_old_prefix_rule(s, group, op)) {
+        region_store_conflict_for_write_under_old_rule(s, op);
         return;
     }
     if (region_entry_replication_group_id(s, op) != group)
@@ -127,7 +127,7 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct r
         if (entry_is_valid(&here) ? !had_seen(s, group, op, r, &here)
                                   : region_key_existed_before_prefix_was_shared(s, &here) ||
                                         region_resent_entry_is_older_than_local(s, op, &here))
-            region_store_write_conflict(s, group, &here, op, NULL);
+            region_save_losing_write_as_conflict(s, group, &here, op, NULL);
         else
             keyring_back_up_keys_destroyed_in_split_brain(s, &here, op);
         return;
@@ -141,11 +141,11 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct r
         !entry_is_in_vector(&here, &s->groups[group].applied) &&
         op->number <= region_find_writer_replication_state(s, group, op->origin)->ahead.number;
     if (order < 0 && !came_ahead)
-        region_store_write_conflict(s, group, op, &here, NULL);
+        region_save_losing_write_as_conflict(s, group, op, &here, NULL);
 }
 
-void region_apply_home_change_op(struct region_state *s, const struct region_op *op,
-                                 struct region_record_stamp stamp)
+void region_apply_home_region_move(struct region_state *s, const struct region_op *op,
+                                   struct region_record_stamp stamp)
 {
     if (op->kind == REGION_OP_HAND)
         (void)!regions_apply_home_region_handover(s->table, op->body, stamp);
@@ -188,9 +188,9 @@ static void receive_op(struct region_state *s, const struct region_command *c,
         e.there = e.value.len ? THERE_VALUE : THERE_DELETED;
     } else {
         if (op->kind == REGION_OP_ORIGIN ||
-            !region_home_move_is_for_outdated_prefix_rule(s->table, op->body, c->group, r->hlc))
-            region_apply_home_change_op(s, op,
-                                        (struct region_record_stamp){ e.hlc, e.origin, e.number });
+            !region_home_move_predates_current_prefix_rule(s->table, op->body, c->group, r->hlc))
+            region_apply_home_region_move(
+                s, op, (struct region_record_stamp){ e.hlc, e.origin, e.number });
         return;
     }
     receive_entry(s, c->group, &e, r);

@@ -119,7 +119,7 @@ struct region_op {
             struct span key;
             uint8_t type; /* the value's type (enum kv_type) */
             int64_t
-                number; /* the key's version in the REST API (kv_version_counted_across_deletes) */
+                number; /* the key's version in the REST API (kv_get_cumulative_version_number) */
             int64_t version; /* the key's version in the etcd API */
             struct span value;
         } put; /* for REGION_OP_PUT; REGION_OP_DELETE uses only the key */
@@ -264,10 +264,11 @@ uint64_t region_count_permanently_lost_log_records(const struct region_state *s,
                                                    const struct version_vector *v);
 
 /* A record's timestamp may be at most REGION_AHEAD_MS ahead of the local clock. A record that is
- * further ahead must wait before it enters the log. region_clock_skew_wait_ms returns the time to
- * wait, or 0. */
+ * further ahead must wait before it enters the log. region_ms_to_wait_for_future_timestamp returns
+ * the time to wait, or 0. */
 enum { REGION_AHEAD_MS = 2000 };
-int64_t region_clock_skew_wait_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms);
+int64_t region_ms_to_wait_for_future_timestamp(const struct region_state *s, uint64_t hlc,
+                                               int64_t wall_ms);
 
 /* Returns how often this region's position in a replication stream has jumped, instead of advancing
  * by one record. It jumps when anti-entropy ends, or when diverged records are discarded. Code that
@@ -325,7 +326,7 @@ struct region_key_metadata region_get_key_replication_metadata(const struct regi
 /* The namespace of an entry's name. Stored: append, never renumber. */
 enum region_space { REGION_KEY, REGION_USER, REGION_ROLE, REGION_PART, REGION_SPACES };
 struct span
-crdt_get_owning_key_of_part(struct span name); /* Returns the key that a CRDT part belongs to. */
+crdt_get_key_from_part_name(struct span name); /* Returns the key that a CRDT part belongs to. */
 size_t crdt_count_parts_of_key(const struct region_state *s, struct span key);
 
 /* ---- conflicts: local keys below confman/conflict/, oldest first ---- */
@@ -362,9 +363,9 @@ enum err region_conflict_decode(struct span bytes, struct arena *arena,
  * value, except that secret versions which have been destroyed since then stay destroyed.
  * `revision` is the revision at which this region stored the conflict, or INT64_MAX. `s` may be
  * NULL. */
-struct span region_conflict_value_to_restore(const struct region_state *s,
-                                             const struct region_conflict *c, int64_t revision,
-                                             struct arena *arena);
+struct span region_compute_value_to_restore_from_conflict(const struct region_state *s,
+                                                          const struct region_conflict *c,
+                                                          int64_t revision, struct arena *arena);
 
 /* True if the conflict `c` is about a secret that another region had already removed when `c` was
  * recorded. That happens if the removal reaches this region late.
@@ -376,7 +377,7 @@ bool region_conflict_is_for_deleted_secret(const struct region_state *s,
 
 /* True if restoring the conflict could bring back a credential, permission, secret or transit key
  * that was revoked or destroyed. */
-bool region_conflict_restore_may_undo_revocation(const struct region_conflict *c);
+bool region_conflict_may_undo_revocation_if_restored(const struct region_conflict *c);
 /* Returns the setting min_available_version of a stored transit key, or 0 if it has none. */
 int64_t region_parse_transit_key_min_version(struct span value, struct arena *arena);
 
@@ -386,8 +387,8 @@ bool region_is_denylist_key(struct span key);
  * than the key's `current` value (denylist.c). Any revocation is stricter than an empty value, and
  * an immediate one is stricter than a scheduled one. An expired `losing_value` is never
  * stricter. */
-bool denylist_losing_revocation_is_stricter(struct span losing_value, struct span current,
-                                            int64_t now_ms);
+bool denylist_is_conflict_loser_stricter_than_current(struct span losing_value, struct span current,
+                                                      int64_t now_ms);
 
 /* True for the key of a revocation marker: an internal tombstone that replicates a revocation
  * (revocation.c). Users never write such keys. */
@@ -396,7 +397,7 @@ bool region_is_revocation_marker(struct span key);
 /* ---- where a request may write: machine_check_request_is_allowed_in_local_region ---- */
 
 /* True if the key is below a prefix that another region has proposed to share. */
-bool region_peer_has_proposed_sharing_key(const struct region_state *s, struct span key);
+bool region_is_key_in_prefix_proposed_by_peer(const struct region_state *s, struct span key);
 
 struct region_verdict {
     /* ERR_OK if this region may execute the request. ERR_REGION_ELSEWHERE if one other region is

@@ -18,7 +18,7 @@ static void reissue(struct region_sync *y, const struct region_entry *e)
 {
     y->reissued++;
     if ((*y->state)->table->renewing == REGION_END_RESTAMPED)
-        clock_correction_queue_write_to_retimestamp(y, e);
+        clock_correction_enqueue_entry(y, e);
     else
         region_sync_propose_raft_command(y, (struct region_command){ .kind = REGION_DO_REISSUE,
                                                                      .number = e->space,
@@ -126,7 +126,7 @@ bool region_continue_rereplicating_entries(struct region_sync *sync)
     sync->reissue_version = s->table->version;
     if (s->table->reissuing)
         return reissue_abandoned_branch(sync, s);
-    if (!regions_next_home_move_to_propose(s->table, &move))
+    if (!regions_find_next_home_move_to_propose(s->table, &move))
         return false;
     const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(s->table, move.prefix);
     uint32_t group = rule->group;

@@ -137,7 +137,7 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
             return;
         c.origin = y->restamp.hlc;
     }
-    region_encode_writer_last_record_per_group(s, b->endings, sync_get_scratch_buffer(y));
+    region_encode_final_positions_of_writer(s, b->endings, sync_get_scratch_buffer(y));
     c.bytes = buf_all(&y->bytes);
     region_sync_propose_raft_command(y, c);
 }

@@ -21,12 +21,12 @@ const struct region_prefix_rule *region_entry_find_prefix_rule(const struct regi
                                                                const struct region_entry *e)
 {
     if (e->space == REGION_PART)
-        return region_find_prefix_rule_for_key(s->table, crdt_get_owning_key_of_part(e->key));
+        return region_find_prefix_rule_for_key(s->table, crdt_get_key_from_part_name(e->key));
     return e->space == REGION_KEY ? region_find_prefix_rule_for_key(s->table, e->key) : NULL;
 }
 
-bool region_entry_written_under_old_prefix_rule(const struct region_state *s, uint32_t group,
-                                                const struct region_entry *e)
+bool region_entry_was_written_under_old_prefix_rule(const struct region_state *s, uint32_t group,
+                                                    const struct region_entry *e)
 {
     const struct region_prefix_rule *rule =
         state_table(s)->cut ? region_entry_find_prefix_rule(s, e) : NULL;
@@ -116,7 +116,7 @@ static uint64_t find_copier(const struct regions *r, const struct region_prefix_
     return 0;
 }
 
-bool region_key_awaits_copy_after_prefix_rule_change(const struct region_state *s, struct span key)
+bool region_key_is_awaiting_resent_entry(const struct region_state *s, struct span key)
 {
     const struct regions *r = s->table;
     const struct region_prefix_rule *rule = s->features.crdt_puts_await_copy && state_table(s)->cut
@@ -149,7 +149,7 @@ bool region_prefix_data_may_be_from_backup(const struct region_state *s,
     return false;
 }
 
-uint64_t region_last_acked_prefix_rule_change_time(const struct region_state *s)
+uint64_t region_get_time_of_last_acked_prefix_rule_change(const struct region_state *s)
 {
     const struct region_table *next = regions_proposed_table(s->table);
     if (!region_self_is_in_replication_group(s, AUTH_GROUP))
@@ -280,13 +280,13 @@ bool region_value_is_from_stale_backup(const struct region_sync *sync, const str
 
 /* ---- commands ---- */
 
-void region_save_old_prefix_rule_write_as_conflict(struct region_state *s,
-                                                   const struct region_entry *late)
+void region_store_conflict_for_write_under_old_rule(struct region_state *s,
+                                                    const struct region_entry *late)
 {
     uint32_t group = region_entry_replication_group_id(s, late);
     struct region_entry here = region_find_replicated_entry_by_key(s, late->space, late->key);
     if (region_self_is_in_replication_group(s, group))
-        region_store_write_conflict(s, group, late, &here, "moved");
+        region_save_losing_write_as_conflict(s, group, late, &here, "moved");
 }
 
 static void regroup_item(struct region_state *s, struct non_kv_item *x)
@@ -349,7 +349,7 @@ void region_delete_key_left_by_old_prefix_rule(struct region_state *s, uint8_t s
         return;
     if ((listed && !founder_has_newer_keys(s, rule)) ||
         !region_entry_predates_prefix_rule_change(s, &here))
-        region_store_write_conflict(s, rule->group, &here, &none, NULL);
+        region_save_losing_write_as_conflict(s, rule->group, &here, &none, NULL);
     s->counts.repaired += stray && listed && !region_is_catching_up(s, rule->group);
 }
 
@@ -390,7 +390,7 @@ void region_activate_prefix_rule_change_if_ready(struct region_sync *sync)
         version_vector_copy(&sync->frozen, sync->alloc, &s->groups[group].applied);
     sync->frozen_epoch = t->epoch;
     if (!peers_are_frozen(sync, group, &sync->frozen) ||
-        region_clock_skew_wait_ms(s, s->last_hlc, sync->wall_ms))
+        region_ms_to_wait_for_future_timestamp(s, s->last_hlc, sync->wall_ms))
         return;
     struct region_change c = { .kind = REGION_CHANGE_SWITCH, .id = s->last_hlc };
     region_change_encode(&c, sync_get_scratch_buffer(sync));
@@ -399,7 +399,7 @@ void region_activate_prefix_rule_change_if_ready(struct region_sync *sync)
                   .kind = REGION_DO_CHANGE, .chain = t->epoch, .bytes = buf_all(&sync->bytes) });
 }
 
-void region_stop_prefix_rule_change_cleanup(struct region_sync *sync)
+void region_cancel_cleanup_after_prefix_rule_change(struct region_sync *sync)
 {
     region_snapshot_close(sync->sweep.pin);
     sync->sweep = (struct sweep){ 0 };
@@ -444,7 +444,7 @@ bool region_prefix_rule_change_cleanup_step(struct region_sync *sync)
     if (!state_table(s)->cut)
         return false;
     if (w->version != s->table->version || (w->pin && !region_snapshot_is_valid(w->pin)))
-        region_stop_prefix_rule_change_cleanup(sync);
+        region_cancel_cleanup_after_prefix_rule_change(sync);
     w->version = s->table->version;
     uint32_t settled = settled_groups(s), due = settled & ~w->done;
     if (!w->pin && !due)

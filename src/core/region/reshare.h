@@ -25,7 +25,7 @@ static inline bool region_has_copy_recovery(const struct region_state *s)
 /* True if the key may be missing here only because it has not arrived yet. After a prefix rule
  * changes, the prefix's keys are sent again, and this region may still be copying them by
  * anti-entropy. Always false below cluster version 29. */
-bool region_key_awaits_copy_after_prefix_rule_change(const struct region_state *s, struct span key);
+bool region_key_is_awaiting_resent_entry(const struct region_state *s, struct span key);
 /* True if the write `loser`, which lost to `winner`, need not be stored as a conflict. Both of
  * these must hold:
  * - `loser` is not a new write. It is an existing value that was replicated again because its
@@ -50,14 +50,14 @@ bool region_prefix_data_may_be_from_backup(const struct region_state *s,
 /* Returns the timestamp of the last prefix rule change that this region has acknowledged. (Every
  * region must acknowledge such a change.) Returns UINT64_MAX if this region is not in the region
  * table. */
-uint64_t region_last_acked_prefix_rule_change_time(const struct region_state *s);
+uint64_t region_get_time_of_last_acked_prefix_rule_change(const struct region_state *s);
 /* Pauses writes to shared keys if the region table shows that this region's disk was rolled back. A
  * change of a prefix rule needs the confirmation of every region. So if the table contains a change
  * that this region does not remember confirming, the region must have lost that memory in a
  * rollback.
  *
  * Call this when a new table takes effect. `last_acked_time` is what
- * region_last_acked_prefix_rule_change_time returned under the previous table. */
+ * region_get_time_of_last_acked_prefix_rule_change returned under the previous table. */
 void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
                                              int64_t now_ms);
 

@@ -182,8 +182,7 @@ static void free_write(struct tree_node *node, void *alloc)
     mem_free(alloc, w, sizeof(*w) + w->key_len);
 }
 
-void clock_correction_queue_write_to_retimestamp(struct region_sync *sync,
-                                                 const struct region_entry *e)
+void clock_correction_enqueue_entry(struct region_sync *sync, const struct region_entry *e)
 {
     static const struct tree_type type = { compare_writes, NULL };
     struct queued_write *w = mem_alloc(sync->alloc, sizeof(*w) + e->key.len);
@@ -266,7 +265,7 @@ bool clock_correction_retimestamp_write(struct region_state *s, uint32_t group,
         if (!is_later && e->space == REGION_KEY && !keys_is_reserved(e->key)) {
             region_store_replicated_entry(s, group, &rival);
             region_delete_stored_conflict(s, &rival);
-            region_store_write_conflict(s, group, e, &rival, "concurrent");
+            region_save_losing_write_as_conflict(s, group, e, &rival, "concurrent");
             return false;
         }
         hlc = hlc > rival.hlc ? hlc : rival.hlc + 1;

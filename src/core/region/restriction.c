@@ -601,7 +601,7 @@ static bool repeat_changes(const struct region_state *s, enum record_kind kind, 
            changed;
 }
 
-struct span acl_describe_access_reduced_by_write(const struct region_state *s,
+struct span acl_encode_restriction_made_by_write(const struct region_state *s,
                                                  const struct region_entry *before,
                                                  const struct region_entry *after,
                                                  struct arena *arena)
@@ -644,7 +644,7 @@ static bool policy_violates(struct acl_restriction_checker *c, struct span restr
     if (!c->policy)
         return false;
     json_t *edit = read_object(restriction),
-           *narrowed = policy_find_paths_losing_access(c->policy, edit);
+           *narrowed = policy_find_paths_restricted_by_edit(c->policy, edit);
     bool violates = json_object_size(narrowed) > 0;
     json_decref(narrowed);
     json_decref(edit);

@@ -23,7 +23,7 @@
 bool acl_key_can_have_restrictions(const struct region_state *s, struct span key);
 /* Returns a description of how the write reduces access (a restriction), allocated in the arena.
  * Returns an empty span if it does not reduce access. */
-struct span acl_describe_access_reduced_by_write(const struct region_state *s,
+struct span acl_encode_restriction_made_by_write(const struct region_state *s,
                                                  const struct region_entry *before,
                                                  const struct region_entry *after,
                                                  struct arena *arena);

@@ -42,7 +42,7 @@ static bool merges_at(const char *key, const struct merge *m)
     struct region_entry before = entry_of(key, m->before, &arena),
                         after = entry_of(key, m->after, &arena);
     struct region_entry e = entry_of(key, m->other, &arena);
-    struct span restriction = acl_describe_access_reduced_by_write(&state, &before, &after, &arena);
+    struct span restriction = acl_encode_restriction_made_by_write(&state, &before, &after, &arena);
     bool violated = violates(&e, restriction);
     bool changed = acl_restriction_apply_to_entry(&state, &e, restriction, &arena);
     bool good = span_equal(e.value, entry_of(key, m->wanted, &arena).value) &&

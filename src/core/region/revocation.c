@@ -239,7 +239,7 @@ static void note_restrictions(struct region_state *s, const struct region_entry 
     acl_restriction_checker_clear_cache(&was);
     acl_restriction_checker_clear_cache(&is);
     m = (struct marker){ after->space, after->key, __builtin_bswap64(after->hlc),
-                         acl_describe_access_reduced_by_write(s, before, after, arena) };
+                         acl_encode_restriction_made_by_write(s, before, after, arena) };
     if (m.replacement.len)
         add_marker(s, &m);
     m.key = mount_build_acl_restriction_key(s, after, arena);
@@ -276,7 +276,7 @@ void revocation_queue_markers_for_local_write(struct region_state *s,
     if (s->features.cascading_deletes && is_secret(after) && before->there == THERE_VALUE &&
         after->there == THERE_DELETED)
         add_marker(s, &(struct marker){ REGION_KEY, after->key,
-                                        secret_hash_settings_for_revocation(before, &arena),
+                                        secret_compute_grant_id_for_settings(before, &arena),
                                         SPAN_NONE });
     if (s->features.cascading_deletes &&
         revocation_find_vault_mount_disabled_by_write(s, after, &arena, &mount))
@@ -411,9 +411,9 @@ static bool is_orphan(const struct region_state *s, const struct region_entry *e
     return orphan;
 }
 
-bool revocation_mount_or_approle_was_deleted_too(const struct region_state *s,
-                                                 const struct region_entry *losing_deletion,
-                                                 const struct region_entry *winner)
+bool revocation_is_covered_by_mount_or_role_deletion(const struct region_state *s,
+                                                     const struct region_entry *losing_deletion,
+                                                     const struct region_entry *winner)
 {
     struct items markers = { 0 };
     bool deletes = false;
@@ -492,7 +492,7 @@ static bool is_removed_secret(const struct region_state *s, const struct region_
 {
     return s->features.cascading_deletes && revoked->n && is_secret(e) &&
            !region_entry_grants_any_access(e, arena) &&
-           map_get(revoked, secret_hash_settings_for_revocation(e, arena));
+           map_get(revoked, secret_compute_grant_id_for_settings(e, arena));
 }
 
 /* Removes revoked access from the user, role or key `e`. If anything was removed, returns true and
@@ -580,9 +580,9 @@ void revocation_erase_destroyed_secret_versions(const struct region_state *s,
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-bool secret_losing_write_made_only_revocations(const struct region_state *s,
-                                               const struct region_entry *loser,
-                                               const struct region_entry *winner)
+bool secret_conflict_loser_contains_only_revocations(const struct region_state *s,
+                                                     const struct region_entry *loser,
+                                                     const struct region_entry *winner)
 {
     struct region_entry result = *winner, cause = { 0 };
     struct arena arena;
@@ -591,7 +591,7 @@ bool secret_losing_write_made_only_revocations(const struct region_state *s,
     arena_open_small(&arena, s->alloc);
     bool kept = remove_revoked(s, &result, NULL, true, &arena, &cause) &&
                 (loser->there == THERE_VALUE
-                     ? secret_has_all_versions_of_conflict_loser(&result, loser, &arena)
+                     ? secret_contains_all_versions_of_losing_write(&result, loser, &arena)
                      : result.there == THERE_DELETED);
     arena_close(&arena);
     return kept;
@@ -633,7 +633,7 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
     /* The key may be the record of a Vault mount or AppRole. If the code below deletes it, the keys
      * that belong to that mount or AppRole must be deleted too. `deleted` identifies the mount or
      * AppRole for that purpose. */
-    struct revocation_parent deleted = { key, store_key_is_vault_storage_name_reservation(key)
+    struct revocation_parent deleted = { key, store_key_reserves_vault_storage_name(key)
                                                   ? GRANT_CONTENTS
                                                   : GRANT_EXISTS };
     if (orphan) {
@@ -684,7 +684,7 @@ static void create_key(struct region_state *s, struct span key, const char *valu
  * then lost, and only the restriction remains. */
 static void enforce_on_built_in_mount(struct region_state *s, struct span key, struct arena *arena)
 {
-    struct region_entry e = mount_default_record_for_builtin_auth(s, key, arena), next = e,
+    struct region_entry e = mount_build_default_record_for_builtin_auth(s, key, arena), next = e,
                         cause = { 0 };
     if (!e.there || !remove_revoked(s, &next, NULL, false, arena, &cause))
         return;
@@ -700,7 +700,7 @@ static void enforce_on_mount(struct region_state *s, struct span key,
     struct revocation_children records = { 0 };
     struct arena arena;
     arena_open_small(&arena, s->alloc);
-    mount_list_store_keys_by_uuid(s, key, &arena, &records);
+    mount_find_store_keys_for_revocation_marker(s, key, &arena, &records);
     for (size_t i = 0; i < records.keys.n; i++)
         enforce_on_entry(s, REGION_KEY, records.keys.items[i], before);
     if (!records.keys.n)
@@ -748,8 +748,8 @@ bool revocation_is_enforced_by_local_region(const struct region_state *s)
            (may == REGION_WRITABLE || may == REGION_DRAINED);
 }
 
-bool revocation_any_not_yet_enforced_by_home_region(const struct region_state *s,
-                                                    const struct version_vector *enforced)
+bool revocation_is_home_enforcement_pending(const struct region_state *s,
+                                            const struct version_vector *enforced)
 {
     struct items markers = { 0 };
     bool found = false;

@@ -113,7 +113,7 @@ static void load_hash_run(struct region_state *s, struct decoder *in)
 
 enum err region_state_load(struct region_state *s, struct span *bytes)
 {
-    enum err err = regions_load(s->table, bytes);
+    enum err err = regions_load_from_checkpoint(s->table, bytes);
     if (err)
         return err;
     struct decoder in = { *bytes, &s->out, false };
@@ -162,7 +162,7 @@ enum err region_load_non_kv_items(struct region_state *s, struct span *bytes)
         const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, &e);
         non_kv_item_add(s, rule && rule->since ? rule->group : s->rows.items[row].group, &e,
                         (struct kv_stamp){ e.hlc, e.number << ROW_BITS | row });
-        region_count_tombstone_if_kept_for_rejoin(s, non_kv_item_find(s, e.space, e.key));
+        region_count_tombstone_kept_for_removed_region(s, non_kv_item_find(s, e.space, e.key));
     }
     *bytes = in.rest;
     return ERR_OK;

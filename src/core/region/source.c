@@ -45,7 +45,7 @@ struct anti_entropy_server *anti_entropy_server_open(struct region_sync *sync, s
 {
     struct anti_entropy_server *x = mem_zero(sync->alloc, sizeof(*x));
     x->sync = sync;
-    region_name_set(&x->region, region);
+    region_name_copy_from_span(&x->region, region);
     buf_open(&x->body, sync->alloc);
     return x;
 }
@@ -354,7 +354,7 @@ static void send_backup(struct anti_entropy_server *x, const struct region_entry
         !region_decode_newest_overwritten_entry(item->value, &x->ours, &hidden) ||
         entry_is_in_vector(&hidden, &x->theirs) ||
         region_entry_replication_group_id(s, &hidden) != x->pin->group ||
-        region_entry_written_under_old_prefix_rule(s, x->pin->group, &hidden))
+        region_entry_was_written_under_old_prefix_rule(s, x->pin->group, &hidden))
         return;
     /* Mark the entry as an old version, so that the peer does not record a conflict for it. */
     hidden.past = true;

@@ -69,7 +69,8 @@ void region_free_last_command_result(struct region_state *s)
         non_kv_items_free_removed(s);
 }
 
-void region_set_cluster_version_features(struct region_state *s, struct region_features features)
+void region_set_features_enabled_by_cluster_version(struct region_state *s,
+                                                    struct region_features features)
 {
     s->features = features;
     s->table->restore_rules = features.repeated_restores;
@@ -450,7 +451,7 @@ region_get_records_applied_by_last_command(const struct region_state *s, size_t 
     return s ? s->written.items : NULL;
 }
 
-struct span region_last_user_deleted_by_anti_entropy(const struct region_state *s)
+struct span region_get_user_just_deleted_by_anti_entropy(const struct region_state *s)
 {
     return s ? s->deleted_user : SPAN_NONE;
 }
@@ -487,7 +488,8 @@ uint64_t region_count_permanently_lost_log_records(const struct region_state *s,
     return lost;
 }
 
-int64_t region_clock_skew_wait_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms)
+int64_t region_ms_to_wait_for_future_timestamp(const struct region_state *s, uint64_t hlc,
+                                               int64_t wall_ms)
 {
     int64_t due = region_hlc_ms(hlc) - REGION_AHEAD_MS;
     return due <= wall_ms || (s && due <= state_table(s)->accepted_ms) ? 0 : due - wall_ms;

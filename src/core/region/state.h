@@ -17,12 +17,13 @@ void region_state_close(struct region_state *s); /* also closes its table; s may
 void region_free_last_command_result(struct region_state *s);
 
 /* Must be called before each command, and after a checkpoint is loaded. */
-void region_set_cluster_version_features(struct region_state *s, struct region_features features);
+void region_set_features_enabled_by_cluster_version(struct region_state *s,
+                                                    struct region_features features);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty
  * span. The caller cannot find this out from the stored users, because the user may have been
  * recreated since. */
-struct span region_last_user_deleted_by_anti_entropy(const struct region_state *s);
+struct span region_get_user_just_deleted_by_anti_entropy(const struct region_state *s);
 
 struct region_command_result {
     enum err err;    /* on error, nothing has changed */

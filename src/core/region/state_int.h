@@ -322,7 +322,8 @@ void region_purge_fully_replicated_tombstones(struct region_state *s, uint32_t g
 /* Call this for each item that is loaded from a checkpoint. s->held counts the tombstones that all
  * current regions have, and that are kept only in case a removed region returns. If the item is
  * such a tombstone, this increments s->held. */
-void region_count_tombstone_if_kept_for_rejoin(struct region_state *s, struct non_kv_item *item);
+void region_count_tombstone_kept_for_removed_region(struct region_state *s,
+                                                    struct non_kv_item *item);
 
 /* ---- hidden.c: backups of entries that an unfinished anti-entropy run has overwritten ---- */
 
@@ -343,7 +344,7 @@ void anti_entropy_back_up_losing_replicated_write(struct region_state *s, uint32
  * only if both of these hold:
  * - The source region has applied the replication record that wrote `loser`, and we have not.
  * - Neither we nor the source region have applied the replication record that wrote `winner`. */
-void anti_entropy_back_up_losing_copied_entry(struct region_state *s, uint32_t group,
+void anti_entropy_back_up_losing_remote_entry(struct region_state *s, uint32_t group,
                                               const struct region_entry *winner,
                                               const struct region_entry *loser);
 /* `saved` holds the backup copies of a key's overwritten entries (SPACE_HIDDEN). Decodes the newest
@@ -407,9 +408,9 @@ static inline bool entry_is_conflict(const struct region_entry *e)
     return e->space == REGION_KEY && span_starts(e->key, keys_prefix(KEYS_CONFLICT));
 }
 /* Stores a conflict. If `why` is NULL, the reason is derived from the two entries. */
-void region_store_write_conflict(struct region_state *s, uint32_t group,
-                                 const struct region_entry *loser,
-                                 const struct region_entry *winner, const char *why);
+void region_save_losing_write_as_conflict(struct region_state *s, uint32_t group,
+                                          const struct region_entry *loser,
+                                          const struct region_entry *winner, const char *why);
 /* Encodes the conflict between `loser` and `winner` into `out`, as the payload of a REGION_DO_ENTRY
  * command. Returns false if no data is lost, if `loser` is a CRDT part, or if the conflict is too
  * large.
@@ -449,7 +450,7 @@ void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct
 /* Anti-entropy may copy archived versions of a Vault transit key that another region has deleted.
  * The deletion makes those versions unusable, so this function saves them as conflicts. Call it
  * when the anti-entropy run ends, before the version vector advances. */
-void keyring_save_copied_deleted_keys_as_conflicts(struct region_state *s);
+void keyring_save_remotely_deleted_keys_as_conflicts(struct region_state *s);
 /* True if `e` holds archived versions of a transit key. If a concurrent deletion removes such an
  * entry, the entry must be saved as a conflict. */
 bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
@@ -523,7 +524,8 @@ void region_assign_unused_key_version_after_fork(struct region_state *s, struct 
                                                  int64_t now_ms);
 /* True if a write to e's key that arrives now may have been made while two regions both acted as
  * its home. */
-bool region_write_may_be_split_brain(const struct region_state *s, const struct region_entry *e);
+bool region_key_may_have_had_two_home_regions(const struct region_state *s,
+                                              const struct region_entry *e);
 
 /* Saves how often a prefix's home region has moved, while the prefix rule is being replaced
  * (reshare.c). The count must survive, because the keys' version numbers are derived from it
@@ -538,9 +540,10 @@ void key_version_range_restore_after_rule_change(struct region_state *s,
                                                  struct saved_failover_epoch saved, int64_t now_ms);
 /* Makes new versions of the prefix's keys start above all version numbers that were assigned under
  * earlier prefix rules (era.h). Call this in the home region. */
-void key_version_range_advance_to_unused(struct region_state *s,
-                                         const struct region_prefix_rule *rule, int64_t now_ms);
-/* Calls key_version_range_advance_to_unused for each prefix that this region is about to
+void key_version_range_advance_past_used_versions(struct region_state *s,
+                                                  const struct region_prefix_rule *rule,
+                                                  int64_t now_ms);
+/* Calls key_version_range_advance_past_used_versions for each prefix that this region is about to
  * start replicating as the home region. New writes then get higher version numbers than the
  * prefix's existing keys. */
 void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, int64_t now_ms);
@@ -575,15 +578,15 @@ void region_replicate_user_and_role_changes(struct region_state *s, uint64_t hlc
 /* `losing_deletion` deletes a key, but lost a conflict to the write `winner`. Returns true if the
  * region that deleted the key also deleted the Vault mount or AppRole that contains it. The key
  * will then be deleted anyway, when the home region deletes all keys of that mount or AppRole. */
-bool revocation_mount_or_approle_was_deleted_too(const struct region_state *s,
-                                                 const struct region_entry *losing_deletion,
-                                                 const struct region_entry *winner);
+bool revocation_is_covered_by_mount_or_role_deletion(const struct region_state *s,
+                                                     const struct region_entry *losing_deletion,
+                                                     const struct region_entry *winner);
 /* `loser` and `winner` are concurrent writes to one secret. Returns true if nothing of `loser` is
  * lost, because it only made revocations, such as destroying a version. Revocations are replicated
  * separately, and will be applied to `winner` too. */
-bool secret_losing_write_made_only_revocations(const struct region_state *s,
-                                               const struct region_entry *loser,
-                                               const struct region_entry *winner);
+bool secret_conflict_loser_contains_only_revocations(const struct region_state *s,
+                                                     const struct region_entry *loser,
+                                                     const struct region_entry *winner);
 /* True if `e` is a secret, and the region that wrote `e` has also written a revocation marker for
  * that secret, for example by destroying a version. */
 bool secret_has_revocation_marker_from_same_writer(const struct region_state *s,
@@ -618,28 +621,28 @@ bool revocation_is_enforced_by_local_region(const struct region_state *s);
 /* True if there is a revocation marker that the home region may not have enforced yet. A marker is
  * assumed to be enforced once all regions have it, or once the version vector `enforced` covers
  * it. */
-bool revocation_any_not_yet_enforced_by_home_region(const struct region_state *s,
-                                                    const struct version_vector *enforced);
+bool revocation_is_home_enforcement_pending(const struct region_state *s,
+                                            const struct version_vector *enforced);
 
 /* ---- denylist.c: revoked tokens and certificates ---- */
 
 /* Anti-entropy normally removes an entry whose replication record was discarded. Returns true if
  * our entry `local` must be kept instead. That is so if it revokes a token or certificate more
  * strictly than `remote`, the source region's entry for the same key. */
-bool denylist_local_entry_is_stricter(const struct region_state *s,
-                                      const struct region_entry *local,
-                                      const struct region_entry *remote);
+bool denylist_local_revocation_is_stricter(const struct region_state *s,
+                                           const struct region_entry *local,
+                                           const struct region_entry *remote);
 /* Sends revocations of tokens and certificates to the other regions again. This is needed if the
  * transaction that made a revocation was discarded. Such a revocation is still stored in this
- * region, because anti-entropy does not remove it (denylist_local_entry_is_stricter). */
+ * region, because anti-entropy does not remove it (denylist_local_revocation_is_stricter). */
 void denylist_rereplicate_revoked_credentials(struct region_state *s);
 
 /* ---- receive.c: applying the records of other regions ---- */
 
 enum err region_apply_remote_record(struct region_state *s, const struct region_command *c,
                                     struct arena *arena, uint8_t *outcome);
-void region_apply_home_change_op(struct region_state *s, const struct region_op *op,
-                                 struct region_record_stamp stamp);
+void region_apply_home_region_move(struct region_state *s, const struct region_op *op,
+                                   struct region_record_stamp stamp);
 
 /* ---- merge.c: the log commands of an anti-entropy comparison ---- */
 
@@ -698,7 +701,7 @@ void region_reconfigure_replication_for_new_table(struct region_state *s,
                                                   struct state_before_table_change before);
 void region_handle_diverged_replication_log(struct region_state *s, const struct region_command *c,
                                             int64_t now_ms);
-void region_encode_writer_last_record_per_group(
+void region_encode_final_positions_of_writer(
     const struct region_state *s, const struct writer_final_position *last_record_by_group,
     struct buf *out);
 enum err region_switch_to_new_writer_id(struct region_state *s, const struct region_command *c,
@@ -716,8 +719,8 @@ const struct region_prefix_rule *region_entry_find_prefix_rule(const struct regi
                                                                const struct region_entry *e);
 /* True if the entry `e`, received in a replication record of `group`, was written before the last
  * change of its prefix rule. */
-bool region_entry_written_under_old_prefix_rule(const struct region_state *s, uint32_t group,
-                                                const struct region_entry *e);
+bool region_entry_was_written_under_old_prefix_rule(const struct region_state *s, uint32_t group,
+                                                    const struct region_entry *e);
 /* True if `e` was replicated before the last change of its prefix rule. A rule change waits until
  * all regions that share the prefix have the same writes. So all those regions had `e` at the time
  * of the change. */
@@ -725,8 +728,8 @@ bool region_entry_predates_prefix_rule_change(const struct region_state *s,
                                               const struct region_entry *e);
 /* Stores the write `late` as a conflict. It was made under an earlier prefix rule, but arrived only
  * after that rule was replaced. */
-void region_save_old_prefix_rule_write_as_conflict(struct region_state *s,
-                                                   const struct region_entry *late);
+void region_store_conflict_for_write_under_old_rule(struct region_state *s,
+                                                    const struct region_entry *late);
 /* Call after prefix rules were replaced. Moves CRDT parts to their new replication group, and drops
  * the items that are no longer needed. */
 void region_move_crdts_to_new_replication_group(struct region_state *s);

@@ -28,7 +28,7 @@ void region_sync_on_leadership_change(struct region_sync *sync, bool leads)
     sync->exchange.waits = false;
     anti_entropy_close(sync);
     region_stop_rereplicating_entries(sync);
-    region_stop_prefix_rule_change_cleanup(sync);
+    region_cancel_cleanup_after_prefix_rule_change(sync);
     sync->bisection.version = 0;
     sync->restamp = (struct restamp){ 0 };
     sync->pending = 0;
@@ -251,7 +251,7 @@ static void each_second(struct region_sync *y, const struct region_state *s)
 
 static void step_while_removed(struct region_sync *y, const struct region_state *s)
 {
-    region_stop_prefix_rule_change_cleanup(y);
+    region_cancel_cleanup_after_prefix_rule_change(y);
     anti_entropy_close(y);
     region_stop_rereplicating_entries(y);
     if (regions_local_region_removal_reason(s->table) == REGION_END_LEFT &&
@@ -286,7 +286,7 @@ bool region_sync_run_leader_tasks(struct region_sync *sync, int64_t now_ms, int6
     if (!s->table->renewing && !sync->pending)
         anti_entropy_start_if_needed(sync);
     if (sync->comparison && !sync->pending)
-        more = anti_entropy_client_continue_comparing_with_peer(sync) || more;
+        more = anti_entropy_continue_comparison_with_peer(sync) || more;
     if (!sync->pending)
         more = region_prefix_rule_change_cleanup_step(sync) || more;
     if (now_ms >= sync->stable_ms)

@@ -93,8 +93,8 @@ enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span 
 /* Records that the last heartbeat from `region` describes that region's state at
  * `peer_state_as_of_ms` or later. Call right after region_sync_on_heartbeat, if the heartbeat's
  * transit time is known. */
-void region_sync_set_peer_heartbeat_freshness(struct region_sync *sync, struct span region,
-                                              int64_t peer_state_as_of_ms);
+void region_sync_set_time_of_peer_heartbeat(struct region_sync *sync, struct span region,
+                                            int64_t peer_state_as_of_ms);
 void region_sync_set_rtt(struct region_sync *sync, struct span region, int64_t rtt_ms);
 /* Call when the connection that carries our requests to the region has closed. */
 void region_sync_on_disconnect(struct region_sync *sync, struct span region);

@@ -257,8 +257,7 @@ enum restamp_step
 clock_correction_decide_next_step(struct region_sync *sync,
                                   const struct writer_final_position *last_record_by_group,
                                   uint64_t *valid_hlc);
-void clock_correction_queue_write_to_retimestamp(struct region_sync *sync,
-                                                 const struct region_entry *e);
+void clock_correction_enqueue_entry(struct region_sync *sync, const struct region_entry *e);
 bool clock_correction_propose_corrected_timestamps(
     struct region_sync *sync); /* returns false if no writes were queued */
 void clock_correction_clear_retimestamp_queue(struct region_sync *sync);
@@ -271,7 +270,7 @@ bool region_continue_rereplicating_entries(struct region_sync *sync);
 void region_stop_rereplicating_entries(struct region_sync *sync);
 void region_activate_prefix_rule_change_if_ready(struct region_sync *sync);
 bool region_prefix_rule_change_cleanup_step(struct region_sync *sync);
-void region_stop_prefix_rule_change_cleanup(struct region_sync *sync);
+void region_cancel_cleanup_after_prefix_rule_change(struct region_sync *sync);
 void anti_entropy_start_if_needed(struct region_sync *sync);
 
 /* ---- verify.c ---- */
@@ -293,10 +292,10 @@ struct fork_check {
 /* Continues to check that the anti-entropy source has the same history of each writer as we do.
  * Call it only while no request is waiting for a reply. Returns true once all writers have been
  * checked. */
-bool anti_entropy_continue_log_divergence_check(struct region_sync *sync, struct fork_check *check);
+bool anti_entropy_continue_fork_check(struct region_sync *sync, struct fork_check *check);
 /* Makes anti-entropy send its requests to the region that we are copying from again. While it
  * checks for forked histories, it may send them to another region instead. */
-void anti_entropy_restore_original_source_peer(struct region_sync *sync,
+void anti_entropy_switch_back_to_source_region(struct region_sync *sync,
                                                const struct fork_check *check);
 /* True if our entry `e` comes from a writer whose history anti-entropy could not check for a fork.
  * The peer's version vector then does not prove that the peer ever had `e`: after a fork, the same
@@ -308,10 +307,10 @@ bool anti_entropy_entry_may_be_from_forked_log(const struct region_sync *sync,
 /* ---- compare.c ---- */
 
 void anti_entropy_start(struct region_sync *sync, struct sync_peer *p, uint32_t group, bool repair);
-bool anti_entropy_client_continue_comparing_with_peer(struct region_sync *sync);
+bool anti_entropy_continue_comparison_with_peer(struct region_sync *sync);
 void anti_entropy_close(struct region_sync *sync);
 /* Returns the group that an anti-entropy repair is running for, or 0. */
-uint32_t anti_entropy_group_under_repair(const struct region_sync *sync);
+uint32_t anti_entropy_get_id_of_group_being_repaired(const struct region_sync *sync);
 /* Hashes a replicated entry, so that two regions can compare their copies. Anti-entropy sorts the
  * hashes into buckets by their top bits. Those bits depend only on the entry's key, so all versions
  * of a key land in the same bucket. */

@@ -314,7 +314,7 @@ enum err regions_build_op_to_change_home_region(const struct regions *r,
  * - REGION_MOVE_TAKE: this region accepts a prefix that was handed to it.
  * - REGION_MOVE_OPEN: other regions may start writing a newly shared prefix. The caller must first
  *   replicate all existing keys below the prefix. */
-bool regions_next_home_move_to_propose(const struct regions *r, struct region_home_move *out);
+bool regions_find_next_home_move_to_propose(const struct regions *r, struct region_home_move *out);
 /* Returns how many moves of the key's home region the writer knew of when it wrote the given
  * record. */
 uint64_t regions_count_key_home_moves_as_of_record(const struct regions *r, struct span key,
@@ -455,7 +455,7 @@ bool regions_gossip_decode_tables(struct span message, struct arena *arena,
                                   struct region_table *now, struct region_table *next);
 /* Returns why another region refused this region's last proposed table, or ERR_OK. Sets *by to the
  * refusing region's name. */
-enum err regions_why_proposed_table_was_rejected(const struct regions *r, struct span *by);
+enum err regions_get_rejection_reason_for_proposed_table(const struct regions *r, struct span *by);
 /* Applies a gossip message from the log. Nothing changes on an error. */
 enum err regions_gossip_apply(struct regions *r, struct span message, struct arena *arena,
                               const struct regions_callbacks *callbacks) MUST_CHECK;
@@ -463,4 +463,5 @@ enum err regions_gossip_apply(struct regions *r, struct span message, struct are
 /* ---- checkpoint ---- */
 
 void regions_save(const struct regions *r, struct buf *out);
-enum err regions_load(struct regions *r, struct span *s) MUST_CHECK; /* r must be empty */
+enum err regions_load_from_checkpoint(struct regions *r,
+                                      struct span *s) MUST_CHECK; /* r must be empty */

@@ -102,7 +102,7 @@ static enum err found_federation(struct regions *r, const struct region_change *
     if (!c->id || !around->cluster_id)
         return ERR_BAD_REQUEST;
     r->origin = r->origin ? r->origin : around->cluster_id;
-    region_name_set(&r->self, c->name);
+    region_name_copy_from_span(&r->self, c->name);
     d->table.federation = c->id;
     d->table.upgraded = c->upgraded;
     d->regions[d->table.n_regions++] =
@@ -148,7 +148,7 @@ static enum err add_region(const struct regions *r, const struct region_change *
         inherit_groups(d, c->name);
     d->groups[0].regions |= UINT32_C(1) << t->n_regions;
     d->regions[t->n_regions++] = (struct region_info){ c->name, 0, c->urls, c->n_urls };
-    return region_table_would_add_replica_lacking_keys(r, t) ? ERR_REGION_JOINING : ERR_OK;
+    return region_table_change_would_skip_initial_sync(r, t) ? ERR_REGION_JOINING : ERR_OK;
 }
 
 /* Adds this region to the table again after its removal, in the groups that it was in before. */
@@ -492,8 +492,8 @@ static bool only_adds_regions(const struct region_table *t, const struct region_
            regions != was && !(was & ~regions);
 }
 
-bool region_change_adds_regions_to_vacated_group(const struct region_table *t,
-                                                 const struct region_change *c)
+bool region_change_expands_former_group_of_a_prefix(const struct region_table *t,
+                                                    const struct region_change *c)
 {
     const struct region_prefix_rule *rule =
         c->kind == REGION_CHANGE_RULE && c->n_names ? region_get_prefix_rule(t, c->prefix) : NULL;
@@ -503,7 +503,7 @@ bool region_change_adds_regions_to_vacated_group(const struct region_table *t,
     return false;
 }
 
-bool region_table_would_add_replica_lacking_keys(const struct regions *r,
+bool region_table_change_would_skip_initial_sync(const struct regions *r,
                                                  const struct region_table *next)
 {
     const struct region_table *t = &r->now.table;
@@ -544,7 +544,7 @@ static enum err change_rule(const struct regions *r, const struct region_change 
      * just add those regions to the group. */
     if (!c->force && !c->webhook.len && is_alone_in_group(t, rule)) {
         was->regions = regions;
-        return region_table_would_add_replica_lacking_keys(r, t) ? ERR_REGION_JOINING : ERR_OK;
+        return region_table_change_would_skip_initial_sync(r, t) ? ERR_REGION_JOINING : ERR_OK;
     }
     if (was->regions && !(was->regions & regions))
         return ERR_REGION_LAST_COPY;

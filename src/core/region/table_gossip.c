@@ -369,7 +369,7 @@ static enum err refusal_reason(const struct regions *r, const struct gossip *w,
             around->has_keys(around->context, rule->prefix))
             return ERR_REGION_KEYS;
     }
-    if (region_table_would_add_replica_lacking_keys(r, &w->next))
+    if (region_table_change_would_skip_initial_sync(r, &w->next))
         return ERR_REGION_JOINING;
     if (!r->now.table.epoch && w->auth && !r->auth)
         return ERR_REGION_AUTH;
@@ -398,7 +398,7 @@ static void confirm_proposal(struct regions *r, const struct gossip *w,
         r->origin = prng_next(&(struct prng){ r->origin });
     enum err why = refusal_reason(r, w, around);
     if (why) {
-        region_name_set(&r->refused_as, w->to);
+        region_name_copy_from_span(&r->refused_as, w->to);
         r->refused = w->proposer;
         r->refused_serial = w->serial;
         r->refused_why = why;
@@ -409,7 +409,7 @@ static void confirm_proposal(struct regions *r, const struct gossip *w,
     r->proposer = w->proposer;
     r->serial = w->serial;
     r->seen = w->version;
-    region_name_set(&r->self, w->to);
+    region_name_copy_from_span(&r->self, w->to);
     record_last_positions(r, around);
 }
 
@@ -505,7 +505,7 @@ static void count_confirmation(struct regions *r, const struct gossip *w, struct
 
 static void refused(struct regions *r, const struct gossip *w)
 {
-    region_name_set(&r->refuser, w->from);
+    region_name_copy_from_span(&r->refuser, w->from);
     r->refuser_why = w->why;
     drop_next(r);
     r->version++;

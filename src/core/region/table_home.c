@@ -380,8 +380,8 @@ void region_clear_home_regions_of_changed_prefixes(struct regions *r, const stru
     }
 }
 
-bool region_home_move_is_for_outdated_prefix_rule(const struct regions *r, struct span body,
-                                                  uint32_t group, uint64_t hlc)
+bool region_home_move_predates_current_prefix_rule(const struct regions *r, struct span body,
+                                                   uint32_t group, uint64_t hlc)
 {
     struct span prefix;
     if (!r->now.table.cut || !span_sized(&body, REGION_PREFIX_MAX, &prefix))
@@ -397,9 +397,9 @@ static enum err apply_home_op(struct regions *r, struct span body, struct region
     struct span prefix, region;
     if (!read_body(body, &entry, &prefix, &region))
         return ERR_CORRUPT;
-    region_name_set(&entry.from,
-                    handed ? region_name_for_writer_id(&r->now.table, mark.origin) : SPAN_NONE);
-    region_name_set(&entry.region, region);
+    region_name_copy_from_span(
+        &entry.from, handed ? region_name_for_writer_id(&r->now.table, mark.origin) : SPAN_NONE);
+    region_name_copy_from_span(&entry.region, region);
     if (!handed)
         region_add_home_move_to_history(
             r, prefix, (struct home_generation){ 0, entry.turn, mark.origin, mark.number });
@@ -491,7 +491,7 @@ enum err regions_build_op_to_change_home_region(const struct regions *r,
     return ERR_OK;
 }
 
-bool regions_next_home_move_to_propose(const struct regions *r, struct region_home_move *out)
+bool regions_find_next_home_move_to_propose(const struct regions *r, struct region_home_move *out)
 {
     const struct region_table *t = regions_current_table(r);
     for (size_t i = 0; t && i < t->n_rules; i++) {

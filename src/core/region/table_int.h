@@ -23,7 +23,7 @@ static inline struct span name_of(const struct region_name *n)
 {
     return span_of(n->bytes, n->len);
 }
-void region_name_set(struct region_name *n, struct span name);
+void region_name_copy_from_span(struct region_name *n, struct span name);
 
 /* The home region of a key prefix: the only region that may write keys with that prefix. The
  * initial home is the region that shared the prefix. */
@@ -172,7 +172,7 @@ void region_activate_new_writer_id(struct regions *r,
  * name of the removed region. Otherwise returns an empty span. */
 struct span region_get_name_of_region_asking_to_rejoin(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
-void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group);
+void region_table_mark_group_for_catch_up(struct regions *r, uint32_t group);
 
 /* True if the proposed region table `next` would make a region responsible for keys that it lacks.
  * Such a table must be refused.
@@ -180,13 +180,13 @@ void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group);
  * Suppose a prefix is moving from replication group A to group B. A region in both A and B is
  * assumed to have the prefix's keys: it answers reads, and may have to finish copying them. So a
  * region without the keys must not become a member of both groups during the move. */
-bool region_table_would_add_replica_lacking_keys(const struct regions *r,
+bool region_table_change_would_skip_initial_sync(const struct regions *r,
                                                  const struct region_table *next);
 /* True if the change `c` does nothing but add regions to a replication group that some prefix has
  * left. Such a change is unsafe. The regions of a prefix's former group are assumed to have that
  * prefix's keys, but the added regions never received them. */
-bool region_change_adds_regions_to_vacated_group(const struct region_table *t,
-                                                 const struct region_change *c);
+bool region_change_expands_former_group_of_a_prefix(const struct region_table *t,
+                                                    const struct region_change *c);
 
 /* ---- home regions of prefixes ---- */
 
@@ -207,8 +207,8 @@ void region_prune_superseded_home_moves(struct regions *r, uint32_t group,
 void region_clear_home_regions_of_changed_prefixes(struct regions *r, const struct region_table *t);
 /* True if the home region move encoded in `body` was written under a prefix rule that has since
  * been replaced. */
-bool region_home_move_is_for_outdated_prefix_rule(const struct regions *r, struct span body,
-                                                  uint32_t group, uint64_t hlc);
+bool region_home_move_predates_current_prefix_rule(const struct regions *r, struct span body,
+                                                   uint32_t group, uint64_t hlc);
 /* Encodes the home regions of a group's prefixes, or of all prefixes if group is 0. */
 void region_encode_home_region_assignments(const struct regions *r, uint32_t group,
                                            struct buf *out);

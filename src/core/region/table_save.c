@@ -121,7 +121,7 @@ static bool load_name(struct span *s, struct region_name *out)
     struct span name;
     bool good = span_sized(s, REGION_NAME_MAX, &name) && (!name.len || region_name_is_valid(name));
     if (good)
-        region_name_set(out, name);
+        region_name_copy_from_span(out, name);
     return good;
 }
 
@@ -192,9 +192,9 @@ void region_decode_and_merge_home_region_assignments(struct regions *r, struct d
         h.mark.hlc = decoder_read_u64(in);
         h.mark.origin = decoder_read_u64(in);
         h.mark.number = decoder_read_varint(in);
-        region_name_set(&h.region, decoder_read_length_prefixed(in, REGION_NAME_MAX));
+        region_name_copy_from_span(&h.region, decoder_read_length_prefixed(in, REGION_NAME_MAX));
         h.handed = decoder_read_bounded_u8(in, 1);
-        region_name_set(&h.from, decoder_read_length_prefixed(in, REGION_NAME_MAX));
+        region_name_copy_from_span(&h.from, decoder_read_length_prefixed(in, REGION_NAME_MAX));
         in->bad = in->bad || !prefix.len;
         if (r && !in->bad)
             region_update_prefix_home_if_newer(r, prefix, &h);
@@ -246,7 +246,7 @@ static bool load_optional_fields(struct regions *r, uint8_t format, struct span 
             (span_u64(s, &r->restamp_hlc) && span_u64(s, &r->restamp_replaced_hlc)));
 }
 
-enum err regions_load(struct regions *r, struct span *s)
+enum err regions_load_from_checkpoint(struct regions *r, struct span *s)
 {
     uint8_t format;
     if (!span_u8(s, &format) || !format)

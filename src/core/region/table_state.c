@@ -26,7 +26,7 @@ void region_table_replace_with_deep_copy(struct region_owned_table *destination,
     region_table_free_deep_copy(&old);
 }
 
-void region_name_set(struct region_name *n, struct span name)
+void region_name_copy_from_span(struct region_name *n, struct span name)
 {
     CHECK(name.len <= REGION_NAME_MAX);
     n->len = (uint8_t)name.len;
@@ -174,7 +174,7 @@ bool regions_may_accept_replication_record(const struct regions *r, uint32_t gro
     return g && at >= 0 && g->regions >> at & 1;
 }
 
-enum err regions_why_proposed_table_was_rejected(const struct regions *r, struct span *by)
+enum err regions_get_rejection_reason_for_proposed_table(const struct regions *r, struct span *by)
 {
     *by = r ? name_of(&r->refuser) : SPAN_NONE;
     return r ? r->refuser_why : ERR_OK;
@@ -207,7 +207,7 @@ struct span region_get_name_of_region_asking_to_rejoin(const struct regions *r)
     return outsider ? region_name_for_writer_id(&r->next.table, r->proposer) : SPAN_NONE;
 }
 
-void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group)
+void region_table_mark_group_for_catch_up(struct regions *r, uint32_t group)
 {
     if (!regions_local_region_is_joining_group(r, group))
         VEC_PUSH(&r->joining, r->alloc, group);
@@ -277,7 +277,7 @@ void region_table_activate(struct regions *r, const struct region_table *t, int6
         bool begins = t->epoch == 1 || (was->epoch && !region_group_find(was, id));
         if (!begins && region_is_in_replication_group(t, self, id) &&
             !region_is_in_replication_group(was, self, id))
-            region_table_mark_group_needs_catch_up(r, id);
+            region_table_mark_group_for_catch_up(r, id);
     }
     if (t->cut != was->cut)
         region_clear_home_regions_of_changed_prefixes(r, t);

@@ -157,7 +157,8 @@ TEST(region_table_refuses_one_with_keys)
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     exchange_gossip(2);
     EXPECT(epoch(0) == 1 && epoch(1) == 0 && !regions_proposed_table(clusters[0].regions));
-    EXPECT(regions_why_proposed_table_was_rejected(clusters[0].regions, &by) == ERR_REGION_KEYS &&
+    EXPECT(regions_get_rejection_reason_for_proposed_table(clusters[0].regions, &by) ==
+               ERR_REGION_KEYS &&
            span_is(by, "us"));
     clusters[1].has_keys = false;
     EXPECT(add(0, "us") == ERR_OK);
@@ -263,17 +264,17 @@ TEST(region_home_moves)
     setup();
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     exchange_gossip(2);
-    EXPECT(regions_next_home_move_to_propose(clusters[0].regions, &due) &&
+    EXPECT(regions_find_next_home_move_to_propose(clusters[0].regions, &due) &&
            due.kind == REGION_MOVE_OPEN);
     EXPECT(move(0, REGION_MOVE_OPEN, "", (struct region_record_stamp){ 1, 100, 1 }, 2) == ERR_OK);
-    EXPECT(!regions_next_home_move_to_propose(clusters[0].regions, &due));
+    EXPECT(!regions_find_next_home_move_to_propose(clusters[0].regions, &due));
     regions_mark_local_region_joined(clusters[1].regions, 1);
     EXPECT(move(1, REGION_MOVE_HAND, "us", (struct region_record_stamp){ 0 }, 2) ==
            ERR_REGION_ELSEWHERE);
     EXPECT(move(0, REGION_MOVE_HAND, "us", (struct region_record_stamp){ 2, 100, 2 }, 2) == ERR_OK);
     EXPECT(write_access(0) == REGION_MOVING && write_access(1) == REGION_MOVING);
-    EXPECT(!regions_next_home_move_to_propose(clusters[0].regions, &due) &&
-           regions_next_home_move_to_propose(clusters[1].regions, &due));
+    EXPECT(!regions_find_next_home_move_to_propose(clusters[0].regions, &due) &&
+           regions_find_next_home_move_to_propose(clusters[1].regions, &due));
     EXPECT(due.kind == REGION_MOVE_TAKE);
     EXPECT(move(1, REGION_MOVE_TAKE, "", (struct region_record_stamp){ 3, 90, 1 }, 2) == ERR_OK);
     EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_WRITABLE);
@@ -308,7 +309,7 @@ static void reload(int at)
     regions_save(clusters[at].regions, &b);
     struct regions *r = regions_open(&heap);
     struct span s = buf_all(&b);
-    enum err err = regions_load(r, &s);
+    enum err err = regions_load_from_checkpoint(r, &s);
     CHECK(err == ERR_OK && !s.len);
     struct buf again;
     buf_open(&again, &heap);

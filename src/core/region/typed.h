@@ -91,7 +91,7 @@ bool crdt_compute_merged_value(struct region_state *s, const struct crdt *crdt, 
  * Before storing a part, call this with the part's CRDT key as `next_key`. When `next_key` changes,
  * the previous key's value is recomputed and stored. At the end of the command, pass an empty span
  * to update the last key. */
-void crdt_store_merged_value_before_next_key(struct region_state *s, struct span next_key);
+void crdt_flush_merged_value_when_key_changes(struct region_state *s, struct span next_key);
 /* Rewrites `loser`, a CRDT part that lost a conflict, as a client operation such as {"add": 5}.
  * Users can read that operation in the conflict list and apply it again. Returns false if there is
  * nothing to report.

@@ -2,7 +2,7 @@
  * total in a counter. */
 #include "core/region/typed.h"
 
-struct span crdt_get_owning_key_of_part(struct span name)
+struct span crdt_get_key_from_part_name(struct span name)
 {
     struct span key;
     return span_sized(&name, SIZE_MAX, &key) ? key : SPAN_NONE;
@@ -103,7 +103,7 @@ static size_t collect(struct tree_node *node, struct span key, bool before, bool
     while (node) {
         struct non_kv_item *x = (struct non_kv_item *)(void *)node;
         struct span name = span_of(x->bytes, x->key_len), its_key;
-        int order = before && after ? 0 : span_compare(key, crdt_get_owning_key_of_part(name));
+        int order = before && after ? 0 : span_compare(key, crdt_get_key_from_part_name(name));
         struct crdt_part part;
         if (order == 0) {
             struct region_entry e = {

@@ -169,12 +169,12 @@ static void record_losing_writers(struct region_state *s, const struct crdt *t)
     for (size_t i = 1; i < t->n; i++) {
         struct region_entry won = value_entry(s, t, t->parts),
                             lost = value_entry(s, t, &t->parts[i]);
-        region_store_write_conflict(s, region_find_prefix_rule_for_key(s->table, t->key)->group,
-                                    &lost, &won, "concurrent");
+        region_save_losing_write_as_conflict(
+            s, region_find_prefix_rule_for_key(s->table, t->key)->group, &lost, &won, "concurrent");
     }
 }
 
-void crdt_store_merged_value_before_next_key(struct region_state *s, struct span next_key)
+void crdt_flush_merged_value_when_key_changes(struct region_state *s, struct span next_key)
 {
     struct kv_put put = { .key = s->stale };
     struct kv_delete_result gone;

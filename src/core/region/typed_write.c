@@ -234,7 +234,7 @@ enum err region_rewrite_crdt_put_as_merged_value(struct region_state *s, struct 
     /* Refuse the write while this region may still lack some of the key's CRDT parts. If our own
      * counter total were missing, for example, the write would overwrite it instead of adding to
      * it. */
-    if (region_key_awaits_copy_after_prefix_rule_change(s, put->key))
+    if (region_key_is_awaiting_resent_entry(s, put->key))
         return ERR_REGION_JOINING;
     struct crdt *t = crdt_load_state_of_key(s, put->key, arena);
     enum err err = put->ignore_value ? ERR_REGION_TYPE : plan_parts(s, t, put->value);

@@ -223,7 +223,7 @@ void region_check_kv_op_is_allowed_in_local_region(const struct region_state *s,
 
 /* ---- before a prefix is shared ---- */
 
-bool region_peer_has_proposed_sharing_key(const struct region_state *s, struct span key)
+bool region_is_key_in_prefix_proposed_by_peer(const struct region_state *s, struct span key)
 {
     bool ours;
     return s && region_proposed_table_replicates_key(s->table, key, &ours) && !ours;

@@ -44,7 +44,7 @@ static void request_hash(struct region_sync *y, struct fork_check *v, struct syn
     sync_send_request_to_peer(y);
 }
 
-void anti_entropy_restore_original_source_peer(struct region_sync *sync,
+void anti_entropy_switch_back_to_source_region(struct region_sync *sync,
                                                const struct fork_check *check)
 {
     struct exchange *x = &sync->exchange;
@@ -90,12 +90,12 @@ static bool verify_stream(struct region_sync *y, struct fork_check *v, const str
     return true;
 }
 
-bool anti_entropy_continue_log_divergence_check(struct region_sync *sync, struct fork_check *check)
+bool anti_entropy_continue_fork_check(struct region_sync *sync, struct fork_check *check)
 {
     struct exchange *x = &sync->exchange;
     uint64_t answer = x->answered == MESSAGE_CHAIN ? decoder_read_u64(&x->in) : 0;
     x->request_kind = x->answered = 0;
-    anti_entropy_restore_original_source_peer(sync, check);
+    anti_entropy_switch_back_to_source_region(sync, check);
     for (; check->next < check->theirs.n; check->next++) {
         if (!verify_stream(sync, check, &check->theirs.items[check->next], answer))
             return false;

@@ -202,7 +202,7 @@ static const struct kv_version *current_flag(const struct write *w)
 static bool only_switches_off(const struct write *w)
 {
     const struct kv_version *current = current_flag(w);
-    return current && flagset_change_only_switches_off(kv_value(current), w->put->value, w->arena);
+    return current && flagset_change_is_kill_switch(kv_value(current), w->put->value, w->arena);
 }
 
 /* True if the write leaves the flag switched off, even if the flag is new or has other changes. */
@@ -235,7 +235,7 @@ static bool was_off(const struct write *w)
     if (!w->old || !flagset_is_flag_switched_off(kv_value(w->old), w->arena))
         return false;
     if (only_switches_off(w) &&
-        !flagset_change_only_switches_off(w->put->value, kv_value(w->old), w->arena))
+        !flagset_change_is_kill_switch(w->put->value, kv_value(w->old), w->arena))
         return false;
     return !is_being_rolled_out(w->kv, w->put->key, w->arena);
 }
@@ -586,10 +586,10 @@ static bool is_denied(const struct machine *m, struct request r)
     return e != ERR_OK && e != ERR_AUTH_OLD_REVISION;
 }
 
-enum log_priority request_priority_for_log_space_on_full_disk(const struct machine *m,
-                                                              const struct request *r,
-                                                              enum reserve_class class,
-                                                              struct arena *arena)
+enum log_priority request_get_log_priority_when_disk_is_full(const struct machine *m,
+                                                             const struct request *r,
+                                                             enum reserve_class class,
+                                                             struct arena *arena)
 {
     static const enum log_priority by_class[] = { [RESERVE_NONE] = LOG_PRIORITY_OTHER,
                                                   [RESERVE_LOGIN] = LOG_PRIORITY_LOGIN,

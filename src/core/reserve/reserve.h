@@ -38,10 +38,10 @@ enum { LOG_PRIORITY_PARTS = 64 };
 
 /* Returns the request's priority for log space on a full disk. `class` is its reserve class, from
  * space_reserve_compute_write_priority. */
-enum log_priority request_priority_for_log_space_on_full_disk(const struct machine *m,
-                                                              const struct request *r,
-                                                              enum reserve_class class,
-                                                              struct arena *arena);
+enum log_priority request_get_log_priority_when_disk_is_full(const struct machine *m,
+                                                             const struct request *r,
+                                                             enum reserve_class class,
+                                                             struct arena *arena);
 
 /* Returns the priority with which a put from another region may use the space reserve:
  * - RESERVE_EMERGENCY if it might switch a flag off, end a rollout, delete a secret's version or

@@ -198,7 +198,7 @@ static bool fill_wave(struct step_context *x)
 
 static void set_goal(struct step_context *x, int64_t goal)
 {
-    int64_t stop = rollout_client_hash_at_which_wave_pauses(&x->r->plan, x->s, x->f->census);
+    int64_t stop = rollout_find_bucket_at_which_to_pause_wave(&x->r->plan, x->s, x->f->census);
     x->s->goal = stop < goal ? stop : goal;
     x->s->final_goal = stop < goal ? goal : 0;
 }

@@ -176,7 +176,7 @@ void rollout_evaluate_gates_needing_no_remote_call(const struct rollout *r,
 {
     struct rollout_gate_result *clients = &leader->gates[ROLLOUT_CLIENTS];
     *clients = evaluate_clients(r, leader, inputs, counts);
-    rollout_keep_worse_gate_result(
+    rollout_update_worst_gate_result(
         clients, rollout_evaluate_gates_across_regions(r, inputs, counts->failed));
     leader->gates[ROLLOUT_HEALTH] = evaluate_health(r, leader, inputs->now_ms, counts);
     for (size_t i = 0; i < r->plan.n_gates; i++)

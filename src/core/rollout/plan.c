@@ -451,7 +451,7 @@ struct span rollout_plan_zone_label_name(const struct rollout_plan *p)
 
 /* True if the plan changes a flag (if is_flag is set) or a config (if it is not). The changes are
  * sorted with configs before flags, so it is enough to look at the last or the first change. */
-bool rollout_plan_changes_any_key_of_kind(const struct rollout_plan *p, bool is_flag)
+bool rollout_plan_has_change_of_kind(const struct rollout_plan *p, bool is_flag)
 {
     return p->changes[is_flag ? p->n_changes - 1 : 0].flag == is_flag;
 }

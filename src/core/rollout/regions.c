@@ -73,8 +73,8 @@ static int severity(enum rollout_verdict v)
     return v == ROLLOUT_BREAKS ? 3 : v == ROLLOUT_HOLDS ? 2 : v == ROLLOUT_PENDING;
 }
 
-void rollout_keep_worse_gate_result(struct rollout_gate_result *worst,
-                                    struct rollout_gate_result by)
+void rollout_update_worst_gate_result(struct rollout_gate_result *worst,
+                                      struct rollout_gate_result by)
 {
     if (severity(by.verdict) > severity(worst->verdict))
         *worst = by;
@@ -137,7 +137,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
     struct rollout_gate_result worst = leader->gates[ROLLOUT_CLIENTS];
     struct buf b;
     struct jsonw w = { .out = &b };
-    rollout_keep_worse_gate_result(&worst, leader->gates[ROLLOUT_HEALTH]);
+    rollout_update_worst_gate_result(&worst, leader->gates[ROLLOUT_HEALTH]);
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
     jsonw_put_number_if_set(&w, "wave", (int64_t)s->n_waves);
@@ -174,35 +174,35 @@ rollout_evaluate_gates_across_regions(const struct rollout *r, const struct roll
         struct span name = seen->tally.name;
         local_failures += seen->tally.failed;
         if (seen->silent)
-            rollout_keep_worse_gate_result(
+            rollout_update_worst_gate_result(
                 &all,
                 rollout_make_gate_result(ROLLOUT_HOLDS, "region %.*s is silent", SPAN_ARG(name)));
         /* A region that is unable to update its report puts the rollout on hold. If the region has
          * never reported, the result is only "pending", because its first report may be about to
          * arrive. */
         if (seen->blocked)
-            rollout_keep_worse_gate_result(
+            rollout_update_worst_gate_result(
                 &all, rollout_make_gate_result(seen->revision ? ROLLOUT_HOLDS : ROLLOUT_PENDING,
                                                "region %.*s is not reporting: %s", SPAN_ARG(name),
                                                seen->blocked));
         if (!is_current(seen, &r->state))
-            rollout_keep_worse_gate_result(
+            rollout_update_worst_gate_result(
                 &all, rollout_make_gate_result(ROLLOUT_PENDING,
                                                "region %.*s has not reported on this wave",
                                                SPAN_ARG(name)));
-        rollout_keep_worse_gate_result(
+        rollout_update_worst_gate_result(
             &all, rollout_make_gate_result(seen->verdict, "region %.*s: %.*s", SPAN_ARG(name),
                                            SPAN_ARG(seen->why)));
     }
     if (local_failures > r->plan.errors_max)
-        rollout_keep_worse_gate_result(
+        rollout_update_worst_gate_result(
             &all,
             rollout_make_gate_result(ROLLOUT_BREAKS, "%lld units of all regions report errors",
                                      (long long)local_failures));
     /* While another region was the home, this region may have stopped the rollout because a gate
      * failed here. Now that this region is the home, that gate must still count as failed. */
     if (r->stopped)
-        rollout_keep_worse_gate_result(
+        rollout_update_worst_gate_result(
             &all, rollout_make_gate_result(ROLLOUT_BREAKS, "this region has stopped it"));
     return all;
 }

@@ -175,7 +175,7 @@ bool rollout_wave_targets_all_clients(const struct rollout_wave *w);
 /* Returns a description of the wave, such as "zone b". */
 const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena);
 /* True if the plan changes any flag (if is_flag is true) or any config (if it is false). */
-bool rollout_plan_changes_any_key_of_kind(const struct rollout_plan *p, bool is_flag);
+bool rollout_plan_has_change_of_kind(const struct rollout_plan *p, bool is_flag);
 /* Returns the number of approvals that each wave needs. */
 int64_t rollout_approvals_needed(const struct rollout_plan *p);
 /* Returns the checksum of a version's type and value, or 0 for NULL. */
@@ -321,8 +321,8 @@ struct span rollout_build_store_key(enum keys_prefix_id prefix, int64_t id, cons
 /* Returns the store key under which rollout `id` stages the new value of `key`. If is_split_flag is
  * set, returns the key of the generated flag definition instead, which splits users between the old
  * and new values. */
-struct span rollout_staged_value_key(int64_t id, bool is_split_flag, struct span key,
-                                     struct keys_buffer *buffer);
+struct span rollout_build_staged_value_key(int64_t id, bool is_split_flag, struct span key,
+                                           struct keys_buffer *buffer);
 /* Returns the rollout id in a state record's key, or 0 if the key is malformed. */
 int64_t rollout_id_from_state_key(const struct kv_version *state);
 /* Returns the state records of all rollouts, oldest first. In all functions of this header,
@@ -348,7 +348,7 @@ const struct rollout *rollout_find_active_by_id(const struct rollout_set *s, int
 const struct rollout *rollout_find_active_by_changed_key(const struct rollout_set *s,
                                                          struct span key);
 /* True if a write to this key could change the set of active rollouts. */
-bool rollout_key_may_affect_active_set(const struct rollout_set *s, struct span key);
+bool rollout_key_may_affect_active_rollouts(const struct rollout_set *s, struct span key);
 /* Returns the id of an older rollout that r must wait for, or 0. */
 int64_t rollout_find_blocking_rollout_id(const struct rollout_set *s, const struct rollout *r);
 
@@ -386,9 +386,9 @@ const struct kv_version *rollout_select_key_version_for_client(const struct roll
                                                                struct span key,
                                                                const struct kv_version *stored);
 /* Applies rollout_select_key_version_for_client to the result of a range read of configs. */
-void rollout_apply_client_view_to_range_result(const struct rollout_view *v,
-                                               const struct kv_range *range, struct arena *arena,
-                                               struct kv_range_result *found);
+void rollout_select_versions_in_range_for_client(const struct rollout_view *v,
+                                                 const struct kv_range *range, struct arena *arena,
+                                                 struct kv_range_result *found);
 /* Counts the keys that running rollouts delete for this client. They are filtered out of the
  * client's lists, so a range read must raise its limit by this number. */
 size_t rollout_count_staged_deletes(const struct rollout_view *v);
@@ -440,7 +440,8 @@ struct rollout_index;
 struct rollout_index *rollout_index_open(struct alloc *alloc);
 void rollout_index_close(struct rollout_index *index);
 /* Rebuilds the index from this store. kv is NULL while there is no store. */
-void rollout_index_reset(struct rollout_index *index, const struct kv *kv, struct span region);
+void rollout_index_rebuild_from_store(struct rollout_index *index, const struct kv *kv,
+                                      struct span region);
 void rollout_index_apply_changes(struct rollout_index *index, const struct kv *kv,
                                  struct span region, const struct kv_change *changes, size_t n);
 /* Returns the active rollouts. Valid until the next change. */
@@ -448,14 +449,13 @@ const struct rollout_set *rollout_get_active_rollouts(const struct rollout_index
 /* Returns the rollouts that a write must be validated against: the active ones, except those that
  * have in effect already ended. A direct write to one of a rollout's keys ends the rollout, but it
  * stays in the active set until the leader records that. */
-const struct rollout_set *
-rollout_get_active_not_ended_by_direct_write(const struct rollout_index *index);
+const struct rollout_set *rollout_get_rollouts_still_in_effect(const struct rollout_index *index);
 /* Returns the rollouts that were active before the last rollout_index_apply_changes. If that call
  * did not change the set, this returns the same pointer as rollout_get_active_rollouts. */
 const struct rollout_set *
 rollout_index_get_previous_active_rollouts(const struct rollout_index *index);
 /* Returns the revision since which the set of active rollouts has not changed. */
-int64_t rollout_active_set_mod_revision(const struct rollout_index *index);
+int64_t rollout_get_mod_revision_of_active_rollouts(const struct rollout_index *index);
 /* Returns the rollouts that were active at a revision. The set is empty for a compacted
  * revision. */
 const struct rollout_set *rollouts_active_at_revision(const struct rollout_index *index,
@@ -482,11 +482,11 @@ const struct kv_version *rollout_find_client_in_registry(struct rollout_index *i
                                                          const struct rollout_registrants *trusted);
 /* Returns extra labels for a client, taken from the zone and metadata of its service registration.
  * Names already in `existing_labels` are skipped. The result has the form "; name=value; ...". */
-struct span rollout_extra_client_labels_from_registry(struct rollout_index *index,
-                                                      const struct kv *kv,
-                                                      struct span existing_labels,
-                                                      const struct rollout_registrants *trusted,
-                                                      struct arena *arena);
+struct span rollout_get_extra_client_labels_from_registry(struct rollout_index *index,
+                                                          const struct kv *kv,
+                                                          struct span existing_labels,
+                                                          const struct rollout_registrants *trusted,
+                                                          struct arena *arena);
 
 /* ---- the census: the clients that a rollout affects ---- */
 

@@ -102,9 +102,9 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
  * A wave pauses to make up for a smaller wave that an environment has missed. For example, an
  * environment had no clients during the 10% wave, but has some now. The 50% wave then pauses once
  * it has reached 10% of that environment's clients. */
-int64_t rollout_client_hash_at_which_wave_pauses(const struct rollout_plan *p,
-                                                 const struct rollout_state *s,
-                                                 const struct rollout_census *c);
+int64_t rollout_find_bucket_at_which_to_pause_wave(const struct rollout_plan *p,
+                                                   const struct rollout_state *s,
+                                                   const struct rollout_census *c);
 /* Limits the current wave so that it does not restart too many instances of one application at
  * once. A wave reaches the clients whose label hash is below a threshold; this returns the highest
  * safe threshold. */
@@ -140,8 +140,8 @@ static inline int64_t rollout_current_wave_bound(const struct rollout_state *s)
 void rollout_apply_local_region_report(struct rollout *r,
                                        const struct rollout_region_report *local_report);
 /* Replaces *worst with the candidate if the candidate's verdict is worse. */
-void rollout_keep_worse_gate_result(struct rollout_gate_result *worst,
-                                    struct rollout_gate_result candidate);
+void rollout_update_worst_gate_result(struct rollout_gate_result *worst,
+                                      struct rollout_gate_result candidate);
 /* Combines the other regions' reports on a rollout into one gate result. `local_failures` is the
  * number of client groups in this region that report errors. It is added to the other regions'
  * counts, and the total is compared with the plan's errors_max. */

@@ -14,8 +14,8 @@ struct span rollout_build_store_key(enum keys_prefix_id prefix, int64_t id, cons
                              below);
 }
 
-struct span rollout_staged_value_key(int64_t id, bool is_split_flag, struct span key,
-                                     struct keys_buffer *key_buffer)
+struct span rollout_build_staged_value_key(int64_t id, bool is_split_flag, struct span key,
+                                           struct keys_buffer *key_buffer)
 {
     struct span rest = span_from(key, SPAN(ROLLOUT_ROOT).len);
     int len = snprintf((char *)key_buffer->bytes, KEYS_BUFFER_BYTES, "%.*s%016lld/%s/%.*s",
@@ -52,7 +52,7 @@ static bool is_unchanged(const struct kv *kv, const struct rollout_change *c, in
 {
     const struct kv_version *v = kv_get(kv, c->key, revision);
     if (v)
-        return kv_version_counted_across_deletes(v) == c->version &&
+        return kv_get_cumulative_version_number(v) == c->version &&
                rollout_value_checksum(v) == c->crc;
     return !c->version && (!kv_versions(kv, c->key, revision, &v, 1) || v->mod_revision < started);
 }
@@ -65,7 +65,7 @@ static struct span overtaken_key(const struct kv *kv, const struct rollout *r, i
         struct keys_buffer key_buffer;
         bool staged =
             c->deletes ||
-            kv_get(kv, rollout_staged_value_key(r->id, false, c->key, &key_buffer), revision);
+            kv_get(kv, rollout_build_staged_value_key(r->id, false, c->key, &key_buffer), revision);
         if (!staged || !is_unchanged(kv, c, started, revision))
             return c->key;
     }
@@ -152,7 +152,7 @@ const struct rollout *rollout_find_active_by_changed_key(const struct rollout_se
     return NULL;
 }
 
-bool rollout_key_may_affect_active_set(const struct rollout_set *s, struct span key)
+bool rollout_key_may_affect_active_rollouts(const struct rollout_set *s, struct span key)
 {
     bool touched =
         span_starts(key, SPAN(ROLLOUT_ROOT "rollout")) || span_starts(key, ROLLOUT_OVERRIDES);
@@ -225,7 +225,7 @@ struct rollout_index *rollout_index_open(struct alloc *alloc)
     arena_open(&x->arenas[0], alloc);
     arena_open(&x->arenas[1], alloc);
     map_open(&x->registry.records, alloc);
-    rollout_index_reset(x, NULL, SPAN_NONE);
+    rollout_index_rebuild_from_store(x, NULL, SPAN_NONE);
     return x;
 }
 
@@ -252,7 +252,8 @@ static int64_t last_end(const struct kv *kv, struct arena *arena)
     return last;
 }
 
-void rollout_index_reset(struct rollout_index *index, const struct kv *kv, struct span region)
+void rollout_index_rebuild_from_store(struct rollout_index *index, const struct kv *kv,
+                                      struct span region)
 {
     reload(index, kv, region);
     index->before = index->now;
@@ -269,7 +270,8 @@ void rollout_index_apply_changes(struct rollout_index *index, const struct kv *k
     bool touched = false;
     index->before = index->now;
     for (size_t i = 0; i < n; i++) {
-        touched = touched || rollout_key_may_affect_active_set(index->now, kv_key(changes[i].now));
+        touched =
+            touched || rollout_key_may_affect_active_rollouts(index->now, kv_key(changes[i].now));
         if (index->registry.built)
             rollout_service_index_apply_kv_change(&index->registry, kv, &changes[i]);
     }
@@ -284,8 +286,7 @@ const struct rollout_set *rollout_get_active_rollouts(const struct rollout_index
     return index->now;
 }
 
-const struct rollout_set *
-rollout_get_active_not_ended_by_direct_write(const struct rollout_index *index)
+const struct rollout_set *rollout_get_rollouts_still_in_effect(const struct rollout_index *index)
 {
     return &index->in_effect;
 }
@@ -296,7 +297,7 @@ rollout_index_get_previous_active_rollouts(const struct rollout_index *index)
     return index->before;
 }
 
-int64_t rollout_active_set_mod_revision(const struct rollout_index *index)
+int64_t rollout_get_mod_revision_of_active_rollouts(const struct rollout_index *index)
 {
     return index->since;
 }

@@ -98,7 +98,7 @@ static const struct kv_version *staged(const struct rollout_view *v, const struc
                                        const struct rollout_change *c)
 {
     struct keys_buffer key_buffer;
-    return kv_get(v->kv, rollout_staged_value_key(r->id, c->flag, c->key, &key_buffer),
+    return kv_get(v->kv, rollout_build_staged_value_key(r->id, c->flag, c->key, &key_buffer),
                   v->revision);
 }
 
@@ -174,9 +174,9 @@ static void add_created(const struct rollout_view *v, const struct rollout *r,
     found->n = n;
 }
 
-void rollout_apply_client_view_to_range_result(const struct rollout_view *v,
-                                               const struct kv_range *range, struct arena *arena,
-                                               struct kv_range_result *found)
+void rollout_select_versions_in_range_for_client(const struct rollout_view *v,
+                                                 const struct kv_range *range, struct arena *arena,
+                                                 struct kv_range_result *found)
 {
     if (!v || !v->in || v->stable)
         return;
@@ -198,13 +198,13 @@ struct rollout_version_info rollout_get_served_version_info(const struct rollout
                                                             const struct kv_version *served)
 {
     struct rollout_version_info m = { .key = kv_key(served),
-                                      .number = kv_version_counted_across_deletes(served) };
+                                      .number = kv_get_cumulative_version_number(served) };
     if (!v)
         return m;
     struct keys_buffer buffer;
     if (rollout_override_key_to_flag_key(m.key, &buffer).len) {
         const struct kv_version *stored = kv_get(v->kv, buffer.key, v->revision);
-        m.number = stored ? kv_version_counted_across_deletes(stored) : 0;
+        m.number = stored ? kv_get_cumulative_version_number(stored) : 0;
         m.local = true;
         return m;
     }
@@ -277,7 +277,7 @@ const char *rollout_build_percentage_split_flag(const struct rollout_plan *p,
             buf_u8(&rule, ',');
         }
     buf_text(&rule, "false]}");
-    const char *why = flagset_combine_old_and_new_flag_by_condition(
+    const char *why = flagset_build_conditional_flag_definition(
         old_flag, new_flag, arena_take(arena, &rule), arena, &mix);
     *out = arena_take(arena, &mix);
     return why;

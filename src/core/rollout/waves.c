@@ -84,7 +84,7 @@ bool rollout_first_wave_exceeds_half_of_clients(const struct rollout_plan *p,
 {
     const struct rollout_wave *w = p->waves;
     if (!p->n_waves || w->count <= 1 || w->where || w->each.len ||
-        !rollout_plan_changes_any_key_of_kind(p, false))
+        !rollout_plan_has_change_of_kind(p, false))
         return false;
     int64_t fewest = count_matching_units(c, 0);
     for (struct rollout_census one = *c; next_environment(&one);) {
@@ -236,9 +236,9 @@ static int64_t bound_to_reach(const struct rollout_state *s, const struct rollou
     return ROLLOUT_BOUND_ALL;
 }
 
-int64_t rollout_client_hash_at_which_wave_pauses(const struct rollout_plan *p,
-                                                 const struct rollout_state *s,
-                                                 const struct rollout_census *c)
+int64_t rollout_find_bucket_at_which_to_pause_wave(const struct rollout_plan *p,
+                                                   const struct rollout_state *s,
+                                                   const struct rollout_census *c)
 {
     int64_t lowest = ROLLOUT_BOUND_ALL;
     for (struct rollout_census one = *c; next_environment(&one);)
@@ -562,7 +562,7 @@ enum err rollout_plan_build_waves_from_request(struct rollout_plan *p,
     struct wave_builder x = {
         .requested = p, .census = c, .arena = arena, .regions = regions, .end = ROLLOUT_WAVES_MAX
     };
-    *why = rollout_plan_changes_any_key_of_kind(p, false) ? add_for_configs(&x) : NULL;
+    *why = rollout_plan_has_change_of_kind(p, false) ? add_for_configs(&x) : NULL;
     if (*why)
         return ERR_ROLLOUT_REACHES_NOBODY;
     if (p->guarded && (hosts_are_inseparable(&x, c->clients, c->n) ||
@@ -572,7 +572,7 @@ enum err rollout_plan_build_waves_from_request(struct rollout_plan *p,
             "on all clients, so all hosts would change at once";
         return ERR_GUARD_ROLLOUT;
     }
-    *why = rollout_plan_changes_any_key_of_kind(p, true) ? add_for_flags(&x) : NULL;
+    *why = rollout_plan_has_change_of_kind(p, true) ? add_for_flags(&x) : NULL;
     if (x.over)
         *why = "the plan expands to more than 20 waves, including the final wave for all clients";
     if (*why)

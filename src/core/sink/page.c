@@ -100,7 +100,7 @@ static void add_change(struct page_builder *f, const struct kv_version *v, bool 
                              .value = kv_value(v),
                              .author = kv_author(f->kv, v),
                              .revision = v->mod_revision,
-                             .version = kv_version_counted_across_deletes(v),
+                             .version = kv_get_cumulative_version_number(v),
                              .updated_ms = time_of(v) };
     struct span creator;
     if (!split_key(f, kv_key(v), &c)) {

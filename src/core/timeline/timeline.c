@@ -226,7 +226,7 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
                : kv_is_creation(v) ? TIMELINE_CREATED
                                    : TIMELINE_CHANGED;
     if (!c.version && !v->tombstone)
-        c.version = kv_version_counted_across_deletes(v);
+        c.version = kv_get_cumulative_version_number(v);
     if (!in_time_range(t->query, c.place) ||
         (t->query->has_by && !span_equal(c.by, t->query->by)) ||
         !sight->may(sight->context, kv_key(v)))
@@ -308,8 +308,8 @@ static bool is_reencryption(const struct kv *kv, const struct kv_version *write)
     return span_is(author, "server") || span_starts(author, SPAN("server for "));
 }
 
-bool timeline_did_write_add_secret_version(const struct kv *kv, const struct kv_version *write,
-                                           struct secret *record)
+bool timeline_is_new_secret_version(const struct kv *kv, const struct kv_version *write,
+                                    struct secret *record)
 {
     enum { COMMIT_MS_MAX = 5000 }; /* longest expected time from creating a version to its commit */
     const struct secret_version *newest =
@@ -335,7 +335,7 @@ static void add_secret(struct timeline *t, const struct kv *kv, const struct kv_
         const struct kv_version *v = w[i].version;
         bool read = read_secret(v, s);
         bool oldest = i + 1 == n;
-        bool edit = read && (oldest ? s->n && !timeline_did_write_add_secret_version(kv, v, s)
+        bool edit = read && (oldest ? s->n && !timeline_is_new_secret_version(kv, v, s)
                                     : read_secret(w[i + 1].version, before) &&
                                           before->current == s->current);
         if (edit && !oldest)

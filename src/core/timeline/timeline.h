@@ -90,5 +90,5 @@ struct secret;
 /* True if this write of a secret certainly added a version, rather than only changing a setting or
  * deleting a version. It works even if the secret's previous write is not available for comparison.
  * Also decodes the written record into *record. */
-bool timeline_did_write_add_secret_version(const struct kv *kv, const struct kv_version *write,
-                                           struct secret *record);
+bool timeline_is_new_secret_version(const struct kv *kv, const struct kv_version *write,
+                                    struct secret *record);

@@ -264,7 +264,7 @@ bool watch_resume_catch_up(struct watch_hub *hub, struct watcher *w)
 {
     struct entry *e = entry_of(w);
     struct run *free, *r = nearest_run(hub, w->next_revision, &free);
-    CHECK(!w->synced && !w->run && watch_is_range(w));
+    CHECK(!w->synced && !w->run && watch_is_on_key_range(w));
     if (free && (!r || w->next_revision - r->next > JOIN_DISTANCE_MAX)) {
         r = free;
         reset_run_match(hub, r);
@@ -281,7 +281,7 @@ bool watch_resume_catch_up(struct watch_hub *hub, struct watcher *w)
     return true;
 }
 
-bool watch_is_range(const struct watcher *w)
+bool watch_is_on_key_range(const struct watcher *w)
 {
     return ((const struct entry *)(const void *)w)->group->kind != GROUP_SINGLE;
 }

@@ -99,7 +99,7 @@ enum { WATCH_CATCH_UP_MAX = 1000 }; /* history entries looked at in one step */
 void watch_catch_up_one_watcher(struct watch_hub *hub, const struct kv *kv, struct watcher *w,
                                 struct arena *arena, struct watch_batch *out, bool *compacted);
 
-bool watch_is_range(const struct watcher *w);
+bool watch_is_on_key_range(const struct watcher *w);
 
 /* A range that waits reads on, together with others; false: all runs are elsewhere, and it is to be
  * tried again when watch_read_history_step has been called. */

@@ -435,7 +435,7 @@ static bool one_catches_up(struct world *x)
     }
     if (!w || prng_below(&x->p, 2))
         return some_read(x);
-    if (watch_is_range(w) && prng_below(&x->p, 4) && watch_resume_catch_up(x->b.hub, w))
+    if (watch_is_on_key_range(w) && prng_below(&x->p, 4) && watch_resume_catch_up(x->b.hub, w))
         return true;
     struct watch_batch batch = catch_up(&x->b, w, &compacted);
     return !compacted && hear(x, &x->ears[w->id], &batch, w->next_revision - 1);

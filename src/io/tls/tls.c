@@ -226,7 +226,7 @@ void tls_peer_certificate(const struct tls *t, struct buf *out)
     if (len > 0)
         buf_put(out, der, (size_t)len);
     OPENSSL_free(der);
-    tls_append_intermediates(t->ssl, out);
+    tls_append_peer_intermediate_certs(t->ssl, out);
 }
 
 void tls_peer_name(const struct tls *t, struct buf *out)

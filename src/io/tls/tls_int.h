@@ -30,7 +30,7 @@ SSL_CTX *tls_new_mutual_context(bool client);
 /* a server's: which sessions may be taken up again */
 void tls_enable_session_tickets(SSL_CTX *ctx);
 /* Appends, as DER, the CAs between the peer's certificate and the trust anchor. */
-void tls_append_intermediates(const SSL *ssl, struct buf *out);
+void tls_append_peer_intermediate_certs(const SSL *ssl, struct buf *out);
 
 /* A text of OpenSSL's last error; ERR_BAD_REQUEST. */
 enum err tls_refuse(const char *what, const char *which, char *why);

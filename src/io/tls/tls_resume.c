@@ -45,7 +45,7 @@ static unsigned char *encode_intermediates(const SSL *ssl, size_t offset, size_t
     return data;
 }
 
-void tls_append_intermediates(const SSL *ssl, struct buf *out)
+void tls_append_peer_intermediate_certs(const SSL *ssl, struct buf *out)
 {
     void *data = NULL;
     size_t len = 0;

@@ -316,7 +316,7 @@ static STACK_OF(X509) * read_certificates(struct span pem)
     return all;
 }
 
-bool x509_covers_hosts(struct span chain, const char *hosts)
+bool x509_cert_is_valid_for_hosts(struct span chain, const char *hosts)
 {
     char host[TEXT_MAX];
     X509 *cert = read_certificate(chain);

@@ -48,7 +48,7 @@ bool x509_parse_cert(struct span chain, struct span signers, struct arena *arena
                      struct x509_cert_info *out);
 
 /* True if the first certificate is valid for all hosts of a comma-separated list. */
-bool x509_covers_hosts(struct span chain, const char *hosts);
+bool x509_cert_is_valid_for_hosts(struct span chain, const char *hosts);
 /* The SHA-256 of the first certificate, in lower-case hexadecimal. */
 struct span x509_fingerprint(struct span chain, struct arena *arena);
 /* Returns the certificates of a PEM text, without anything else that it holds. */

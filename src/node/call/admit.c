@@ -235,7 +235,7 @@ static bool visits_too_many(const struct call *call, const struct request *r,
         return false;
     /* Large read-only transactions are allowed if long_range.c runs and answers them in steps. */
     return v->compared > max || request_writes(r) || v->value_sorts > 2 || call_gateway(call) ||
-           !chunked_range_is_needed_for_request(call, r);
+           !chunked_range_request_is_too_large_for_one_step(call, r);
 }
 
 static enum err check_txn_cost(const struct call *call, const struct request *r)
@@ -384,7 +384,7 @@ static enum err admit_unlock(struct call *call, const struct request *r)
                                  .del = { .key = r->election.key } };
     if (!limit_rates(n->machine.limit) || !kv_get(n->machine.kv, r->election.key, 0) ||
         deletes_lock_key(n, &as_delete.del) ||
-        authorize_user_kv_request(n, r->author, &as_delete) != ERR_OK)
+        authorize_user_for_kv_request(n, r->author, &as_delete) != ERR_OK)
         return ERR_OK;
     return admit_check_rate_limit(call, r->author, &r->election.key, 1);
 }

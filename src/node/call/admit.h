@@ -66,13 +66,13 @@ size_t admit_get_stream_queue_limit_bytes(const struct node *n);
  * one, and try again later if the result is false. */
 bool admit_stream_has_space(struct call *call);
 /* Like admit_stream_has_space, but also needs the queue to be half empty, so that a lagging stream
- * does not pause and resume for every message. Includes admit_stream_may_grow_now. */
+ * does not pause and resume for every message. Includes admit_stream_is_within_iteration_budget. */
 bool admit_stream_has_drained(struct call *call);
 /* Counts the changes queued for a watch or subscription against this loop iteration's limit. */
-void admit_charge_stream_iteration_budget(struct call *call, size_t bytes);
+void admit_count_stream_bytes_toward_iteration_limit(struct call *call, size_t bytes);
 /* False once streams of the call's kind have reached that limit. The stream then catches up in a
  * later iteration. */
-bool admit_stream_may_grow_now(const struct call *call);
+bool admit_stream_is_within_iteration_budget(const struct call *call);
 /* Call at the end of each event loop iteration. Returns true if streams were paused because the
  * iteration had queued too much, and can now continue. */
 bool admit_reset_stream_iteration_budget(struct node *n);
@@ -81,7 +81,7 @@ bool admit_has_space_for_new_stream(const struct node *n);
 /* Records the size of a push stream's queue, after a message was added to it. */
 void admit_record_stream_send_queue_size(struct call *call);
 /* Called every second. Measures the queues, and aborts unread streams if they hold too much. */
-void admit_abort_slow_streams_over_memory_limit(struct node *n);
+void admit_abort_slow_streams_if_over_memory_limit(struct node *n);
 
 /* Identifies the call's user or, if there is none, its host. The lowest bit is always set. */
 uint64_t admit_hash_user_or_host(const struct call *call);

@@ -58,13 +58,13 @@ inline bool admit_stream_has_space(struct call *call)
            (limit > 1 || queues_are_below(call->node->state.serve, percent_for(call)));
 }
 
-inline void admit_charge_stream_iteration_budget(struct call *call, size_t bytes)
+inline void admit_count_stream_bytes_toward_iteration_limit(struct call *call, size_t bytes)
 {
     struct serve *s = call->node->state.serve;
     *(call->watch ? &s->watch_change_bytes : &s->subscription_change_bytes) += bytes;
 }
 
-inline bool admit_stream_may_grow_now(const struct call *call)
+inline bool admit_stream_is_within_iteration_budget(const struct call *call)
 {
     const struct serve *s = call->node->state.serve;
     return call->watch ? s->watch_change_bytes < WATCH_ITERATION_BYTES
@@ -83,7 +83,7 @@ bool admit_reset_stream_iteration_budget(struct node *n)
 bool admit_stream_has_drained(struct call *call)
 {
     return call_queued_bytes(call) <= (size_t)call->node->params.watch_queue_bytes / 2 &&
-           admit_stream_has_space(call) && admit_stream_may_grow_now(call);
+           admit_stream_has_space(call) && admit_stream_is_within_iteration_budget(call);
 }
 
 bool admit_has_space_for_new_stream(const struct node *n)
@@ -153,7 +153,7 @@ static void abort_unread_streams(struct serve *s)
     }
 }
 
-void admit_abort_slow_streams_over_memory_limit(struct node *n)
+void admit_abort_slow_streams_if_over_memory_limit(struct node *n)
 {
     struct serve *s = n->state.serve;
     size_t used = net_memory_used_bytes(s->net);

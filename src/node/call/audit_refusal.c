@@ -60,7 +60,7 @@ void call_audit_refusal(struct call *call, enum err e)
     }
 }
 
-void call_audit_cancellation(struct call *call)
+void call_audit_canceled_write(struct call *call)
 {
     /* Write no audit record if the response has begun, because disconnecting is the normal way for
      * a client to end a stream. */

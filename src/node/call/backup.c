@@ -120,7 +120,7 @@ static void scan_done(struct job *job)
     b->newest_s = b->found_s;
     if (b->err == ERR_OK && b->now_s - b->newest_s >= b->interval_s) {
         b->barrier = read_barrier_begin(b->node);
-        node_request_loop_iteration(b->node);
+        node_schedule_immediate_loop_iteration(b->node);
     } else {
         finish_attempt(b);
     }

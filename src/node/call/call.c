@@ -86,7 +86,7 @@ static void unmark_long_lived(struct call *call)
 inline void call_cleanup(struct call *call)
 {
     struct node *n = call->node;
-    call_unwind_work_stack_after_end(call);
+    call_pop_work_items_of_ended_call(call);
     if (call->standing_place)
         unmark_long_lived(call);
     login_on_call_end(call);
@@ -113,7 +113,7 @@ void call_free_ended(struct node *n)
 void call_on_disconnect(struct call *call)
 {
     if (!call->ended)
-        call_audit_cancellation(call);
+        call_audit_canceled_write(call);
     if (call->conn && !call->stream)
         call->conn->call = NULL;
     if (call->method && !call->ended)
@@ -222,7 +222,7 @@ void call_finish(struct call *call, int code, const char *text)
     }
     call_record_end_metrics(call, code);
     slow_log_record_call_if_slow(call, code);
-    if (code && chunked_range_response_started(call)) {
+    if (code && chunked_range_has_started_response(call)) {
         /* A status cannot follow half a message. Clients report CANCEL after their deadline as
          * DeadlineExceeded (gRPC over HTTP2, "Errors"). */
         abort_response(call, code == err_grpc(ERR_DEADLINE));
@@ -687,7 +687,7 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
     if (call->method && call->method->kind == GRPC_RANGE_STREAM) {
         range_stream_begin(call, r);
         arena_reset(&n->apply);
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
         return;
     }
     if (r->type == REQUEST_HASH || r->type == REQUEST_HASH_ALL) {
@@ -695,14 +695,14 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
         arena_reset(&n->apply);
         return;
     }
-    if (chunked_range_is_needed_for_request(call, r)) {
+    if (chunked_range_request_is_too_large_for_one_step(call, r)) {
         chunked_range_begin(call, message);
         arena_reset(&n->apply);
         return;
     }
     replica_read_local(n, r, &n->apply, &reply);
     call_filter_list_by_permission(call, r, &n->apply, &reply);
-    if (chunked_range_is_needed_for_reply(call, &reply)) {
+    if (chunked_range_reply_is_too_large_for_one_step(call, &reply)) {
         chunked_range_begin(call, message);
         arena_reset(&n->apply);
         return;
@@ -791,7 +791,7 @@ static void on_read_index(struct waiter *t, enum err e)
     struct call_request *request = call_get_running_request(call);
     if (request && request->stage == CALL_AT_BARRIER && !call->abandoned_reads)
         loop_timer_clear(call->node->loop, &request->timer);
-    call_postpone_behind_other_calls_on_conn(call, resume_postponed_read, e);
+    call_enqueue_for_fair_scheduling(call, resume_postponed_read, e);
 }
 
 static void on_lease_renewed(struct waiter *t, int64_t lease, enum err e, int64_t ttl_s)
@@ -815,7 +815,7 @@ static void on_lease_renewed(struct waiter *t, int64_t lease, enum err e, int64_
 static void on_lease_ttl(struct waiter *t, enum err e, int64_t ttl_ms)
 {
     if (is_still_open(call_of(t)))
-        call_on_leader_lease_ttl(call_of(t), e, ttl_ms);
+        call_on_lease_ttl_reply_from_leader(call_of(t), e, ttl_ms);
 }
 
 static struct proposal_observer *note(struct waiter *t, const struct request *r)
@@ -872,7 +872,7 @@ static void dispatch_decoded(struct call *call, struct request *r, struct span m
     if (message.len > (size_t)n->params.request_bytes_max && r->type != REQUEST_NONE &&
         request_writes(r))
         call_end(call, ERR_REQUEST_TOO_LARGE);
-    else if (!call_end_if_dry_run_unsupported(call, r) &&
+    else if (!call_answer_early_if_dry_run_unsupported(call, r) &&
              !n->subsystems.hooks->regions->message(call, r, message))
         call_dispatch(call, r, message);
 }

@@ -287,8 +287,8 @@ enum err call_send_text(struct call *call, struct span text);
 /* Like call_send_text, for an event that is sent to many streams. The event is encoded as a gRPC
  * message only once: the message is allocated in `arena`, and `cache` maps the address of `text` to
  * it. */
-enum err call_send_shared_event(struct call *call, struct span text, struct map *cache,
-                                struct arena *arena);
+enum err call_send_event_using_encoding_cache(struct call *call, struct span text,
+                                              struct map *cache, struct arena *arena);
 bool call_is_websocket(const struct call *call);
 /* Sends head and tail as one WebSocket message. */
 void call_send_websocket_text(struct call *call, struct span head, struct span tail);
@@ -355,5 +355,5 @@ int64_t conn_get_client_cert_expiry_ms(struct node *n, struct span der);
 void listen_set_mesh_ca_roots(struct node *n, struct span roots);
 /* Sets the expiry gauges for all certificates, including those for peer connections. */
 void listen_measure_certificates(const struct node *n, struct gauges *g);
-bool listen_any_client_listener_uses_port(const struct node *n,
-                                          uint16_t port); /* true if a client listener uses port */
+bool listen_is_port_used_by_client_listener(
+    const struct node *n, uint16_t port); /* true if a client listener uses port */

@@ -66,7 +66,7 @@ static bool postpone_request(struct call *call)
     const struct serve *s = call->node->state.serve;
     if (net_memory_used_bytes(s->net) > s->queue_bytes_max)
         return false;
-    call_postpone_behind_other_calls_on_conn(call, resume_messages, ERR_OK);
+    call_enqueue_for_fair_scheduling(call, resume_messages, ERR_OK);
     return true;
 }
 

@@ -465,7 +465,7 @@ void call_dispatch_rest(struct call *call)
     call_prepare_rest(call);
     if (e != ERR_OK)
         refuse_rest(call, e, detail);
-    else if (!call_end_if_dry_run_unsupported(call, NULL) &&
+    else if (!call_answer_early_if_dry_run_unsupported(call, NULL) &&
              !call->node->subsystems.hooks->regions->rest(call, rest_parsed))
         rest_parsed(call);
 }

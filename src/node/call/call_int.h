@@ -214,9 +214,8 @@ void conn_stop_all(struct node *n); /* stops accepting new requests */
 bool call_must_yield_to_event_loop(struct call *call);
 /* Queues the call behind its connection's other postponed calls. When it is the call's turn, calls
  * resume(call, e), unless the call has ended by then. */
-void call_postpone_behind_other_calls_on_conn(struct call *call,
-                                              void (*resume)(struct call *call, enum err e),
-                                              enum err e);
+void call_enqueue_for_fair_scheduling(struct call *call,
+                                      void (*resume)(struct call *call, enum err e), enum err e);
 /* Call this from a timer's callback. If this event loop iteration has used up its time for timers,
  * it sets the timer to fire again in 1 ms and returns true. */
 bool call_postpone_timer_if_loop_is_busy(struct node *n, struct loop_timer *expired_timer);
@@ -323,8 +322,8 @@ void call_await_read_index(struct call *call, enum call_consistency consistency,
                            void (*resume)(struct call *call));
 /* Fills in and submits a request that only waits for a read index. ops->run must authorize the
  * caller. */
-void call_submit_read_barrier_request(struct call *call, struct call_request *request,
-                                      const struct call_ops *ops);
+void call_submit_request_to_await_read_index(struct call *call, struct call_request *request,
+                                             const struct call_ops *ops);
 /* Authorizes the requests that are suspended in call_suspend again, and refuses those that have
  * lost their credential or permissions. */
 void call_reauthorize_suspended_requests(struct node *n);
@@ -336,7 +335,7 @@ void call_save_forwarded_error_for_audit(struct call *call, enum err e);
 /* Called when a call loses its connection before it is answered. If the call is a write, records
  * the cancellation in the audit log. A write that was already proposed is skipped, because the
  * proposal gets its own audit record. */
-void call_audit_cancellation(struct call *call);
+void call_audit_canceled_write(struct call *call);
 
 /* ---- status_pages.c: /metrics, /health/..., /version ---- */
 
@@ -368,7 +367,7 @@ bool call_try_encode_reply_on_network_thread(struct call *call, const struct rep
 
 void call_execute_after_read_index(struct call *call, enum err e);
 /* Continues a follower's LeaseTimeToLive request with the leader's response. */
-void call_on_leader_lease_ttl(struct call *call, enum err e, int64_t ttl_ms);
+void call_on_lease_ttl_reply_from_leader(struct call *call, enum err e, int64_t ttl_ms);
 /* Rebuilds the request of a call that has waited, using the current state and the caller's current
  * identity. */
 enum err call_rebuild_request_after_wait(struct call *call, struct request *r) MUST_CHECK;
@@ -511,14 +510,14 @@ void slow_log_record_request_key(struct call *call, const struct request *r);
 /* Logs the call if it was slow. `status` is a gRPC code or an HTTP status. Calling it again for the
  * same call has no effect. */
 void slow_log_record_call_if_slow(struct call *call, int status);
-void slow_log_flush_suppressed_request_count(struct node *n);
+void slow_log_report_count_of_omitted_requests(struct node *n);
 
 /* ---- dry_run.c ---- */
 
 /* If the call is a dry run that its handler does not support, answers it without running the
  * handler, which could change state. Returns true if it answered. r is the gRPC request, or NULL to
  * use call->rest. */
-bool call_end_if_dry_run_unsupported(struct call *call, const struct request *r);
+bool call_answer_early_if_dry_run_unsupported(struct call *call, const struct request *r);
 /* For a dry run, checks a write instead of proposing it. Either answers the call or returns an
  * error. */
 enum err call_check_write_without_proposing(struct call *call, const struct request *r) MUST_CHECK;

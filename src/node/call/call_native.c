@@ -98,8 +98,8 @@ enum err call_native_grpc_send_json(struct call *call, struct span json)
     return e;
 }
 
-enum err call_send_shared_event(struct call *call, struct span text, struct map *cache,
-                                struct arena *arena)
+enum err call_send_event_using_encoding_cache(struct call *call, struct span text,
+                                              struct map *cache, struct arena *arena)
 {
     if (!call_is_native_grpc(call))
         return call_send_text(call, text);

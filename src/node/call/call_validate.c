@@ -18,7 +18,7 @@ static enum err permits_user(void *context, struct span user, struct request *r)
     struct call *call = context;
     if (account_user_is_disabled(call->node, user))
         return ERR_PERMISSION_DENIED;
-    return authorize_user_kv_request(call->node, user, r);
+    return authorize_user_for_kv_request(call->node, user, r);
 }
 
 static enum err dry_run(void *context, const struct request *r)
@@ -100,7 +100,7 @@ static uint64_t list_state(void *context)
     struct call *call = context;
     struct request r = { .type = REQUEST_RANGE };
     bool known = login_set_request_author(call, &r) == ERR_OK && r.auth_revision != REQUEST_BY_NODE;
-    return known ? config_hash_state_for_list_cache(call->node, r.author) : 0;
+    return known ? config_compute_cache_key_for_list_etag(call->node, r.author) : 0;
 }
 
 void call_prepare_rest(struct call *call)

@@ -42,7 +42,7 @@ void conn_adopt_child_socket(struct node *n, int fd)
                                 .local = true,
                                 .serves = SERVES_GRPC | SERVES_HTTP | SERVES_STATUS };
     conn_open(&l, fd)->from.child = true;
-    node_request_loop_iteration(
+    node_schedule_immediate_loop_iteration(
         n); /* the socket is handed to a network thread at the end of an iteration */
 }
 
@@ -214,7 +214,7 @@ void conn_tick(struct node *n)
     pause_accept(n, false);
     conn_close_all_with_invalid_mesh_certs(n);
     admit_check_unread_responses(n);
-    admit_abort_slow_streams_over_memory_limit(n);
+    admit_abort_slow_streams_if_over_memory_limit(n);
     net_tick(n->state.serve->net);
 }
 

@@ -97,7 +97,8 @@ bool call_buffer_message_until_read_index(struct call *call, struct span message
     if (is_first_message) {
         if (!method_needs_barrier(call))
             return false;
-        call_submit_read_barrier_request(call, &hold_first_message(call, message)->request, &ops);
+        call_submit_request_to_await_read_index(call, &hold_first_message(call, message)->request,
+                                                &ops);
         return true;
     }
     struct held_messages *held = find_held_messages(call, &ops);
@@ -351,7 +352,7 @@ void call_execute_after_read_index(struct call *call, enum err e)
         call_fail(call, ERR_NO_LEADER);
 }
 
-void call_on_leader_lease_ttl(struct call *call, enum err e, int64_t ttl_ms)
+void call_on_lease_ttl_reply_from_leader(struct call *call, enum err e, int64_t ttl_ms)
 {
     struct request r;
     if (e != ERR_OK && e != ERR_LEASE_NOT_FOUND) {
@@ -393,7 +394,7 @@ void call_renew_lease(struct call *call, int64_t lease)
     /* Answer a renewal of lease ID 0 here. It cannot be forwarded, because forward_await_read_index
      * treats ID 0 as a plain read index request. */
     else if (lease == 0)
-        call_postpone_behind_other_calls_on_conn(call, answer_renewal_of_lease_zero, ERR_OK);
+        call_enqueue_for_fair_scheduling(call, answer_renewal_of_lease_zero, ERR_OK);
     else
         forward_await_read_index(n, &call->waiter, lease);
 }

@@ -87,7 +87,7 @@ static void open_done(struct job *job)
     struct download *d = (struct download *)job;
     d->busy = false;
     d->open = d->err == ERR_OK;
-    node_request_loop_iteration(d->node);
+    node_schedule_immediate_loop_iteration(d->node);
     if (d->phase == DOWN_ENDED)
         return;
     if (d->open && index_of(d) >= d->asked) {
@@ -128,7 +128,7 @@ static void checkpoint_made(struct node *n, uint64_t index, bool ok)
         else
             end_download(d, ERR_UNHEALTHY);
     }
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 /* ---- sending ---- */
@@ -143,7 +143,7 @@ static void piece_done(struct job *job)
 {
     struct download *d = (struct download *)job;
     d->busy = false;
-    node_request_loop_iteration(d->node);
+    node_schedule_immediate_loop_iteration(d->node);
     if (d->phase == DOWN_ENDED)
         return;
     if (d->err != ERR_OK) {
@@ -164,7 +164,7 @@ static void step_done(struct job *job)
 {
     struct download *d = (struct download *)job;
     d->busy = false;
-    node_request_loop_iteration(d->node);
+    node_schedule_immediate_loop_iteration(d->node);
     if (d->phase == DOWN_ENDED)
         return;
     uint64_t left = export_bytes_left(d->export) + d->made.len;
@@ -215,7 +215,7 @@ static void on_call_ended(struct call *call)
     struct download *d = (struct download *)((char *)call->work - offsetof(struct download, work));
     d->call = NULL;
     d->phase = DOWN_ENDED;
-    node_request_loop_iteration(call->node);
+    node_schedule_immediate_loop_iteration(call->node);
 }
 
 static const struct work_ops download_work = { .gone = on_call_ended, .stateless = true };

@@ -81,7 +81,7 @@ static void finish_job(struct job *job)
     arena_close(&j->arena);
     CHECK(j->heap.used == 0);
     start_next(n->state.serve->encode_queue);
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 static void on_call_ended(struct call *call)

@@ -160,7 +160,7 @@ bool bulk_flag_eval_start_if_large_request(struct call *call)
     w->by = e;
     call_push_work_item(call, &w->work, &evaluation_work);
     n->metrics.evaluation_callers++;
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
     return true;
 }
 

@@ -49,7 +49,7 @@ static struct export_stream *open_export(struct call *call, const struct reply *
     call_save_revision_and_consistency_headers(call);
     call_push_work_item(call, &x->work, &export_work);
     VEC_PUSH(&n->state.serve->exports, &n->alloc, x);
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
     return x;
 }
 

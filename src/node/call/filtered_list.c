@@ -10,8 +10,8 @@ enum err call_read_permitted_keys(const struct machine *m, struct span user,
                                   struct kv_range_result *out)
 {
     bool permitted;
-    return rest_read_permitted_range(&(struct rest_filter){ m->auth, user }, m->kv, range, arena,
-                                     &permitted, out);
+    return rest_read_permitted_keys_in_range(&(struct rest_filter){ m->auth, user }, m->kv, range,
+                                             arena, &permitted, out);
 }
 
 void call_filter_list_by_permission(struct call *call, const struct request *r, struct arena *arena,
@@ -26,16 +26,16 @@ void call_filter_list_by_permission(struct call *call, const struct request *r, 
         return;
     const struct rest_filter caller = { m->auth, r->author };
     if (r->type == REQUEST_RANGE) {
-        filtered.err = rest_read_permitted_range(&caller, m->kv, &r->range, arena, &permitted,
-                                                 &filtered.range);
+        filtered.err = rest_read_permitted_keys_in_range(&caller, m->kv, &r->range, arena,
+                                                         &permitted, &filtered.range);
     } else {
         size_t n = r->txn.n_success;
         struct kv_op_result *ops = ARENA_ARRAY(arena, struct kv_op_result, n + 1);
         CHECK(r->type == REQUEST_TXN && !r->txn.n_compares);
         for (size_t i = 0; i < n && filtered.err == ERR_OK; i++) {
             ops[i].type = KV_OP_RANGE;
-            filtered.err = rest_read_permitted_range(&caller, m->kv, &r->txn.success[i].range,
-                                                     arena, &permitted, &ops[i].range);
+            filtered.err = rest_read_permitted_keys_in_range(
+                &caller, m->kv, &r->txn.success[i].range, arena, &permitted, &ops[i].range);
         }
         filtered.txn = (struct kv_txn_result){ .succeeded = true, .ops = ops, .n_ops = n };
     }

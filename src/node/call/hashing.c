@@ -78,7 +78,7 @@ void hashing_begin(struct call *call, const struct request *r)
     call_push_work_item(call, &h->work, &hashing_work);
     VEC_PUSH(&n->state.serve->hashings, &n->alloc, h);
     if (n->state.serve->hashings.n > 1 || compaction_first(n) || !advance(n, h, &reply)) {
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
         return;
     }
     free_hashing(h);

@@ -58,7 +58,7 @@ static void on_call_ended(struct call *call)
 
 static const struct work_ops long_range_work = { .gone = on_call_ended };
 
-bool chunked_range_response_started(const struct call *call)
+bool chunked_range_has_started_response(const struct call *call)
 {
     const struct long_range *x = (const struct long_range *)call->work;
     return call->work->ops == &long_range_work && x->response_started;
@@ -85,7 +85,8 @@ static const struct kv_op *ranges_of(const struct node *n, const struct kv_txn *
     return ops;
 }
 
-bool chunked_range_is_needed_for_request(const struct call *call, const struct request *r)
+bool chunked_range_request_is_too_large_for_one_step(const struct call *call,
+                                                     const struct request *r)
 {
     const struct node *n = call->node;
     const struct kv *kv = n->machine.kv;
@@ -106,7 +107,8 @@ bool chunked_range_is_needed_for_request(const struct call *call, const struct r
     return is_large(n, keys);
 }
 
-bool chunked_range_is_needed_for_reply(const struct call *call, const struct reply *reply)
+bool chunked_range_reply_is_too_large_for_one_step(const struct call *call,
+                                                   const struct reply *reply)
 {
     return call->method && !call_flagd(call) && !call->rest && !call->conn->relay &&
            reply->err == ERR_OK && reply->type == REQUEST_RANGE && reply->range.n > 1 &&
@@ -403,7 +405,7 @@ void chunked_range_begin(struct call *call, struct span message)
     call_push_work_item(call, &x->work, &long_range_work);
     VEC_PUSH(&n->state.serve->readings, &n->alloc, x);
     n->metrics.readings++;
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 bool chunked_range_read_step(struct node *n)

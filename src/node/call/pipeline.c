@@ -139,7 +139,7 @@ static bool pass_barrier(struct call_request *request, enum call_consistency con
      * client moves to one of them. Otherwise the write would be based on this member's old state,
      * and would not reach the others until the stall ends. */
     if (consistency == CALL_AVAILABLE && request->writes &&
-        replica_is_stalled_but_quorum_is_not(n)) {
+        replica_is_stalled_while_majority_is_healthy(n)) {
         call_refuse(request, ERR_UNHEALTHY);
         return false;
     }
@@ -720,8 +720,8 @@ void call_await_read_index(struct call *call, enum call_consistency consistency,
     call_submit(call, &c->request);
 }
 
-void call_submit_read_barrier_request(struct call *call, struct call_request *request,
-                                      const struct call_ops *ops)
+void call_submit_request_to_await_read_index(struct call *call, struct call_request *request,
+                                             const struct call_ops *ops)
 {
     struct request who = { .type = REQUEST_TXN };
     *request = (struct call_request){
@@ -739,5 +739,5 @@ void call_await_read_index_unauthenticated(struct call *call, void (*resume)(str
     static const struct call_ops ops = { .run = caught_up };
     struct catch_up *c = ARENA_NEW(&call->arena, struct catch_up);
     c->resume = resume;
-    call_submit_read_barrier_request(call, &c->request, &ops);
+    call_submit_request_to_await_read_index(call, &c->request, &ops);
 }

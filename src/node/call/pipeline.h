@@ -307,14 +307,14 @@ enum err call_reauthorize_kv_request(const struct call *call, const struct reque
  * author of a scheduled draft. They use the current permissions. */
 enum err authorize_user_for_resource(const struct node *n, struct span user,
                                      struct call_resource resource) MUST_CHECK;
-enum err authorize_user_kv_request(const struct node *n, struct span user,
-                                   struct request *r) MUST_CHECK;
-/* Like authorize_user_kv_request, but against the users and roles of any state machine. */
+enum err authorize_user_for_kv_request(const struct node *n, struct span user,
+                                       struct request *r) MUST_CHECK;
+/* Like authorize_user_for_kv_request, but against the users and roles of any state machine. */
 enum err authorize_user_against_state_machine(const struct machine *m, struct span user,
                                               struct request *r) MUST_CHECK;
 /* Converts `resource` to a store request that needs the same permission, so that the state
  * machine's permission check can be applied to it. */
-struct request call_acl_resource_to_kv_request(struct call_resource resource);
+struct request call_build_kv_request_for_permission_check(struct call_resource resource);
 
 /* Waits for a read index and then calls `resume`. This needs no credential and checks no
  * permission, so that public routes can use it. `resume` must authorize the caller. */

@@ -14,7 +14,7 @@ int64_t conn_count(const struct node *n)
     return n->state.serve->conn_count;
 }
 
-bool listen_any_client_listener_uses_port(const struct node *n, uint16_t port)
+bool listen_is_port_used_by_client_listener(const struct node *n, uint16_t port)
 {
     const struct serve *s = n->state.serve;
     for (size_t i = 0; i < s->listeners.n; i++)
@@ -63,7 +63,7 @@ static void calls_tick(struct node *n)
         call_end_strict_blocking_queries(n);
     if (!n->subsystems.loading)
         login_recheck_streams_if_due(n, n->state.serve->calls.items, n->state.serve->calls.n);
-    slow_log_flush_suppressed_request_count(n);
+    slow_log_report_count_of_omitted_requests(n);
 }
 
 static void calls_measure(struct node *n, struct gauges *g)

@@ -94,9 +94,8 @@ static struct conn *next_conn(struct share *s)
     return s->queues[s->current_queue].first;
 }
 
-void call_postpone_behind_other_calls_on_conn(struct call *call,
-                                              void (*resume)(struct call *call, enum err e),
-                                              enum err e)
+void call_enqueue_for_fair_scheduling(struct call *call,
+                                      void (*resume)(struct call *call, enum err e), enum err e)
 {
     struct node *n = call->node;
     struct conn *c = call->conn;
@@ -109,7 +108,7 @@ void call_postpone_behind_other_calls_on_conn(struct call *call,
     c->last_postponed = p;
     if (c->postponed == p)
         join_turns(s, c);
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 bool call_postpone_timer_if_loop_is_busy(struct node *n, struct loop_timer *expired_timer)
@@ -186,5 +185,5 @@ void call_route_or_postpone(struct call *call, const struct http_request *r)
     }
     call->http = *r;
     call_push_work_item(call, ARENA_NEW(&call->arena, struct work), &unrouted);
-    call_postpone_behind_other_calls_on_conn(call, route_http, ERR_OK);
+    call_enqueue_for_fair_scheduling(call, route_http, ERR_OK);
 }

@@ -23,7 +23,7 @@ void call_pop_work_item(struct call *call, struct work *w)
     *at = w->below;
 }
 
-void call_unwind_work_stack_after_end(struct call *call)
+void call_pop_work_items_of_ended_call(struct call *call)
 {
     while (call->work != &call->handler) {
         const struct work_ops *ops = call->work->ops;

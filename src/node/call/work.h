@@ -55,5 +55,5 @@ struct work {
 void call_push_work_item(struct call *call, struct work *w, const struct work_ops *ops);
 void call_pop_work_item(struct call *call, struct work *w);
 /* Notifies and pops all items except the protocol handler, after the call has ended. */
-void call_unwind_work_stack_after_end(struct call *call);
+void call_pop_work_items_of_ended_call(struct call *call);
 bool call_runs_until_client_disconnects(const struct call *call);

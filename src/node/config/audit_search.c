@@ -246,7 +246,7 @@ enum err audit_start_search(struct node *n, const struct audit_query *ask, audit
     a->asked = s;
     a->searches++;
     n->metrics.audit_searches++;
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
     return ERR_OK;
 }
 

@@ -222,7 +222,7 @@ static void on_step_reply(struct waiter *t, const struct reply *reply)
         b->again_ms = loop_now_ms(n->loop) + RETRY_MS;
     else if (reply->err != ERR_OK)
         stop_batch(n, id, err_native_text(reply->err));
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 static const struct waiter_ops flight_ops = { .replied = on_step_reply };

@@ -35,8 +35,8 @@ static bool open(struct node *n)
 static bool begin(struct node *n)
 {
     links_rebuild(n->state.config->links, n->machine.kv);
-    rollout_index_reset(n->state.config->rollouts, n->machine.kv,
-                        regions_local_name(n->machine.regions));
+    rollout_index_rebuild_from_store(n->state.config->rollouts, n->machine.kv,
+                                     regions_local_name(n->machine.regions));
     return audit_open(n);
 }
 
@@ -85,7 +85,7 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
 
 static void on_state_dropped(struct node *n)
 {
-    rollout_index_reset(n->state.config->rollouts, NULL, SPAN_NONE);
+    rollout_index_rebuild_from_store(n->state.config->rollouts, NULL, SPAN_NONE);
 }
 
 static void on_state_installed(struct node *n)
@@ -93,8 +93,8 @@ static void on_state_installed(struct node *n)
     n->state.config->changes++;
     flagsets_forget(n->state.config->flags);
     links_rebuild(n->state.config->links, n->machine.kv);
-    rollout_index_reset(n->state.config->rollouts, n->machine.kv,
-                        regions_local_name(n->machine.regions));
+    rollout_index_rebuild_from_store(n->state.config->rollouts, n->machine.kv,
+                                     regions_local_name(n->machine.regions));
 }
 
 static bool on_iteration(struct node *n)
@@ -150,7 +150,7 @@ struct rollout_index *config_get_rollout_index(const struct node *n)
     return n->state.config->rollouts;
 }
 
-uint64_t config_hash_state_for_list_cache(const struct node *n, struct span user)
+uint64_t config_compute_cache_key_for_list_etag(const struct node *n, struct span user)
 {
     const uint64_t state[] = { n->state.config->changes, auth_revision(n->machine.auth),
                                auth_enabled(n->machine.auth), n->machine.level,

@@ -25,7 +25,7 @@ struct config_callbacks;
  * which config requests are validated. The caller sets the other fields. */
 void config_fill_validation_context(const struct node *n, struct config_callbacks *callbacks);
 /* For config_callbacks.list_state. */
-uint64_t config_hash_state_for_list_cache(const struct node *n, struct span user);
+uint64_t config_compute_cache_key_for_list_etag(const struct node *n, struct span user);
 /* Returns the context for validating a config write that the leader makes on a user's behalf. It
  * has the node's schemas, references and rollouts, and checks the user's current permissions. */
 const struct config_callbacks *

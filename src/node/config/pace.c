@@ -30,7 +30,7 @@ void throttle_exclude_request_from_client_load(struct node *n)
 
 static void wake(void *context)
 {
-    node_request_loop_iteration(context);
+    node_schedule_immediate_loop_iteration(context);
 }
 
 void throttle_pause_bulk_write_if_busy(struct node *n, struct loop_timer *rest, int64_t ms)

@@ -78,7 +78,7 @@ static void on_replied(struct waiter *waiter, const struct reply *reply)
     } else {
         n->metrics.drafts_due++;
     }
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 static bool propose_draft(struct node *n, const struct kv_version *due)
@@ -136,7 +136,7 @@ void schedule_publish_next_draft(struct node *n)
     if (due && propose_draft(n, due)) {
         buf_span(&s->cursor, kv_key(due));
         buf_u8(&s->cursor, 0);
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
     }
 }
 

@@ -462,7 +462,7 @@ static void revoke_unused_lease(const struct consul_query *q)
                          .auth_revision = REQUEST_BY_NODE,
                          .lease = { .id = q->session.lease } };
     (void)!replica_propose(n, &r, NULL, 0);
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 static void gone(struct call_request *request)
@@ -854,7 +854,7 @@ static void changed(struct node *n, const struct machine_done *d)
 {
     consul_wake_queries_on_kv_changes(n, d);
     consul_queue_cleanup_of_ended_sessions(n, d);
-    consul_session_checks_update_on_kv_changes(n, d);
+    consul_update_session_checks_on_kv_changes(n, d);
 }
 
 /* Proposes a write that raises X-Consul-Index on all members, after the catalog node of a cluster
@@ -889,7 +889,7 @@ static void wake_queries_if_index_was_raised(struct node *n)
 static bool turn(struct node *n)
 {
     wake_queries_if_index_was_raised(n);
-    bool more = consul_release_ended_session_locks_step(n);
+    bool more = consul_release_locks_of_ended_sessions_step(n);
     more = consul_evaluate_session_health_checks_step(n) || more;
     return consul_resume_blocking_queries_step(n) || more;
 }
@@ -898,7 +898,7 @@ static void installed(struct node *n)
 {
     n->state.consul->waits.installed_ms = loop_now_ms(n->loop);
     consul_session_checks_rebuild_index(n);
-    consul_end_waits_of_all_queries(n);
+    consul_time_out_all_blocking_queries(n);
 }
 
 /* Wakes the blocking queries that a catalog change affects.
@@ -908,7 +908,7 @@ static void installed(struct node *n)
  * this kind of change, the index is raised only later, and only if there is a quorum. */
 static void on_catalog_changed(struct node *n, const struct catalog *c)
 {
-    uint64_t changes = catalog_member_list_change_count(registry_mutable_catalog(n));
+    uint64_t changes = catalog_count_cluster_membership_changes(registry_mutable_catalog(n));
     consul_wake_affected_queries(n, c);
     if (changes == n->state.consul->member_changes)
         return;
@@ -916,7 +916,7 @@ static void on_catalog_changed(struct node *n, const struct catalog *c)
     n->state.consul->member_change_revision = kv_revision(n->machine.kv);
     n->state.consul->must_raise_index = n->state.consul->catalog_was_read;
     consul_cache_invalidate(n);
-    consul_end_waits_of_catalog_queries(n);
+    consul_time_out_blocking_queries_on_catalog(n);
 }
 
 static void tick(struct node *n)
@@ -940,7 +940,7 @@ const struct subsystem consul_subsystem = { .name = "consul",
                                             .installed = installed,
                                             .iteration = turn,
                                             .tick = tick,
-                                            .stop = consul_end_waits_of_all_queries,
+                                            .stop = consul_time_out_all_blocking_queries,
                                             .serves = "consul",
                                             .listens = offsetof(struct params, listen_consul),
                                             .problem = consul_build_error_response,

@@ -180,9 +180,9 @@ void consul_wake_queries_on_acl_change(struct node *n);
  * because a region was added. Changes made during a reload wake no queries. */
 void consul_wake_queries_on_remote_catalog_reload(struct node *n);
 /* Makes all blocked queries respond, a few in each loop iteration. */
-void consul_end_waits_of_all_queries(struct node *n);
+void consul_time_out_all_blocking_queries(struct node *n);
 /* Makes the blocking queries on the catalog respond. Queries on keys and sessions keep waiting. */
-void consul_end_waits_of_catalog_queries(struct node *n);
+void consul_time_out_blocking_queries_on_catalog(struct node *n);
 /* Rechecks all blocking queries, and answers those whose X-Consul-Index has changed. */
 void consul_recheck_all_queries(struct node *n);
 bool consul_resume_blocking_queries_step(struct node *n);
@@ -355,7 +355,7 @@ void consul_queue_cleanup_of_ended_sessions(struct node *n, const struct machine
 /* Starts a scan for ended sessions that were never cleaned up. A cleanup is missed if the leader
  * changed before it was done, or if it could not be proposed. */
 void consul_sessions_tick(struct node *n);
-bool consul_release_ended_session_locks_step(struct node *n);
+bool consul_release_locks_of_ended_sessions_step(struct node *n);
 void consul_sessions_close(struct node *n, struct consul_sessions *s);
 
 /* ---- session_checks.c ---- */
@@ -363,7 +363,7 @@ void consul_sessions_close(struct node *n, struct consul_sessions *s);
 void consul_session_checks_open(struct node *n, struct consul_session_checks *checks);
 void consul_session_checks_close(struct node *n);
 void consul_session_checks_rebuild_index(struct node *n);
-void consul_session_checks_update_on_kv_changes(struct node *n, const struct machine_done *d);
+void consul_update_session_checks_on_kv_changes(struct node *n, const struct machine_done *d);
 bool consul_evaluate_session_health_checks_step(struct node *n);
 void consul_session_checks_tick(struct node *n);
 /* Finds the instance on Consul node `a` that has the health check `check_id`, on which a session

@@ -167,8 +167,8 @@ static void respond_with_events(struct consul_query *q, const struct kv_range_re
     buf_open(&b, &q->owner->node->alloc);
     buf_u8(&b, '[');
     for (size_t i = found->n; i-- > 0;) {
-        if (!consul_user_event_is_valid_and_has_name(kv_value(found->items[i]),
-                                                     name_in_key(kv_key(found->items[i])), b.alloc))
+        if (!consul_is_valid_user_event_with_name(kv_value(found->items[i]),
+                                                  name_in_key(kv_key(found->items[i])), b.alloc))
             continue;
         buf_text(&b, b.len > 1 ? "," : "");
         buf_span(&b, kv_value(found->items[i]));

@@ -336,7 +336,7 @@ static void respond_with_large_txn(struct consul_query *q, int64_t revision)
          * record the write as canceled. */
         call->audited = true;
     else
-        consul_kv_copy_results(&q->plan, &call->arena);
+        consul_kv_copy_plan_results_to_arena(&q->plan, &call->arena);
     consul_build_json_response(SPAN_NONE, &x->head);
     call_run_response_encoder(call, &x->encoder, on_encoded, &x->head);
 }
@@ -490,7 +490,7 @@ static enum check_state_kind check_state(struct consul_query *q, struct span id)
         return CHECK_CRITICAL;
     /* A session must not depend on a check whose state is only provisional. The leader may not know
      * that state yet, and would then end the session at once. */
-    return kv_version_is_outside_store(i->record) || kv_version_is_outside_store(i->health)
+    return kv_version_is_standalone(i->record) || kv_version_is_standalone(i->health)
                ? CHECK_PROVISIONAL
                : CHECK_GOOD;
 }

@@ -182,7 +182,7 @@ static void instance_changed(struct node *n, const struct kv_change *change)
     set_due(n, key_of(p.agent, SPAN_NONE));
 }
 
-void consul_session_checks_update_on_kv_changes(struct node *n, const struct machine_done *d)
+void consul_update_session_checks_on_kv_changes(struct node *n, const struct machine_done *d)
 {
     for (size_t i = 0; i < d->n_own; i++) {
         const struct kv_change *change = &d->own[i];

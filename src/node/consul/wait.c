@@ -262,7 +262,7 @@ void consul_wake_queries_on_kv_changes(struct node *n, const struct machine_done
         consul_wake_affected_queries(n, registry_mutable_catalog(n));
 }
 
-void consul_end_waits_of_all_queries(struct node *n)
+void consul_time_out_all_blocking_queries(struct node *n)
 {
     struct consul_blocking_queries *w = waits_of(n);
     consul_reset_key_change_tracking(n);
@@ -275,7 +275,7 @@ void consul_end_waits_of_all_queries(struct node *n)
     }
 }
 
-void consul_end_waits_of_catalog_queries(struct node *n)
+void consul_time_out_blocking_queries_on_catalog(struct node *n)
 {
     struct consul_blocking_queries *w = waits_of(n);
     for (size_t i = 0; i < w->topics.cap; i++) {

@@ -246,23 +246,23 @@ struct place {
 /* Checks that a data directory can be created at dir: it must not exist, or contain only lost+found
  * and the leftovers of a restore. Changes nothing on disk. On failure (ERR_BAD_REQUEST, ERR_IO),
  * `why` (STORAGE_WHY_MAX bytes) gets a message. */
-enum err restore_dir_require_empty_target(struct place *p, const char *dir, char *why) MUST_CHECK;
+enum err restore_dir_check_target_is_empty(struct place *p, const char *dir, char *why) MUST_CHECK;
 /* Removes the leftovers of an earlier restore. Returns ERR_LOCKED if another restore is running
  * there. */
-enum err restore_dir_remove_leftovers(const struct place *p, char *why) MUST_CHECK;
+enum err restore_dir_remove_files_of_earlier_restore(const struct place *p, char *why) MUST_CHECK;
 /* Durably turns the completed temporary directory (p->part) into the data directory. */
-enum err restore_dir_commit(const struct place *p, char *why) MUST_CHECK;
+enum err restore_dir_promote_temp_dir_to_data_dir(const struct place *p, char *why) MUST_CHECK;
 
 /* Removes a directory that has only data files. */
-enum err restore_dir_remove(const char *dir) MUST_CHECK;
+enum err storage_remove_data_dir(const char *dir) MUST_CHECK;
 
 /* A data directory is replaced by creating the new one as its subdirectory RESTORE_REPLACEMENT. */
 #define RESTORE_REPLACEMENT "replacement"
 /* If dir has a replacement, moves its own data files, or etcd's, into a subdirectory, and puts the
  * new ones in their place. After a crash it continues where it stopped. `kept` (STORAGE_PATH_MAX
  * bytes) gets the path of that subdirectory, which is named after now_ms, or "". */
-enum err restore_dir_install_replacement(const char *dir, int64_t now_ms, char *kept,
-                                         char *why) MUST_CHECK;
+enum err restore_dir_swap_files_into_data_dir(const char *dir, int64_t now_ms, char *kept,
+                                              char *why) MUST_CHECK;
 
 /* These two functions write an error message to `why` (STORAGE_WHY_MAX bytes) and return e. The
  * first describes a problem with a path, the second the last system error. */

@@ -41,7 +41,7 @@ static void classify_file(void *context, const char *name)
         f->others = true;
 }
 
-enum err restore_dir_require_empty_target(struct place *p, const char *dir, char *why)
+enum err restore_dir_check_target_is_empty(struct place *p, const char *dir, char *why)
 {
     struct found f = { false };
     size_t len = strlen(dir);
@@ -100,7 +100,7 @@ static enum err move_all(const char *from, const char *to)
     return s.err;
 }
 
-enum err restore_dir_remove_leftovers(const struct place *p, char *why)
+enum err restore_dir_remove_files_of_earlier_restore(const struct place *p, char *why)
 {
     char path[PATH_BYTES];
     struct file *lock;
@@ -134,10 +134,10 @@ static enum err move_up(const struct place *p)
         e = file_rename(from, to);
     if (e == ERR_OK)
         e = file_sync_dir(p->dir);
-    return e == ERR_OK ? restore_dir_remove(p->part) : e;
+    return e == ERR_OK ? storage_remove_data_dir(p->part) : e;
 }
 
-enum err restore_dir_commit(const struct place *p, char *why)
+enum err restore_dir_promote_temp_dir_to_data_dir(const struct place *p, char *why)
 {
     char parent[PATH_BYTES];
     enum err e;
@@ -196,7 +196,8 @@ static void ignore_file(void *context, const char *name)
  * old files aside, adds ".ready" to the subdirectory's name, and then moves the new files into
  * `dir`. After a crash, the files in `dir` are new if the subdirectory has that suffix, and old if
  * it does not. */
-enum err restore_dir_install_replacement(const char *dir, int64_t now_ms, char *kept, char *why)
+enum err restore_dir_swap_files_into_data_dir(const char *dir, int64_t now_ms, char *kept,
+                                              char *why)
 {
     char next[PATH_BYTES], path[PATH_BYTES];
     struct place p = { .inside = true };
@@ -219,7 +220,7 @@ enum err restore_dir_install_replacement(const char *dir, int64_t now_ms, char *
     if (e == ERR_OK && is_complete(p.part))
         e = move_up(&p);
     else if (e == ERR_OK)
-        e = restore_dir_remove(p.part);
+        e = storage_remove_data_dir(p.part);
     if (e != ERR_OK) {
         kept[0] = 0;
         storage_format_system_error(e, why);
@@ -228,7 +229,7 @@ enum err restore_dir_install_replacement(const char *dir, int64_t now_ms, char *
     return e;
 }
 
-enum err restore_dir_remove(const char *dir)
+enum err storage_remove_data_dir(const char *dir)
 {
     enum err e = move_all(dir, NULL);
     return e == ERR_OK ? file_remove(dir) : e;

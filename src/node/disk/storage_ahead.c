@@ -27,7 +27,8 @@ static void no_op(struct job *job)
     (void)job;
 }
 
-void storage_submit_read_job(struct worker *thread, struct job *job, void (*run)(struct job *job))
+void storage_run_job_on_thread_or_inline(struct worker *thread, struct job *job,
+                                         void (*run)(struct job *job))
 {
     *job = (struct job){ .run = run, .done = no_op };
     if (thread)
@@ -84,7 +85,7 @@ enum err checkpoint_read(struct storage_load *l, const struct storage_reader *re
     read_group(&shares[0].job);
     for (int i = 0; e == ERR_OK; i = !i) {
         if (shares[i].err == ERR_OK)
-            storage_submit_read_job(thread, &shares[!i].job, read_group);
+            storage_run_job_on_thread_or_inline(thread, &shares[!i].job, read_group);
         e = deliver_group(&shares[i], reader, why);
         if (thread)
             thread_drain(thread);

@@ -104,4 +104,5 @@ enum err checkpoint_format_corruption_error(const struct storage_load *l, uint64
 enum err checkpoint_read(struct storage_load *l, const struct storage_reader *reader, char *why);
 
 /* Runs the job on the thread, or at once if there is none. thread_drain waits for it. */
-void storage_submit_read_job(struct worker *thread, struct job *job, void (*run)(struct job *job));
+void storage_run_job_on_thread_or_inline(struct worker *thread, struct job *job,
+                                         void (*run)(struct job *job));

@@ -70,7 +70,7 @@ static void read_segment(const struct storage *s, struct worker *thread, struct 
     storage_build_path(s, g->path, "log-", s->segments.items[i]);
     g->newest = i + 1 == s->segments.n;
     g->most = most;
-    storage_submit_read_job(thread, &g->job, read_file);
+    storage_run_job_on_thread_or_inline(thread, &g->job, read_file);
 }
 
 /* Reads log segments while the checkpoint loads. Small batches are padded, so the log can be far

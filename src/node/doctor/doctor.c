@@ -253,7 +253,7 @@ static void query_members(struct survey *s)
     if (!s->cluster.self)
         add_member(s, &(struct member){ .id = n->header.member_id });
     loop_timer_set(n->loop, &s->timer, loop_now_ms(n->loop) + DOCTOR_WAIT_MS);
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 /* ---- responding ---- */

@@ -22,7 +22,7 @@ enum err enroll_read_ca(struct node *n, struct enroll_ca *out)
     return enroll_decode_ca(kv_value(v), out) ? ERR_OK : ERR_CORRUPT;
 }
 
-struct span enroll_trusted_cas(const struct enroll_ca *ca, struct arena *arena)
+struct span enroll_build_trusted_ca_bundle(const struct enroll_ca *ca, struct arena *arena)
 {
     return ARENA_JOIN(arena, ca->certificate, ca->previous);
 }
@@ -88,7 +88,9 @@ static const char *try_ca(const struct enroll_ca *ca, struct span ca_key, const 
                                    .signer = ca->certificate,
                                    .signer_key = ca_key };
     struct span member = ARENA_JOIN(arena, key, x509_issue_cert(&spec, arena), enroll_ca_chain(ca));
-    return tls_test_handshake_with_cert(member, enroll_trusted_cas(ca, arena), why) ? NULL : why;
+    return tls_test_handshake_with_cert(member, enroll_build_trusted_ca_bundle(ca, arena), why)
+               ? NULL
+               : why;
 }
 
 static enum err refuse_host(struct enroll_call *c, const char *host, const char *why)
@@ -158,12 +160,12 @@ const char *enroll_validate_stored_ca(struct node *n)
 
 /* ---- reading ---- */
 
-enum err enroll_get_trust_bundle(struct enroll_call *c)
+enum err enroll_write_trust_bundle_json(struct enroll_call *c)
 {
     struct enroll_ca ca;
     enum err e = enroll_read_ca(c->node, &ca);
     if (e == ERR_OK)
-        jsonw_put_text(&c->w, "certificates", enroll_trusted_cas(&ca, &c->arena));
+        jsonw_put_text(&c->w, "certificates", enroll_build_trusted_ca_bundle(&ca, &c->arena));
     return e;
 }
 
@@ -589,7 +591,7 @@ void enroll_announce_signing_ca_to_regions(struct node *n)
     txn_require_unchanged(&t, n->machine.kv, key);
     txn_put(&t, key, &b);
     if (replica_propose_txn(n, &t) == ERR_OK)
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
 }
 
 enum err enroll_finish_ca_rotation(struct enroll_call *c)

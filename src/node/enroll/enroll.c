@@ -80,7 +80,7 @@ static bool certificate_lacks_address(struct node *n)
     enroll_append_hosts_from_addresses(span_text(n->params.advertise_peer), &n->turn, &b);
     enroll_append_hosts_from_addresses(span_text(n->params.advertise_client), &n->turn, &b);
     const char *hosts = arena_take_text(&n->turn, &b);
-    bool lacks = file.len && !x509_covers_hosts(file, hosts);
+    bool lacks = file.len && !x509_cert_is_valid_for_hosts(file, hosts);
     cipher_wipe((void *)(uintptr_t)file.data, file.len);
     return lacks;
 }
@@ -88,7 +88,7 @@ static bool certificate_lacks_address(struct node *n)
 static bool on_begin(struct node *n)
 {
     listen_set_awaits_certificate(n, n->params.managed_tls_dir[0] && certificate_lacks_address(n));
-    replica_set_join_admission_hook(n, enroll_start_adding_joining_member);
+    replica_set_join_admission_hook(n, enroll_start_membership_change_for_join);
     return true;
 }
 

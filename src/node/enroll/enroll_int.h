@@ -99,7 +99,7 @@ enum err enroll_commit_and_respond(struct enroll_call *c, const struct txn *t);
 
 /* Reads the cluster CA from the store. Fails with ERR_CLUSTER_CA_NONE or ERR_CORRUPT. */
 enum err enroll_read_ca(struct node *n, struct enroll_ca *out) MUST_CHECK;
-struct span enroll_trusted_cas(const struct enroll_ca *ca, struct arena *arena);
+struct span enroll_build_trusted_ca_bundle(const struct enroll_ca *ca, struct arena *arena);
 /* Returns the chain certificates that a member sends after its own certificate in a TLS
  * handshake. */
 struct span enroll_ca_chain(const struct enroll_ca *ca);
@@ -113,7 +113,7 @@ enum err enroll_check_ca_permits_host(struct enroll_call *c, const struct enroll
                                       const char *host) MUST_CHECK;
 /* Tells the other regions which CA has signed this region's certificates, if that has changed. */
 void enroll_announce_signing_ca_to_regions(struct node *n);
-enum err enroll_get_trust_bundle(struct enroll_call *c);
+enum err enroll_write_trust_bundle_json(struct enroll_call *c);
 enum err enroll_write_cert_status_json(struct enroll_call *c);
 enum err enroll_create_ca(struct enroll_call *c);
 enum err enroll_rotate_ca(struct enroll_call *c);
@@ -140,7 +140,7 @@ enum err enroll_handle_join(struct enroll_call *c);
 /* Called when a new server at `peer_url` asks to join. Returns NULL if that server has not used a
  * join token, or is already a member. Otherwise tries to start adding the server, and returns a
  * message for it to log. The message may be a refusal, or may refer the server to the leader. */
-const char *enroll_start_adding_joining_member(struct node *n, struct span peer_url);
+const char *enroll_start_membership_change_for_join(struct node *n, struct span peer_url);
 
 /* ---- region.c ---- */
 

@@ -172,7 +172,7 @@ static enum err write_seal(struct enroll_call *c)
     uint8_t *key = arena_alloc(&c->arena, CIPHER_KEY);
     char *digits = arena_zero(&c->arena, 2 * CIPHER_KEY + 1);
     if (c->args->own_seal) {
-        jsonw_put_text(&c->w, "seal", seal_encode_info_for_joining_member(c->node));
+        jsonw_put_text(&c->w, "seal", seal_encode_key_id_and_settings_for_join(c->node));
         return ERR_OK;
     }
     enum seal_source source = seal_export_key_for_join(c->node, key);
@@ -242,7 +242,7 @@ static enum err write_response(struct enroll_call *c, const struct enroll_pendin
         enroll_read_file_at_path(c->node->params.peer_trusted_ca_file, &c->arena);
     if (peer_cas.len)
         jsonw_put_text(&c->w, "peer_trusted", x509_extract_certs(peer_cas, &c->arena));
-    jsonw_put_text(&c->w, "trusted", enroll_trusted_cas(&ca, &c->arena));
+    jsonw_put_text(&c->w, "trusted", enroll_build_trusted_ca_bundle(&ca, &c->arena));
     if (a->region.len)
         write_region(c, a->region);
     else
@@ -324,7 +324,7 @@ static void delete_pending_join(struct node *n, const char *peer_url)
     txn_require_unchanged(&t, n->machine.kv, key);
     txn_delete(&t, key, SPAN_NONE);
     if (replica_propose_txn(n, &t) == ERR_OK)
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
 }
 
 static void on_membership_changed(void *context, const struct reconfigured *r)
@@ -349,7 +349,7 @@ static const char *leader_refusal(struct node *n, const struct request *r)
         (is_running(n, r->member.id) || replica_is_follower_recently_active(n, r->member.id)))
         return "the member that this one is to replace has just answered the leader; stop it if "
                "it is running";
-    enum err e = reconfigure_validate_request(n, r);
+    enum err e = reconfigure_validate_membership_or_leader_change(n, r);
     if (e == ERR_OK)
         return NULL;
     const char *why = reconfigure_explain_refusal(n, r, e, &n->turn);
@@ -374,7 +374,7 @@ static const char *refer_to_leader(struct node *n)
  *
  * Only the leader starts the removal. A follower cannot tell whether the old member is down or just
  * unreachable from that follower. */
-const char *enroll_start_adding_joining_member(struct node *n, struct span peer_url)
+const char *enroll_start_membership_change_for_join(struct node *n, struct span peer_url)
 {
     struct enroll *s = n->state.enroll;
     const struct cluster *cluster = replica_members(n);
@@ -404,7 +404,7 @@ const char *enroll_start_adding_joining_member(struct node *n, struct span peer_
         /* Make the change depend on the stored join record, because the join can still be
          * revoked. */
         reconfigure_add_precondition(s->change, stored);
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
     }
     return leads ? "the cluster is adding this member; it starts in a moment" : refer_to_leader(n);
 }

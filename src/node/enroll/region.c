@@ -118,7 +118,7 @@ static bool delete_pending_join(struct node *n, const struct kv_version *v)
     txn_delete(&t, kv_key(v), SPAN_NONE);
     if (replica_propose_txn(n, &t) != ERR_OK)
         return false;
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
     return true;
 }
 
@@ -169,7 +169,7 @@ static void abandon_pending_join(struct node *n, const struct kv_version *v,
     int at = t ? region_find_index_by_name(t, a->region) : -1;
     if (s->task) {
         if (s->adds && span_is(a->region, s->name))
-            region_admin_task_request_stop(n, s->task);
+            region_admin_task_stop_before_next_step(n, s->task);
     } else if (enroll_is_region_add_pending(n, peer)) {
         if (loop_now_ms(n->loop) >= s->retry_ms)
             start_change(n, (struct region_change){ REGION_CHANGE_WITHDRAW, .name = a->region });

@@ -121,7 +121,8 @@ static bool renew(struct renewal *r, const char *hosts, bool replaces)
         return fail(r, e == ERR_BAD_REQUEST ? "a host in --managed-tls-hosts is not valid"
                                             : err_text(e));
     struct span file = ARENA_JOIN(&r->arena, key, certificate, enroll_ca_chain(&r->ca));
-    if (replaces && !tls_test_handshake_with_cert(file, enroll_trusted_cas(&r->ca, &r->arena), why))
+    if (replaces &&
+        !tls_test_handshake_with_cert(file, enroll_build_trusted_ca_bundle(&r->ca, &r->arena), why))
         return fail(r, arena_format(&r->arena, "TLS rejects the new certificate: %s", why));
     if (!replace_file(r, ENROLL_MEMBER_FILE, file))
         return false;
@@ -168,7 +169,7 @@ static bool report(struct renewal *r, int64_t until_s)
         txn_delete(&t, pending_join, SPAN_NONE);
     delete_stale_reports(n, &t);
     if (replica_propose_txn(n, &t) == ERR_OK)
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
     return false;
 }
 
@@ -189,7 +190,7 @@ static void withdraw_report(struct node *n)
     txn_require_unchanged(&t, n->machine.kv, key);
     txn_put(&t, key, &empty);
     if (replica_propose_txn(n, &t) == ERR_OK)
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
 }
 
 /* Fails if a configured certificate file still holds a certificate of the former CA. The TLS
@@ -257,7 +258,7 @@ static const char *needed_hosts(struct renewal *r, struct span file)
     buf_open(&b, r->arena.alloc);
     enroll_append_hosts_from_addresses(self->info.peer_url, &r->arena, &b);
     const char *registered = arena_take_text(&r->arena, &b);
-    if (!registered[0] || !x509_covers_hosts(file, registered))
+    if (!registered[0] || !x509_cert_is_valid_for_hosts(file, registered))
         return own;
     return arena_format(&r->arena, "%s%s%s", own, own[0] ? "," : "", registered);
 }
@@ -270,11 +271,11 @@ static bool update_files(struct renewal *r)
     struct x509_cert_info info;
     struct span file = enroll_read_tls_file(n, ENROLL_MEMBER_FILE, &r->arena);
     const char *hosts = needed_hosts(r, file);
-    struct span trusted = enroll_trusted_cas(&r->ca, &r->arena);
+    struct span trusted = enroll_build_trusted_ca_bundle(&r->ca, &r->arena);
     bool ours = x509_parse_cert(file, r->ca.certificate, &r->arena, &info) && has_chain(r, file) &&
                 !is_rejected(r, file, trusted);
     bool due = !ours || expires_soon(r, &info) || lasts_too_long(n, &info) ||
-               !x509_covers_hosts(file, hosts);
+               !x509_cert_is_valid_for_hosts(file, hosts);
     if (!n->state.enroll->current) {
         if (ours && due)
             renew(r, hosts, true);

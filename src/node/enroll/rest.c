@@ -7,7 +7,7 @@ static const struct {
     enum call_verb needs;
     bool writes;
 } verbs[] = {
-    [ENROLL_GET_TRUST] = { enroll_get_trust_bundle, CALL_ANYONE, false },
+    [ENROLL_GET_TRUST] = { enroll_write_trust_bundle_json, CALL_ANYONE, false },
     [ENROLL_GET_STATUS] = { enroll_write_cert_status_json, CALL_USER, false },
     [ENROLL_CREATE_CA] = { enroll_create_ca, CALL_ADMIN, true },
     [ENROLL_ROTATE_CA] = { enroll_rotate_ca, CALL_ADMIN, true },

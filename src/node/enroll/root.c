@@ -68,5 +68,5 @@ void enroll_reset_root_password_if_requested(struct node *n)
     if (e != ERR_OK)
         return;
     audit_log_internal_write(n, &r, "reset-root");
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }

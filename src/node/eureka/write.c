@@ -215,7 +215,7 @@ static enum err build_unique_record(struct eureka_query *q, const struct eureka_
     if (e != ERR_OK)
         return e;
     const struct catalog *catalog = registry_get_catalog_if_ready(q->owner->node);
-    eureka_rename_status_check_if_taken(catalog, host, q->id, &q->record, &q->owner->arena);
+    eureka_change_status_check_id_on_collision(catalog, host, q->id, &q->record, &q->owner->arena);
     q->why = eureka_find_id_conflict(catalog, host, q->id, &q->record, &q->owner->arena);
     return q->why ? ERR_CONFLICT : ERR_OK;
 }
@@ -232,7 +232,7 @@ static bool owns_vip(struct node *n, const struct catalog_service *s, struct spa
     bool owns = false;
     for (uint32_t k = 0; k < s->instances.n && !owns; k++) {
         const struct catalog_instance *i = s->instances.items[k];
-        if (eureka_instance_cannot_have_vip(i, vip) ||
+        if (eureka_instance_certainly_lacks_vip(i, vip) ||
             span_equal(kv_author(n->machine.kv, i->record), refused))
             continue;
         if (eureka_instance_owner_may_register_service(n, i, escaped))

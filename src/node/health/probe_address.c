@@ -60,9 +60,9 @@ static bool is_member_port(struct node *n, const struct catalog_address *a, uint
     const struct catalog_agent *agent = catalog_find_agent(
         n->state.health->catalog, SPAN(CATALOG_NS), span_of(text, catalog_format_address(a, text)));
     if (agent && agent->member &&
-        (listen_any_client_listener_uses_port(n, port) || agent->member->port == port))
+        (listen_is_port_used_by_client_listener(n, port) || agent->member->port == port))
         return true;
-    if (means_this_host(a) && listen_any_client_listener_uses_port(n, port))
+    if (means_this_host(a) && listen_is_port_used_by_client_listener(n, port))
         return true;
     for (size_t i = 0; i < replica_members(n)->n; i++) {
         const struct peer_info *info = &replica_members(n)->members[i].info;

@@ -52,7 +52,7 @@ static bool is_assigned_here(struct node *n, const struct catalog_check_timer *t
     if (node_is_copy(n))
         return false;
     if (registry_is_accepting_writes_without_quorum(n) ||
-        kv_version_is_outside_store(t->instance->record))
+        kv_version_is_standalone(t->instance->record))
         return true;
     if (!is_shared(n))
         return is_ready_leader(n);

@@ -190,7 +190,7 @@ bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_fr
         h->requester = from;
         h->question = f->ages.id;
         buf_reset(&h->reply_cursor);
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
     } else if (f->type == PEER_AGED) {
         if (registry_get_catalog_if_ready(n))
             receive_ages(n, from, &f->aged);
@@ -340,10 +340,10 @@ static bool handle_all_overdue(struct node *n)
 {
     struct health_checks *d = n->state.health;
     struct heartbeats *h = &d->heartbeats;
-    struct catalog_check_timer *t = catalog_next_expired_ttl(d->catalog);
+    struct catalog_check_timer *t = catalog_find_expired_ttl_timer(d->catalog);
     if (t)
         loop_spend(n->loop, HEARTBEAT_EXPIRE_US);
-    for (; t; t = catalog_next_expired_ttl(d->catalog)) {
+    for (; t; t = catalog_find_expired_ttl_timer(d->catalog)) {
         handle_overdue(n, t);
         if (!loop_left(n->loop))
             return true;
@@ -382,7 +382,7 @@ static void probe_overdue_ports(struct node *n)
     h->ports_due_ms = loop_now_ms(n->loop) + PORT_PROBES_MS;
     loop_timer_set(n->loop, &h->timer, h->ports_due_ms);
     for (int k = 0; k < PORT_PROBES_MAX && d->n_probes < PROBES_MAX; k++) {
-        if (!(t = catalog_next_expired_ttl(d->catalog)))
+        if (!(t = catalog_find_expired_ttl_timer(d->catalog)))
             return;
         catalog_timer_postpone(d->catalog, t,
                                registry_clock_excluding_stalls_ms(n) + t->ttl_ms / 2 + 1);

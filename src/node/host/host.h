@@ -160,7 +160,7 @@ void subsystems_collect_gauges(struct node *n, struct gauges *g);
 void subsystems_write_metric_series(struct node *n, struct buf *out);
 void subsystems_write_readiness_check_response(struct node *n, struct buf *out);
 /* makes the next loop iteration run without waiting */
-void node_request_loop_iteration(struct node *n);
+void node_schedule_immediate_loop_iteration(struct node *n);
 
 /* ---- the node ---- */
 

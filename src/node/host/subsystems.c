@@ -201,7 +201,7 @@ void subsystems_write_readiness_check_response(struct node *n, struct buf *out)
             n->subsystems.table[i]->health(n, out);
 }
 
-void node_request_loop_iteration(struct node *n)
+void node_schedule_immediate_loop_iteration(struct node *n)
 {
     n->state.again = true;
 }

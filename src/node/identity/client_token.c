@@ -153,7 +153,8 @@ int client_token_count_ancestors(struct node *n, const struct bearer_token *t)
     return find_first_ancestor(n, &first);
 }
 
-bool client_token_is_valid_in_all_apis(struct node *n, struct span key, struct bearer_token *out)
+bool client_token_is_usable_outside_vault_api(struct node *n, struct span key,
+                                              struct bearer_token *out)
 {
     /* Reject a token that is restricted by policies, source networks or a use count, because only
      * the Vault API enforces these restrictions. Also reject a token whose user has a policy with a
@@ -166,7 +167,7 @@ enum err client_token_authenticate(struct node *n, struct span text, struct span
                                    uint64_t *index)
 {
     struct bearer_token t;
-    if (!client_token_is_valid_in_all_apis(n, client_token_to_store_key(n, text, index), &t))
+    if (!client_token_is_usable_outside_vault_api(n, client_token_to_store_key(n, text, index), &t))
         return ERR_AUTH_TOKEN;
     *user = t.user;
     return ERR_OK;

@@ -79,7 +79,8 @@ static int64_t certificate_end_ms(struct node *n, const struct bearer_origin *o)
     return end_ms > 0 ? end_ms : BEARER_ENDED;
 }
 
-struct bearer_origin credential_describe_for_caller(struct call *call, struct span token)
+struct bearer_origin credential_describe_for_authenticated_call(struct call *call,
+                                                                struct span token)
 {
     struct node *n = call->node;
     const struct caller *c = &call->caller;
@@ -215,7 +216,7 @@ struct span credential_encode_id_for_revocation_check(struct call *call)
         (!c->who && (call->from->relayed || call->from->child || !call->from->certificate.len)))
         return SPAN_NONE;
     struct bearer_token t = { .user = principal_name(c->who),
-                              .origin = credential_describe_for_caller(call, c->said) };
+                              .origin = credential_describe_for_authenticated_call(call, c->said) };
     if (!c->who)
         /* The caller used a client certificate. Do not tie the credential to the user's password,
          * because changing the password must not revoke it. */

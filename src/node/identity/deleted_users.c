@@ -49,7 +49,7 @@ static bool is_deletion(const struct node *n, const struct reply *reply)
     return !auth_user_secret(n->machine.auth, reply->login.user, &hash, &no_password);
 }
 
-void deleted_users_record_delete_or_recreate(struct node *n, const struct reply *reply)
+void deleted_users_on_user_deleted_or_added(struct node *n, const struct reply *reply)
 {
     struct map *users = &n->state.identity->deleted_users;
     if (users->n >= DELETED_USERS_MAX) {

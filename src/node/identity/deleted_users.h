@@ -15,7 +15,7 @@ struct reply;
 
 /* Fills the index from the whole journal of auth changes. */
 void deleted_users_load_from_journal(struct node *n);
-void deleted_users_record_delete_or_recreate(struct node *n, const struct reply *reply);
+void deleted_users_on_user_deleted_or_added(struct node *n, const struct reply *reply);
 /* True if the user was deleted after the store revision `revision`, such as the revision at which
  * one of the user's Vault tokens was created. */
 bool user_was_deleted_since(const struct node *n, struct span user, int64_t revision);

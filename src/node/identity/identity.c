@@ -61,7 +61,7 @@ static bool begin(struct node *n)
     n->state.identity->logins.disabled_revision = find_disabled_revision(n);
     deleted_users_load_from_journal(n);
     replica_set_author_check(n, login_check_forwarded_author);
-    return initial_root_read_password(n);
+    return initial_root_load_password_file(n);
 }
 
 static void end(struct node *n)
@@ -82,7 +82,7 @@ static void close(struct node *n)
 
 static void authorized(struct node *n, const struct reply *reply)
 {
-    deleted_users_record_delete_or_recreate(n, reply);
+    deleted_users_on_user_deleted_or_added(n, reply);
     login_on_auth_applied(n, reply);
 }
 

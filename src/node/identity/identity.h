@@ -289,7 +289,8 @@ int64_t login_token_ttl_ms(const struct node *n); /* lifetime of a token that a 
 
 /* Returns a record of the credential that has just authenticated the call, allocated in the call's
  * arena. token is the string that the caller presented. */
-struct bearer_origin credential_describe_for_caller(struct call *call, struct span token);
+struct bearer_origin credential_describe_for_authenticated_call(struct call *call,
+                                                                struct span token);
 struct bearer_origin credential_describe_for_password_login(struct node *n, struct span user,
                                                             struct arena *arena);
 /* Returns the expiry time of the credential that was used to obtain the Vault token t, according to
@@ -395,7 +396,7 @@ void oidc_start_browser_login(struct call *call); /* GET /v1/login/oidc: redirec
 void oidc_handle_login_callback(struct call *call);
 /* POST /v1/login with a code: performs the code exchange for a native application (RFC 8252), which
  * therefore needs neither the client secret nor the issuer's CA certificate. */
-void oidc_handle_code_login(struct call *call);
+void oidc_handle_authorization_code_login(struct call *call);
 /* Handlers of POST /v1/login for the device flow (RFC 8628). oidc_start_device_login responds with
  * the code and URL to show to the user; oidc_poll_device_login asks the issuer whether the user has
  * approved. */

@@ -18,10 +18,10 @@ static void on_reply(struct waiter *t, const struct reply *reply)
              slog_quote(root->node->params.initial_root_password_file));
     /* After an error the next tick tries again. */
     root->paused = reply->err != ERR_OK;
-    node_request_loop_iteration(root->node);
+    node_schedule_immediate_loop_iteration(root->node);
 }
 
-bool initial_root_read_password(struct node *n)
+bool initial_root_load_password_file(struct node *n)
 {
     static const struct waiter_ops ops = { .replied = on_reply };
     struct initial_root *root = &n->state.identity->initial_root;
@@ -69,5 +69,5 @@ void initial_root_user_setup_step(struct node *n)
         r = (struct request){ .type = REQUEST_USER_GRANT,
                               .auth = { .user = AUTH_ROOT, .role = AUTH_ROOT } };
     root->paused = replica_propose(n, &r, &root->waiter, 0) != ERR_OK;
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }

@@ -102,7 +102,7 @@ static enum err authenticate_simple(struct call *call, struct span said)
     token_hash(letters, hash);
     struct proof *p = token_cache_find(&n->state.identity->logins.simple, hash, now);
     if (p && p->number == index) {
-        token_record_use(n, p);
+        token_reset_idle_timeout_on_all_members(n, p);
         return accept_cached(call, said, p, auth_revision(n->machine.auth));
     }
     return reject_unknown_token(call, index);
@@ -557,7 +557,7 @@ enum err login_check_body_size(const struct call *call, size_t bytes)
 bool login_user_is_unchanged(const struct call *call, struct span user)
 {
     const struct caller *c = &call->caller;
-    return !c->revision || password_is_known_unchanged_since(
+    return !c->revision || password_is_unchanged_since_auth_revision(
                                &call->node->state.identity->logins.ages, user, c->revision);
 }
 
@@ -657,7 +657,7 @@ enum err login_set_request_author(struct call *call, struct request *r)
         c->confirmed = true;
     if (r->author.len)
         r->auth_revision = c->granted ? REQUEST_BY_NODE : revision_for(call);
-    return r->author.len ? check_author(n, r) : login_require_reconnect_for_mesh_cert(call, r);
+    return r->author.len ? check_author(n, r) : login_force_reconnect_to_request_mesh_cert(call, r);
 }
 
 void login_set_identity(struct call *call, struct span name, bool granted)

@@ -74,7 +74,7 @@ struct initial_root {
 
 /* Hashes the password in --initial-root-password-file if it is needed. Logs the reason and returns
  * false on failure. */
-bool initial_root_read_password(struct node *n);
+bool initial_root_load_password_file(struct node *n);
 void initial_root_user_setup_step(struct node *n);
 
 /* Tracks the writes of the scan that deletes expired and revoked Vault tokens. */
@@ -144,11 +144,12 @@ void login_cache_newly_issued_token(struct node *n, const struct reply *reply);
 /* Updates caught_up_ms. It must not be called while an entry is being applied. */
 void login_update_last_caught_up_time(struct node *n);
 /* Restarts a simple token's idle time, here and at the other members. */
-void token_record_use(struct node *n, struct proof *p);
+void token_reset_idle_timeout_on_all_members(struct node *n, struct proof *p);
 bool token_on_peer_usage_report(struct node *n, uint64_t from, const struct peer_frame *f);
 
 /* Reads the Vault token stored at `key`. True if it is valid, also outside Vault's API. */
-bool client_token_is_valid_in_all_apis(struct node *n, struct span key, struct bearer_token *out);
+bool client_token_is_usable_outside_vault_api(struct node *n, struct span key,
+                                              struct bearer_token *out);
 /* Returns in *user the owner of the Vault token string, or ERR_AUTH_TOKEN if the token is not
  * valid. */
 enum err client_token_authenticate(struct node *n, struct span text, struct span *user,
@@ -204,4 +205,4 @@ void login_retry_authentication(struct call *call);
 
 /* Returns ERR_UNHEALTHY, and makes the client reconnect, if the request may be anonymous only
  * because the TLS handshake did not ask for a mesh certificate. */
-enum err login_require_reconnect_for_mesh_cert(struct call *call, const struct request *r);
+enum err login_force_reconnect_to_request_mesh_cert(struct call *call, const struct request *r);

@@ -101,7 +101,7 @@ static enum err accept_and_cache(struct call *call, struct span user, enum cache
     int64_t left = ends_ms - loop_wall_ms(n->loop);
     int64_t until_ms = loop_now_ms(n->loop) + (left < LOGIN_SEEN_MS ? left : LOGIN_SEEN_MS);
     /* The issuer's keys may have changed while the call waited for a role update. */
-    if (oidc_key_is_withdrawn(n, call->caller.signing_key))
+    if (oidc_signing_key_was_removed_by_issuer(n, call->caller.signing_key))
         return ERR_AUTH_TOKEN;
     call->caller.who = principal_new(&n->alloc, user);
     if (call->caller.by_login) /* A login's ID token has not been checked as a bearer token. */
@@ -211,7 +211,7 @@ static enum err accept_user(struct call *call, const struct oidc_claims *c, stru
     int64_t ttl_ms = n->params.oidc_session_ttl * 1000;
     caller->session_ms =
         ttl_ms ? loop_wall_ms(n->loop) + ttl_ms : (c->expires_s + OIDC_SKEW_S) * 1000;
-    oidc_set_backchannel_logout_session_id(call, c);
+    oidc_store_session_id_for_backchannel_logout(call, c);
     return update_roles(call, ERR_OK);
 }
 

@@ -51,7 +51,7 @@ bool oidc_token_looks_like_jwt(const struct node *n, struct span token);
 /* True if a known key of an issuer has signed the token. Its claims are not checked. */
 bool oidc_has_valid_signature(struct call *call, struct span token);
 /* True if this member has seen an issuer remove the key with this fingerprint from its key set. */
-bool oidc_key_is_withdrawn(const struct node *n, uint64_t fingerprint);
+bool oidc_signing_key_was_removed_by_issuer(const struct node *n, uint64_t fingerprint);
 /* Authenticates the call with an OIDC token: fills in call->caller or returns an error. If
  * may_wait is set, the call may instead be suspended (caller.waits) until the issuer's keys are
  * fetched or the user's roles are updated. */

@@ -119,7 +119,7 @@ static bool wait_for_discovery(struct call *call, bool known)
     return true;
 }
 
-void oidc_handle_code_login(struct call *call)
+void oidc_handle_authorization_code_login(struct call *call)
 {
     const struct oidc *o = call->node->state.identity->oidc;
     const struct access_request *a = call->rest->access;

@@ -67,7 +67,7 @@ static void finish_fetch(struct oidc *o, const char *error)
     else
         o->fault_ms = 0, o->why[0] = 0;
     if (login_resume_waiting_calls(n))
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
 }
 
 static const char *parse_discovery(struct oidc *o)
@@ -133,7 +133,7 @@ static void add_key(struct oidc *o, const struct oidc_key *k)
     o->n_ids += o->keys.n > before;
 }
 
-bool oidc_key_is_withdrawn(const struct node *n, uint64_t fingerprint)
+bool oidc_signing_key_was_removed_by_issuer(const struct node *n, uint64_t fingerprint)
 {
     return fingerprint && map_get(&n->state.identity->withdrawn_keys, fingerprint);
 }
@@ -165,7 +165,7 @@ static void replace_keys(struct oidc *o, const struct oidc_key *keys, size_t n)
     for (size_t i = 0; i < o->keys.n; i++)
         map_remove(withdrawn, o->keys.items[i].fingerprint);
     for (size_t i = 0; i < n_old; i++)
-        some_withdrawn |= oidc_key_is_withdrawn(o->node, old[i]);
+        some_withdrawn |= oidc_signing_key_was_removed_by_issuer(o->node, old[i]);
     if (!some_withdrawn)
         return;
     token_cache_clear(&l->seen);

@@ -70,7 +70,7 @@ static int64_t stream_credential_expiry_ms(struct call *call, struct span user)
     if (c->ticket)
         return password_login_is_revoked(call, SPAN_NONE) ? BEARER_ENDED
                                                           : url_ticket_expiry_ms(call);
-    if (oidc_key_is_withdrawn(n, c->signing_key))
+    if (oidc_signing_key_was_removed_by_issuer(n, c->signing_key))
         return BEARER_ENDED;
     if (c->basic)
         return password_login_is_revoked(call, user) ? BEARER_ENDED : 0;

@@ -30,7 +30,7 @@ static bool sign(struct node *n, struct span environment, struct span text, uint
 
 static void append_origin(struct call *call, struct buf *ticket)
 {
-    struct bearer_origin o = credential_describe_for_caller(call, call->caller.said);
+    struct bearer_origin o = credential_describe_for_authenticated_call(call, call->caller.said);
     struct buf bytes;
     /* Leave a login session's expiry out of the ticket; the session is looked up when the ticket is
      * used. The expiry keeps advancing, so it would keep changing the ticket and the ETag of the
@@ -96,7 +96,7 @@ static int64_t origin_expiry_ms(struct call *call, struct span user, struct span
     uint64_t signing_key;
     if (!decode(&n->turn, text, &bytes) || !bearer_origin_read(&bytes, &t.origin))
         return BEARER_ENDED;
-    if (span_u64(&bytes, &signing_key) && oidc_key_is_withdrawn(n, signing_key))
+    if (span_u64(&bytes, &signing_key) && oidc_signing_key_was_removed_by_issuer(n, signing_key))
         return BEARER_ENDED;
     struct span id = t.origin.id;
     bool is_vault_token = t.origin.kind == BEARER_ORIGIN_TOKEN;
@@ -104,7 +104,7 @@ static int64_t origin_expiry_ms(struct call *call, struct span user, struct span
     if (bearer_has_ended(end_ms, loop_wall_ms(n->loop)))
         return end_ms;
     if (is_vault_token)
-        return client_token_is_valid_in_all_apis(n, id, &t) ? end_ms : BEARER_ENDED;
+        return client_token_is_usable_outside_vault_api(n, id, &t) ? end_ms : BEARER_ENDED;
     if (!credential_client_cert_is_still_trusted(n, &t.origin))
         return BEARER_ENDED;
     /* Record the auth revision, so that this stream ends if authentication is disabled later.

@@ -38,7 +38,7 @@ void login_cache_newly_issued_token(struct node *n, const struct reply *reply)
                         n->machine.applied_index, loop_now_ms(n->loop) + left_ms);
 }
 
-void token_record_use(struct node *n, struct proof *p)
+void token_reset_idle_timeout_on_all_members(struct node *n, struct proof *p)
 {
     int64_t ttl_ms = login_token_ttl_ms(n);
     p->until_ms = loop_now_ms(n->loop) + ttl_ms;

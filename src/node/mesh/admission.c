@@ -96,7 +96,8 @@ enum err mesh_create_service_join_token(struct mesh_call *c)
     uint8_t *secret = arena_alloc(&c->arena, JOIN_BYTES);
     cipher_random(secret, JOIN_BYTES);
     struct span token = encoded(SPAN(JOIN_PREFIX), span_of(secret, JOIN_BYTES), &c->arena);
-    struct ca_join_token join = { .service = mesh_format_name("", a->name, &c->arena),
+    struct ca_join_token join = { .service =
+                                      mesh_format_namespaced_service_name("", a->name, &c->arena),
                                   .uses = a->uses ? a->uses : 1,
                                   .until_s =
                                       mesh_now_s(n) + (a->ttl_s ? a->ttl_s : AUTHORITY_JOIN_S) };
@@ -112,7 +113,7 @@ enum err mesh_create_service_join_token(struct mesh_call *c)
 enum err mesh_delete_service_user(struct mesh_call *c)
 {
     struct request r = { .type = REQUEST_USER_DELETE };
-    r.auth.user = mesh_format_name(MESH_USER, c->req->name, &c->call->arena);
+    r.auth.user = mesh_format_namespaced_service_name(MESH_USER, c->req->name, &c->call->arena);
     if (c->stage++)
         return ERR_OK;
     if (!auth_who(c->node->machine.auth, r.auth.user))
@@ -138,7 +139,7 @@ const char *mesh_check_and_consume_join_token(struct mesh_call *c, struct txn *t
     struct ca_join_token join;
     if (!v || !ca_decode_join_token(kv_value(v), &join))
         return "the join token is unknown, or expired over an hour ago";
-    if (!span_equal(join.service, mesh_format_name("", c->req->name, &c->arena)))
+    if (!span_equal(join.service, mesh_format_namespaced_service_name("", c->req->name, &c->arena)))
         return "the join token is for another service";
     if (mesh_now_s(n) >= join.until_s)
         return "the join token has expired";

@@ -36,7 +36,7 @@ int64_t mesh_authenticate_certificate(struct node *n, struct span certificate, s
     if (validate_certificate(n, certificate, false, &facts, &name))
         return 0;
     if (peer) {
-        buf_span(&peer->author, mesh_format_name(MESH_USER, name, &n->turn));
+        buf_span(&peer->author, mesh_format_namespaced_service_name(MESH_USER, name, &n->turn));
         buf_span(&peer->mesh_serial, facts.serial);
     }
     return facts.until_s * 1000;
@@ -57,8 +57,8 @@ static const char *check_renewal(struct mesh_call *c)
 
 static const char *check_permission(struct mesh_call *c)
 {
-    struct span key = mesh_format_name(arena_text(&c->arena, keys_prefix(KEYS_IDENTITY)),
-                                       c->req->name, &c->arena);
+    struct span key = mesh_format_namespaced_service_name(
+        arena_text(&c->arena, keys_prefix(KEYS_IDENTITY)), c->req->name, &c->arena);
     if (mesh_may_write_store_key(&c->request, key))
         return NULL;
     return arena_format(&c->arena,
@@ -84,8 +84,8 @@ static enum err authorize_issue(struct mesh_call *c, struct txn *t)
             "a first certificate needs a join token from `confman mesh admit`, or a login");
     else
         c->detail = check_permission(c);
-    if (!c->detail &&
-        !auth_who(c->node->machine.auth, mesh_format_name(MESH_USER, a->name, &c->arena)))
+    if (!c->detail && !auth_who(c->node->machine.auth,
+                                mesh_format_namespaced_service_name(MESH_USER, a->name, &c->arena)))
         c->detail = "the service is not admitted to the mesh: run `confman mesh admit`";
     return c->detail ? ERR_MESH_PROOF : ERR_OK;
 }

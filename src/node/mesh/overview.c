@@ -35,7 +35,7 @@ static void write_route(struct mesh_call *c, struct map *counts, const struct me
          s++) {
         struct mesh_pair subset = s->subset < 0 ? (struct mesh_pair){ 0 } : t->subsets[s->subset];
         jsonw_object(w);
-        jsonw_put_text(w, "service", mesh_format_name("", s->to, &c->arena));
+        jsonw_put_text(w, "service", mesh_format_namespaced_service_name("", s->to, &c->arena));
         jsonw_put_text(w, "subset", subset.name);
         jsonw_put_number(w, "percent", s->percent);
         if (mesh_may_read_service(&c->request, s->to))
@@ -58,8 +58,8 @@ static void write_config(struct mesh_call *c, struct map *counts, const struct k
     struct span error = mesh_stored_config_validation_error(v, &c->arena);
     jsonw_object(&c->w);
     jsonw_put_text(&c->w, "config", key);
-    jsonw_put_text(&c->w, "service", mesh_format_name("", name, &c->arena));
-    jsonw_put_number(&c->w, "version", kv_version_counted_across_deletes(v));
+    jsonw_put_text(&c->w, "service", mesh_format_namespaced_service_name("", name, &c->arena));
+    jsonw_put_number(&c->w, "version", kv_get_cumulative_version_number(v));
     jsonw_put_text_if_set(&c->w, "invalid", error);
     if (kind == MESH_IS_TRAFFIC) {
         xds_load_traffic_config(c->node->machine.kv, name, &c->arena, &t, &source);

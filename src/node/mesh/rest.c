@@ -10,7 +10,8 @@ static void finish(struct mesh_call *c, enum err e)
     struct http_answer a = { 0 };
     if (c->req->verb == MESH_CERTIFICATE) {
         static const char *const names[] = { "service", "serial" };
-        struct span values[] = { mesh_format_name("", c->req->name, &c->arena), c->serial };
+        struct span values[] = { mesh_format_namespaced_service_name("", c->req->name, &c->arena),
+                                 c->serial };
         c->node->metrics.mesh_issued += e == ERR_OK;
         c->node->metrics.mesh_refused += e != ERR_OK;
         audit_log_sensitive_read(call, "certificate", names, values, e == ERR_OK ? 2 : 1, e);

@@ -89,7 +89,7 @@ static void add_fact(void *context, const struct xds_client *client, const struc
         jsonw_put_text(&w, "method", span_cut(&rest, ' '));
         jsonw_put_text(&w, "path", rest);
     } else {
-        jsonw_put_text(&w, "from", mesh_format_name("", client->name, s->arena));
+        jsonw_put_text(&w, "from", mesh_format_namespaced_service_name("", client->name, s->arena));
     }
     if (f->kind == XDS_REJECTED) {
         jsonw_put_text(&w, "client", client->id);

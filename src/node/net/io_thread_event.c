@@ -15,7 +15,9 @@ static bool add_preparsed(struct net_conn *local, const struct http_request *r, 
     struct net_batch *b = batch_of(local);
     struct preparsed_list *spares = &((struct io_thread_conn *)local)->io_thread->spares;
     struct net_preparsed *p =
-        b->copied < NET_BACKLOG_BYTES_MAX ? preparse_request(spares, r, copy, b->heap.wipes) : NULL;
+        b->copied < NET_BACKLOG_BYTES_MAX
+            ? preparse_rest_request_on_network_thread(spares, r, copy, b->heap.wipes)
+            : NULL;
     if (!p)
         return false;
     b->copied += p->counted;

@@ -56,8 +56,9 @@ static struct net_preparsed *preparsed_new(void)
     return p;
 }
 
-struct net_preparsed *preparse_request(struct preparsed_list *spares, const struct http_request *r,
-                                       bool copy, bool wipes)
+struct net_preparsed *preparse_rest_request_on_network_thread(struct preparsed_list *spares,
+                                                              const struct http_request *r,
+                                                              bool copy, bool wipes)
 {
     if (r->body.len > PREPARSE_BODY_MAX || !rest_can_parse_on_network_thread(r->path))
         return NULL;

@@ -22,9 +22,9 @@ void preparsed_request_list_recycle(struct preparsed_list *free_list,
 
 /* Parses a REST request on a network thread. Returns NULL if the core thread must parse it. If
  * copy_request is false, the spans in r must outlive the result. */
-struct net_preparsed *preparse_request(struct preparsed_list *free_list,
-                                       const struct http_request *r, bool copy_request,
-                                       bool wipe_on_free);
+struct net_preparsed *preparse_rest_request_on_network_thread(struct preparsed_list *free_list,
+                                                              const struct http_request *r,
+                                                              bool copy_request, bool wipe_on_free);
 /* Prefetches the request into this CPU's cache, because another CPU wrote it. */
 void preparsed_request_prefetch_into_cpu_cache(const struct net_preparsed *p);
 void preparsed_request_free(struct net_preparsed *p);

@@ -29,7 +29,7 @@ static bool magic_at(struct file *f, uint64_t at)
 
 /* Looks for bbolt's magic number in both of the file's meta pages, because a crash may have damaged
  * either one. */
-bool database_is_etcd(const char *path)
+bool database_file_has_etcd_format(const char *path)
 {
     uint64_t size = 0;
     struct file *f;

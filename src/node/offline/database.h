@@ -10,7 +10,7 @@
 enum { DATABASE_HASH_BYTES = 32 }; /* a snapshot ends with the SHA-256 of the database */
 
 /* True if the file starts like an etcd database. Returns false if it cannot be read. */
-bool database_is_etcd(const char *path);
+bool database_file_has_etcd_format(const char *path);
 
 struct database {
     const char *path;

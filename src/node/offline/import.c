@@ -195,7 +195,7 @@ static int import(struct import *i)
 {
     struct place place;
     int status = 0;
-    if (restore_dir_require_empty_target(&place, i->params.data_dir, i->why) != ERR_OK)
+    if (restore_dir_check_target_is_empty(&place, i->params.data_dir, i->why) != ERR_OK)
         return print_error(1, i->why);
     bool fits = i->endpoint   ? true
                 : i->snapshot ? set_file_path(i, i->snapshot, "")
@@ -210,8 +210,8 @@ static int import(struct import *i)
         unlink(i->file); /* removes our download */
     if (status == 0)
         status = print_summary(i);
-    if (status == 0 &&
-        snapshot_restore_from_params(&i->m, &i->params, 0, &i->words, i->why) != ERR_OK)
+    if (status == 0 && snapshot_restore_into_configured_data_dir(&i->m, &i->params, 0, &i->words,
+                                                                 i->why) != ERR_OK)
         status = print_error(1, i->why);
     return status;
 }

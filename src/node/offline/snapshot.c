@@ -48,7 +48,7 @@ enum err snapshot_read(const char *file, struct machine *m, struct snapshot_info
 static enum err read_any(struct database d, struct machine *m, struct snapshot_info *out, char *why)
 {
     const char *file = d.path;
-    if (!database_is_etcd(file))
+    if (!database_file_has_etcd_format(file))
         return snapshot_read(file, m, out, why);
     enum err e = database_load_etcd_file(&d, m, why);
     *out = (struct snapshot_info){ .size_bytes = d.size_bytes };
@@ -145,9 +145,9 @@ enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o, c
 {
     struct place place;
     CHECK(m->applied_index > 0 && o->members.len > 0);
-    enum err e = restore_dir_require_empty_target(&place, o->dir, why);
+    enum err e = restore_dir_check_target_is_empty(&place, o->dir, why);
     if (e == ERR_OK)
-        e = restore_dir_remove_leftovers(&place, why);
+        e = restore_dir_remove_files_of_earlier_restore(&place, why);
     if (e != ERR_OK)
         return e;
     buf_reset(&m->members); /* the old members are not part of the new cluster */
@@ -162,7 +162,7 @@ enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o, c
     e = with_storage(m, o, place.part, write_state, why);
     if (e == ERR_OK)
         e = with_storage(m, o, place.part, write_log, why);
-    return e == ERR_OK ? restore_dir_commit(&place, why) : e;
+    return e == ERR_OK ? restore_dir_promote_temp_dir_to_data_dir(&place, why) : e;
 }
 
 /* ---- rehearsing a restore ---- */
@@ -208,8 +208,8 @@ enum err snapshot_rehearse_restore(const char *file, struct machine *m, char *wh
     if (mkdtemp(dir)) {
         e = restore_and_reload(m, dir, reason);
         snprintf(part, sizeof(part), "%.440s/" RESTORE_PREFIX "part", dir);
-        (void)!restore_dir_remove(part); /* exists only after a failure */
-        if (restore_dir_remove(dir) != ERR_OK && e == ERR_OK)
+        (void)!storage_remove_data_dir(part); /* exists only after a failure */
+        if (storage_remove_data_dir(dir) != ERR_OK && e == ERR_OK)
             e = storage_format_system_error(ERR_IO, reason);
     } else {
         e = storage_format_path_error(ERR_IO, reason, dir, strerror(errno));

@@ -21,7 +21,7 @@ enum err snapshot_read(const char *file, struct machine *m, struct snapshot_info
                        char *why) MUST_CHECK;
 
 struct snapshot_restore {
-    const char *dir;          /* must be absent or empty (restore_dir_require_empty_target) */
+    const char *dir;          /* must be absent or empty (restore_dir_check_target_is_empty) */
     uint64_t cluster, member; /* differ from those of the backup */
     struct span members;      /* the new membership, from raft_members_encode */
     uint64_t salt, incarnation;
@@ -65,5 +65,7 @@ enum err snapshot_parse_options(int *argc, char **argv, struct restore_options *
  * result. `cluster` is the id of the source cluster, or 0 for an import. The new ids are derived
  * from that id, the state and --bump-revision. On failure, `why` (STORAGE_WHY_MAX bytes) has a
  * message. */
-enum err snapshot_restore_from_params(struct machine *m, struct params *p, uint64_t cluster,
-                                      const struct restore_options *options, char *why) MUST_CHECK;
+enum err snapshot_restore_into_configured_data_dir(struct machine *m, struct params *p,
+                                                   uint64_t cluster,
+                                                   const struct restore_options *options,
+                                                   char *why) MUST_CHECK;

@@ -272,8 +272,9 @@ static void print_result(const struct machine *m, const struct params *p,
     print_next_step(p, count);
 }
 
-enum err snapshot_restore_from_params(struct machine *m, struct params *p, uint64_t cluster,
-                                      const struct restore_options *words, char *why)
+enum err snapshot_restore_into_configured_data_dir(struct machine *m, struct params *p,
+                                                   uint64_t cluster,
+                                                   const struct restore_options *words, char *why)
 {
     struct raft_member members[RAFT_MEMBERS_MAX];
     struct snapshot_restore o = { .dir = p->data_dir,
@@ -302,7 +303,7 @@ enum err snapshot_restore_from_params(struct machine *m, struct params *p, uint6
         o.members = buf_all(&encoded);
         if (words->copy)
             o.cluster = new_cluster_id_for_test_copy(o.cluster);
-        e = words->dry_run ? restore_dir_require_empty_target(&place, o.dir, why)
+        e = words->dry_run ? restore_dir_check_target_is_empty(&place, o.dir, why)
                            : snapshot_restore(m, &o, why);
     }
     buf_close(&encoded);
@@ -359,7 +360,8 @@ static int restore(struct machine *m, int argc, char **argv)
                               "--settings-for-copy if all settings are the copy's own");
     if (snapshot_read_any(argv[1], m, words.skip_hash, &info, why) != ERR_OK)
         return print_error(1, why);
-    return snapshot_restore_from_params(m, &params, info.cluster, &words, why) == ERR_OK
+    return snapshot_restore_into_configured_data_dir(m, &params, info.cluster, &words, why) ==
+                   ERR_OK
                ? 0
                : print_error(1, why);
 }

@@ -209,7 +209,7 @@ TEST(snapshot_into_a_volume)
     EXPECT(create_path(root, "theirs", true) && create_path(root, "theirs/file", false));
     snprintf(dir, sizeof(dir), "%s/theirs", root);
     struct place place;
-    EXPECT(restore_dir_require_empty_target(&place, dir, why) == ERR_BAD_REQUEST &&
+    EXPECT(restore_dir_check_target_is_empty(&place, dir, why) == ERR_BAD_REQUEST &&
            strstr(why, "not empty"));
     EXPECT(remove_dir("/theirs") && remove_dir("") && heap.used == 0);
 }

@@ -160,7 +160,8 @@ static enum err force_loaded(struct takeover *t, uint64_t cluster, uint64_t self
     slog(SLOG_WARN,
          "forcing a new cluster of one member; writes that only the other members have are lost",
          "members_before=%zu revision=%lld", count, (long long)kv_revision(t->m.kv));
-    return write_sole_member(t, cluster_id_for_force_new_cluster(cluster), self, info.peer_url);
+    return write_sole_member(t, cluster_id_regenerate_for_forced_new_cluster(cluster), self,
+                             info.peer_url);
 }
 
 static enum err force_own_dir(struct takeover *t)
@@ -235,8 +236,8 @@ static enum err convert_etcd_dir(struct takeover *t)
     snprintf(p->initial_cluster_token, sizeof(p->initial_cluster_token), "etcd");
     snprintf(p->data_dir, sizeof(p->data_dir), "%s", t->next);
     p->join[0] = 0;
-    return snapshot_restore_from_params(&t->m, p, t->etcd.log.cluster,
-                                        &(struct restore_options){ .silent = true }, t->why);
+    return snapshot_restore_into_configured_data_dir(
+        &t->m, p, t->etcd.log.cluster, &(struct restore_options){ .silent = true }, t->why);
 }
 
 static void detect_etcd_dir(void *context, const char *name)
@@ -313,7 +314,7 @@ static enum err build_replacement(struct takeover *t)
 static enum err install_replacement(const char *dir, char *why)
 {
     char kept[STORAGE_PATH_MAX];
-    enum err e = restore_dir_install_replacement(dir, loop_wall_now_ms(), kept, why);
+    enum err e = restore_dir_swap_files_into_data_dir(dir, loop_wall_now_ms(), kept, why);
     if (kept[0])
         slog(SLOG_WARN,
              "the data directory now belongs to a new cluster; remove the previous files once all "

@@ -17,7 +17,7 @@ static struct span host_of(struct span place)
     return s;
 }
 
-bool registry_is_loopback(const struct catalog_address *a)
+bool registry_address_is_loopback(const struct catalog_address *a)
 {
     static const uint8_t v6[16] = { [15] = 1 };
     return a->host == CATALOG_IPV4 ? a->bytes[0] == 127 : memcmp(a->bytes, v6, 16) == 0;
@@ -71,7 +71,7 @@ struct span registry_get_caller_host_ip(struct call *call, const struct http_req
         if (catalog_parse_address(host_of(span_text(call->from->peer)), &a))
             resolve_forwarded_for(n, r, &a);
     }
-    if (a.host == CATALOG_HOST_NAME || registry_is_loopback(&a))
+    if (a.host == CATALOG_HOST_NAME || registry_address_is_loopback(&a))
         return arena_copy(&call->arena, own_address(n));
     return arena_copy(&call->arena, span_of(text, catalog_format_address(&a, text)));
 }

@@ -90,7 +90,7 @@ void registry_purge_expired_instances_step(struct node *n)
     catalog_visit_instances(d->catalog, &d->retired, HOUSEKEEPING_SCANS, retire, &r);
     if (keeps_tombstones)
         return;
-    catalog_build_purge_tombstones_txn(&r.scope, &t);
+    catalog_build_txn_to_purge_tombstones(&r.scope, &t);
     if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
         slog(SLOG_DEBUG, "cannot purge old service tombstones; will retry", "count=%zu", t.n_ops);
 }

@@ -181,7 +181,7 @@ static void done(struct job *job)
         j->merges = UINT64_MAX;
     j->busy = false;
     buf_shrink(&j->batch, BLOCK);
-    registry_start_provisional_journal_write(j->node);
+    registry_start_flushing_provisional_writes(j->node);
 }
 
 static void make_batch(struct node *n, uint64_t after, struct buf *out)
@@ -201,7 +201,7 @@ static void make_batch(struct node *n, uint64_t after, struct buf *out)
     out->len = padded(end);
 }
 
-void registry_start_provisional_journal_write(struct node *n)
+void registry_start_flushing_provisional_writes(struct node *n)
 {
     struct registry_journal *j = journal_of(n);
     const struct provisional_stats *s =
@@ -224,7 +224,7 @@ void registry_await_provisional_writes_on_disk(struct node *n, struct journal_wa
 {
     w->number = provisional_writes_get_stats(registry_get_provisional_writes(n))->newest;
     link_wait(&journal_of(n)->waits, w);
-    registry_start_provisional_journal_write(n);
+    registry_start_flushing_provisional_writes(n);
 }
 
 void registry_stop_provisional_journal_writer(struct node *n)

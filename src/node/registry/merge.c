@@ -119,7 +119,7 @@ static void propose_all(struct node *n)
         else if (more)
             end_group(n, m.group, m.newest, m.losers);
     }
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 static bool has_all_ages(struct node *n)
@@ -128,7 +128,7 @@ static bool has_all_ages(struct node *n)
     bool healing = now - n->state.registry->partition->no_leader_ms < MERGE_WAIT_MS;
     for (size_t i = 0; i < replica_members(n)->n && now - since < MERGE_WAIT_MS; i++) {
         const struct partition_peer *p =
-            registry_find_peer_partition_recovery_state(n, replica_members(n)->members[i].id);
+            registry_get_partition_recovery_state_for_peer(n, replica_members(n)->members[i].id);
         if (p && p->answered_ms < since && (healing || peers_connected(n, p->id)))
             return false;
     }
@@ -232,17 +232,17 @@ static int64_t transit_ms(const struct peer_arrivals_dated *reply, struct loop_c
 static void receive_ages(struct node *n, uint64_t from, const struct peer_arrivals *a,
                          struct loop_clocks now, int64_t since_ms, uint64_t limit_ms)
 {
-    struct partition_peer *p = registry_find_peer_partition_recovery_state(n, from);
+    struct partition_peer *p = registry_get_partition_recovery_state_for_peer(n, from);
     if (!p || (a->asked_ms && (uint64_t)now.lasting_ms - a->asked_ms > limit_ms))
         return;
-    provisional_writes_on_write_age_reply(registry_get_provisional_writes_at(n, now), a->ages,
-                                          since_ms);
+    provisional_writes_record_ages_reported_by_peer(registry_get_provisional_writes_at(n, now),
+                                                    a->ages, since_ms);
     if (a->asked_ms && !a->behind)
         p->answered_ms = (int64_t)a->asked_ms;
 }
 
-bool registry_on_write_age_request_or_reply(struct node *n, uint64_t from,
-                                            const struct peer_frame *f)
+bool registry_handle_peer_frame_about_write_ages(struct node *n, uint64_t from,
+                                                 const struct peer_frame *f)
 {
     if (f->type == PEER_ARRIVALS_ASK) {
         send_ages(n, from, &f->arrivals_ask);

@@ -66,7 +66,7 @@ struct provisional *registry_get_mutable_provisional_writes(struct node *n)
         provisional_writes_set_local_member_index(
             state(n)->entries, (uint8_t)(self - replica_members(n)->members + 1));
     registry_advance_clock_excluding_stalls(n);
-    catalog_set_replaying_log(n->state.registry->catalog, false);
+    catalog_set_log_replay_mode(n->state.registry->catalog, false);
     catalog_clear_blocking_query_wake_list(n->state.registry->catalog);
     return registry_get_provisional_writes(n);
 }
@@ -82,8 +82,8 @@ void registry_notify_watchers_of_provisional_writes(struct node *n)
 
 /* ---- other members ---- */
 
-struct partition_peer *registry_find_peer_partition_recovery_state(struct node *n,
-                                                                   uint64_t member_id)
+struct partition_peer *registry_get_partition_recovery_state_for_peer(struct node *n,
+                                                                      uint64_t member_id)
 {
     const struct member *m = cluster_find_member(n, member_id);
     if (!m || member_id == n->header.member_id)
@@ -99,7 +99,7 @@ void registry_send_to_peer(struct node *n, uint64_t id, const struct peer_frame 
     if (peers_protocol_version(n, id) >= peer_since(f->type) &&
         peers_queued_bytes(n, id) < QUEUE_BYTES)
         peers_send(n, id, f);
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 void registry_broadcast_to_peers(struct node *n, const struct peer_frame *f)
@@ -177,7 +177,7 @@ static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_fr
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)
         return false;
-    const struct partition_peer *p = registry_find_peer_partition_recovery_state(n, from);
+    const struct partition_peer *p = registry_get_partition_recovery_state_for_peer(n, from);
     struct span ages = f->arrivals.ages, question = buf_all(&state(n)->merging.question);
     uint64_t version, known_version;
     if (!p || !may_be_delayed(n, p->answered_ms) || !span_u64(&ages, &version))
@@ -193,9 +193,9 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     if (f->type == PEER_JOURNAL_ASK)
         send_entries(n, from, &f->journal_ask);
     else if (f->type == PEER_JOURNAL)
-        receive_entries(n, registry_find_peer_partition_recovery_state(n, from), &f->journal);
+        receive_entries(n, registry_get_partition_recovery_state_for_peer(n, from), &f->journal);
     else if (!has_delayed_ages(n, from, f))
-        return registry_on_write_age_request_or_reply(n, from, f);
+        return registry_handle_peer_frame_about_write_ages(n, from, f);
     return true;
 }
 
@@ -286,7 +286,7 @@ bool registry_try_apply_probe_result_provisionally(struct node *n, const struct 
 {
     struct partition *p = state(n);
     bool good = report->status != CATALOG_CRITICAL,
-         uncommitted = kv_version_is_outside_store(i->record);
+         uncommitted = kv_version_is_standalone(i->record);
     if (good && !report->look && uncommitted)
         provisional_writes_record_instance_heartbeat(registry_get_provisional_writes(n), i);
     if (!registry_is_accepting_writes_without_quorum(n))
@@ -315,7 +315,7 @@ static void tick(void *context)
                                                replica_leader_id(n) != 0);
     registry_notify_watchers_of_provisional_writes(n);
     p->journal.failed = false;
-    registry_start_provisional_journal_write(n);
+    registry_start_flushing_provisional_writes(n);
     if (replica_leader_id(n)) {
         p->good = p->bad = 0;
         registry_continue_committing_provisional_writes(n);
@@ -323,8 +323,8 @@ static void tick(void *context)
     }
     p->no_leader_ms = loop_lasting_ms();
     for (size_t i = 0; i < replica_members(n)->n; i++)
-        request_entries(
-            n, registry_find_peer_partition_recovery_state(n, replica_members(n)->members[i].id));
+        request_entries(n, registry_get_partition_recovery_state_for_peer(
+                               n, replica_members(n)->members[i].id));
     arm_timer(n);
 }
 

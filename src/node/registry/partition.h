@@ -41,7 +41,7 @@ struct registry_journal {
 
 bool registry_load_provisional_writes_from_disk(
     struct node *n); /* logs the reason and returns false on failure */
-void registry_start_provisional_journal_write(struct node *n);
+void registry_start_flushing_provisional_writes(struct node *n);
 /* Calls w->stored once all provisional writes accepted so far are on disk. */
 void registry_await_provisional_writes_on_disk(struct node *n, struct journal_wait *w);
 void registry_cancel_provisional_journal_wait(struct journal_wait *w);
@@ -64,8 +64,8 @@ struct merging {
 };
 
 void registry_continue_committing_provisional_writes(struct node *n);
-bool registry_on_write_age_request_or_reply(struct node *n, uint64_t from,
-                                            const struct peer_frame *f);
+bool registry_handle_peer_frame_about_write_ages(struct node *n, uint64_t from,
+                                                 const struct peer_frame *f);
 
 /* ---- partition.c ---- */
 
@@ -118,8 +118,8 @@ void registry_notify_watchers_of_provisional_writes(struct node *n);
 bool registry_provisional_write_queue_is_empty(const struct node *n);
 /* Returns the state for peer `member_id`, or NULL if `member_id` is our own id or does not belong
  * to a member. */
-struct partition_peer *registry_find_peer_partition_recovery_state(struct node *n,
-                                                                   uint64_t member_id);
+struct partition_peer *registry_get_partition_recovery_state_for_peer(struct node *n,
+                                                                      uint64_t member_id);
 void registry_send_to_peer(struct node *n, uint64_t id, const struct peer_frame *f);
 void registry_broadcast_to_peers(struct node *n, const struct peer_frame *f);
 /* Records when this member accepted a normal (not provisional) registry write. A later merge uses

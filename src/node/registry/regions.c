@@ -182,8 +182,8 @@ static void publish_one(struct remote *r)
     struct stale *s = (struct stale *)tree_remove(&r->due, tree_first(&r->due));
     struct catalog_chunk_id of = { r->view.self, s->ns, s->service, 0 };
     struct kv_op *ops;
-    size_t count = catalog_build_service_export_kv_ops(registry_get_catalog_if_ready(n),
-                                                       n->machine.kv, &of, &r->scratch, &ops);
+    size_t count = catalog_build_ops_to_publish_service_to_regions(
+        registry_get_catalog_if_ready(n), n->machine.kv, &of, &r->scratch, &ops);
     for (size_t i = 0; i < count; i++, r->writes++) {
         struct txn t = { .arena = &r->scratch, .ops = { ops[i] }, .n_ops = 1 };
         if (replica_propose_txn(n, &t) != ERR_OK)
@@ -254,8 +254,9 @@ static void apply_piece(struct remote *r, size_t first_mirror, const struct kv_v
         struct catalog_mirror *m = &r->mirrors[i].of;
         if (!span_is(p.region, r->mirrors[i].name))
             continue;
-        catalog_mirror_apply_remote_region_change(m, &p, before ? kv_value(before) : SPAN_NONE,
-                                                  kv_value(now), now->mod_revision, &r->scratch);
+        catalog_mirror_apply_change_from_remote_region(m, &p, before ? kv_value(before) : SPAN_NONE,
+                                                       kv_value(now), now->mod_revision,
+                                                       &r->scratch);
         subsystems_on_catalog_changed(r->node, m->catalog);
     }
 }

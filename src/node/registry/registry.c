@@ -39,8 +39,8 @@ struct catalog *registry_mutable_catalog(struct node *n)
 static void changed(struct node *n, const struct machine_done *d)
 {
     registry_advance_clock_excluding_stalls(n);
-    catalog_set_replaying_log(n->state.registry->catalog,
-                              n->machine.applied_index <= replica_last_index_at_startup(n));
+    catalog_set_log_replay_mode(n->state.registry->catalog,
+                                n->machine.applied_index <= replica_last_index_at_startup(n));
     catalog_apply_kv_changes(n->state.registry->catalog, n->machine.kv, d->own, d->n_own);
     registry_mark_service_list_hashes_stale(n);
 }
@@ -66,7 +66,7 @@ static bool update_source_address(struct node *n)
         if (replica_members(n)->members[i].id == n->header.member_id ||
             resolve_url(n, replica_members(n)->members[i].info.peer_url, &a, &ip) !=
                 RESOLVER_FOUND ||
-            registry_is_loopback(&ip))
+            registry_address_is_loopback(&ip))
             continue;
         to[catalog_format_address(&ip, to)] = 0;
         if (tcp_find_source_address(to, source) && catalog_parse_address(span_text(source), &ip)) {
@@ -91,7 +91,7 @@ static bool address_of(struct node *n, struct span url, struct arena *arena,
     /* If a host name resolves to a loopback address, use the address from which we reach the other
      * members instead. Debian resolves a machine's own name to 127.0.1.1, which other machines
      * cannot use. */
-    if (registry_is_loopback(&ip) && !catalog_parse_address(span_text(a.host), &literal) &&
+    if (registry_address_is_loopback(&ip) && !catalog_parse_address(span_text(a.host), &literal) &&
         (n->state.registry->has_source || update_source_address(n)))
         ip = n->state.registry->source;
     out->address = arena_copy(arena, span_of(text, catalog_format_address(&ip, text)));
@@ -151,7 +151,7 @@ static void update_member_nodes(struct node *n)
     }
     if (catalog_set_members(d->catalog, members, count)) {
         subsystems_on_catalog_changed(n, d->catalog);
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
     }
 }
 
@@ -159,7 +159,7 @@ static void on_addresses_changed(void *context)
 {
     struct node *n = context;
     n->state.registry->addresses_changed = true;
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 static bool rebuild(struct node *n)

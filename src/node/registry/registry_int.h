@@ -17,7 +17,7 @@ enum {
 
 /* ---- agent.c ---- */
 
-bool registry_is_loopback(const struct catalog_address *a);
+bool registry_address_is_loopback(const struct catalog_address *a);
 
 /* ---- heartbeat.c ---- */
 

@@ -115,8 +115,8 @@ static void encode_mesh_settings(struct node *n, struct push_feed *u, struct buf
     struct mesh_name name = { u->of->ns, u->of->service };
     if (!mesh_is_valid_name(name.ns) || !mesh_is_valid_name(name.service))
         return;
-    struct push_range rules = { .key =
-                                    mesh_format_name(MESH_CONFIGS MESH_CALLERS, name, &n->turn) };
+    struct push_range rules = { .key = mesh_format_namespaced_service_name(
+                                    MESH_CONFIGS MESH_CALLERS, name, &n->turn) };
     n->subsystems.hooks->mesh_append_service_settings(
         n, &name, push_check_read_permission(u->stream, &rules, 1) == ERR_OK, out);
 }

@@ -425,7 +425,8 @@ static bool claims_ids(const struct registry_work *w)
 static bool plan_duplicate_removal(const struct registry_work *w, struct txn *out)
 {
     struct catalog_write_context x = scope_of(w);
-    return x.catalog && catalog_build_remove_duplicates_txn(&x, w->place.service, w->place.id, out);
+    return x.catalog &&
+           catalog_build_txn_to_remove_duplicate_ids(&x, w->place.service, w->place.id, out);
 }
 
 /* True if this write must be reverted and planned again when it has raced with another registration
@@ -589,7 +590,7 @@ static bool heartbeat_is_current(struct registry_work *w)
      * a failure does not. The failure is not stored, so extending the TTL would only keep the check
      * passing for longer. */
     bool extends_ttl =
-        w->write.status == CATALOG_PASSING || !replica_is_stalled_but_quorum_is_not(n);
+        w->write.status == CATALOG_PASSING || !replica_is_stalled_while_majority_is_healthy(n);
     if (extends_ttl && authorize_instance(w) == ERR_OK && !w->call->waiter.dry_run)
         record_heartbeat(n, &w->write);
     return call_pass_or_await_read_barrier(&w->commit, CALL_AVAILABLE);
@@ -646,8 +647,8 @@ static void await_merge_of_instance(struct registry_work *w)
         call_refuse(w->request, e);
         return;
     }
-    provisional_writes_mark_newer_write_waiting(registry_get_provisional_writes(w->call->node),
-                                                &w->place);
+    provisional_writes_mark_instance_alive(registry_get_provisional_writes(w->call->node),
+                                           &w->place);
     await_merge(w);
 }
 
@@ -700,7 +701,7 @@ static enum call_consistency consistency_of(const struct registry_work *w)
 {
     if (w->write.op == CATALOG_CHECK_UPDATE)
         return CALL_LOCAL;
-    if (may_be_provisional(w) && replica_is_stalled_but_quorum_is_not(w->call->node))
+    if (may_be_provisional(w) && replica_is_stalled_while_majority_is_healthy(w->call->node))
         /* This member is stalled while the others have a quorum, so it must refuse the write.
          * CALL_AVAILABLE makes the pipeline do that. */
         return CALL_AVAILABLE;

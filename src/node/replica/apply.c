@@ -193,7 +193,7 @@ static bool continue_long_entry(struct node *n)
     loop_spend(n->loop, LONG_US);
     while (step_long_entry(n))
         if (!loop_left(n->loop)) {
-            node_request_loop_iteration(n);
+            node_schedule_immediate_loop_iteration(n);
             return true;
         }
     n->state.replica->long_done = NULL;
@@ -209,7 +209,7 @@ void large_delete_abort(struct node *n, enum err e)
     n->state.replica->long_done = NULL;
 }
 
-void large_delete_send_timeout_if_overdue(struct node *n, int64_t wait_began_before_ms)
+void large_delete_reply_with_timeout_if_overdue(struct node *n, int64_t wait_began_before_ms)
 {
     if (n->state.replica->long_proposal.since_ms < wait_began_before_ms)
         proposal_time_out(n, &n->state.replica->long_proposal);
@@ -241,7 +241,7 @@ static void apply_committed(struct node *n)
     CHECK(commit >= index);
     if (commit - index > APPLY_PER_TURN) {
         commit = index + APPLY_PER_TURN;
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
     }
     while (index < commit && !machine_is_bulk_delete_running(&n->machine)) {
         struct raft_entry e;
@@ -251,7 +251,7 @@ static void apply_committed(struct node *n)
         apply_entry(n, &e);
     }
     if (machine_is_bulk_delete_running(&n->machine))
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
 }
 
 /* Counts a slow apply, and logs it at most once per second, with the same message as etcd. */

@@ -296,7 +296,7 @@ void cluster_propose_member_details(struct node *n)
         news = merge_report(n, &m) || news;
         membership_builder_add(&w, m.id, m.votes, &m.info);
     }
-    membership_builder_finalize_member_info(&w);
+    membership_builder_attach_info_to_members(&w);
     enum err e = ERR_OK;
     if (news)
         e = cluster_propose_members(n, raft_members_digest(n->state.replica->raft), w.members, w.n,
@@ -420,7 +420,7 @@ void cluster_tick(struct node *n)
     replica_check_for_stall(n);
     member_health_poll_peers_and_check_self(n);
     leader_priority_send_or_transfer_leadership(n);
-    cluster_record_restore_event(n);
+    cluster_add_journal_event_if_restored(n);
 }
 
 bool cluster_lacks_required_auth(const struct node *n)

@@ -37,7 +37,7 @@ void cluster_record_member_change_event(struct node *n, const struct request *r,
 /* On the leader, adds a "restore" event to the journal if the cluster was restored from a backup. A
  * restored cluster is recognized by its cluster id, which differs from the one in the journal. If
  * two successive leaders propose the event, it is recorded only once. */
-void cluster_record_restore_event(struct node *n)
+void cluster_add_journal_event_if_restored(struct node *n)
 {
     char revision[48];
     uint64_t id = n->header.cluster_id;

@@ -12,4 +12,4 @@ void cluster_record_member_change_event(struct node *n, const struct request *r,
                                         struct span name);
 /* Called every second. The leader adds a journal entry if the cluster was restored from a
  * backup. */
-void cluster_record_restore_event(struct node *n);
+void cluster_add_journal_event_if_restored(struct node *n);

@@ -92,7 +92,7 @@ void cluster_version_try_raise(struct node *n)
     if (r.level <= n->machine.level)
         return;
     if (replica_propose(n, &r, NULL, 0) == ERR_OK)
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
     else
         n->state.replica->level_news = true; /* retry in a later iteration */
 }

@@ -49,7 +49,7 @@ static void raise_corrupt(struct node *n, uint64_t index)
          "index=%llu", (unsigned long long)index);
     if (replica_propose(n, &r, NULL, 0) != ERR_OK)
         return; /* the leader's next digest triggers a retry */
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 void digest_on_entry_applied(struct node *n)

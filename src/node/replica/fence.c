@@ -15,7 +15,7 @@ static void on_read_index(struct waiter *t, enum err e)
      * has begun meanwhile. Otherwise lower `wanted`, which gives up on the pending barriers. */
     else if (e != ERR_TIMEOUT && f->wanted <= f->requested)
         f->wanted = f->passed;
-    node_request_loop_iteration(f->node);
+    node_schedule_immediate_loop_iteration(f->node);
 }
 
 uint64_t read_barrier_begin(struct node *n)

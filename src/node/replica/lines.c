@@ -9,7 +9,7 @@ void region_conn_set_callbacks(struct node *n, const struct region_conn_callback
     n->state.replica->lines = events;
 }
 
-bool region_conn_local_member_listens_for_peers(const struct node *n)
+bool region_conn_has_local_peer_listener(const struct node *n)
 {
     return n->state.replica->peers && n->state.replica->peers->n_listeners;
 }

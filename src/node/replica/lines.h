@@ -32,7 +32,7 @@ struct region_conn_callbacks {
  * connections are rejected. */
 void region_conn_set_callbacks(struct node *n, const struct region_conn_callbacks *events);
 /* True if this member listens for peers. */
-bool region_conn_local_member_listens_for_peers(const struct node *n);
+bool region_conn_has_local_peer_listener(const struct node *n);
 
 /* Opens an outgoing connection to a member of another region. Returns NULL if url is not a valid
  * address. */

@@ -140,7 +140,7 @@ TEST(lines_between_regions)
     b.loop = loop_open(&b.alloc);
     b.caller = node_make(1);
     b.called = node_make(2);
-    EXPECT(b.caller && b.called && region_conn_local_member_listens_for_peers(b.caller));
+    EXPECT(b.caller && b.called && region_conn_has_local_peer_listener(b.caller));
     EXPECT(!region_conn_open(b.caller, "nonsense", &b));
     snprintf(b.url, sizeof(b.url), "127.0.0.1:%u", peers_listen_port(b.called));
     b.out = region_conn_open(b.caller, b.url, &b);

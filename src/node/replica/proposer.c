@@ -73,7 +73,7 @@ static enum err check_command_size(struct node *n, const struct request *request
     bool full = r->commands.len + r->records.len > WAITING_BYTES_MAX && size > COMMAND_SMALL_BYTES;
     enum err e = size > COMMAND_BYTES_MAX ? ERR_REQUEST_TOO_LARGE
                  : full                   ? ERR_TOO_MANY_REQUESTS
-                                          : store_space_require_log_space_for_request(n, request);
+                                          : store_space_check_log_has_space_for_request(n, request);
     if (e != ERR_OK)
         r->commands.len = start;
     return e;
@@ -124,9 +124,8 @@ static void try_confirm(struct node *n, struct proposal *p)
 static struct request with_reserve_class(struct node *n, const struct request *r)
 {
     struct request copy = *r;
-    copy.reserve = n->machine.level >= MACHINE_LEVEL_RESERVE
-                       ? store_space_get_write_priority_for_reserve(n, r)
-                       : (struct request_reserve){ 0 };
+    copy.reserve = n->machine.level >= MACHINE_LEVEL_RESERVE ? store_space_get_write_priority(n, r)
+                                                             : (struct request_reserve){ 0 };
     return copy;
 }
 
@@ -203,8 +202,9 @@ static bool leader_lacks_space_for(struct node *n, const struct request *r)
 {
     uint64_t leader = replica_leader_id(n);
     return leader && !replica_is_leader(n) && request_cost(r) &&
-           (replica_member_has_full_disk(n, leader) || replica_full_disks_prevent_quorum(n)) &&
-           !store_space_get_write_priority_for_reserve(n, r).class;
+           (replica_member_has_full_disk(n, leader) ||
+            replica_is_quorum_blocked_by_full_disks(n)) &&
+           !store_space_get_write_priority(n, r).class;
 }
 
 enum err replica_dry_run(struct node *n, const struct request *r)
@@ -214,7 +214,7 @@ enum err replica_dry_run(struct node *n, const struct request *r)
     enum err e = check_admission(n, r, true);
     if (e == ERR_OK)
         e = leader_lacks_space_for(n, r) ? ERR_NOSPACE
-                                         : store_space_require_log_space_for_request(n, r);
+                                         : store_space_check_log_has_space_for_request(n, r);
     if (e == ERR_OK)
         e = request_barred(&n->machine.alarms, r);
     return e == ERR_OK ? machine_would(&n->machine, r, &n->turn) : e;
@@ -379,7 +379,7 @@ void proposer_on_commit_timer(void *context)
     n->state.replica->stored_commit = r.index;
     store_space_update_estimate_of_follower_log_size(n, 0);
     log_batch_record(&n->state.replica->records, &r);
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 /* A leader may discard uncommitted entries that were read at startup, by a truncation or with a
@@ -723,7 +723,7 @@ void proposer_on_checkpoint_installed(struct node *n)
     subsystems_recheck_permissions(n);
     digest_on_entry_applied(n);
     cluster_version_refuse_older_peers(n);
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 /* A member cannot hear from the leader while it loads its state and replays its log. If that time
@@ -783,7 +783,7 @@ void proposer_expire_requests(struct node *n)
         if (p->since_ms < before)
             proposal_time_out(n, p);
     }
-    large_delete_send_timeout_if_overdue(n, before);
+    large_delete_reply_with_timeout_if_overdue(n, before);
     forward_expire_requests(n);
     n->state.replica->renewals_due = true; /* the retry fails those that are overdue */
 }

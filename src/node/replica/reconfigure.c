@@ -56,7 +56,7 @@ void membership_builder_add(struct membership_builder *builder, uint64_t id, uns
     builder->ends[builder->n++] = builder->infos.len;
 }
 
-void membership_builder_finalize_member_info(struct membership_builder *builder)
+void membership_builder_attach_info_to_members(struct membership_builder *builder)
 {
     for (size_t i = 0, start = 0; i < builder->n; start = builder->ends[i++])
         builder->members[i].info = span_of(builder->infos.data + start, builder->ends[i] - start);
@@ -384,7 +384,7 @@ static enum err try_change(struct node *n, struct reconfigure *x)
                                &n->state.replica->cluster.members[i].info);
     enum err e =
         type == REQUEST_MEMBER_ADD ? build_with_added(n, x, &w) : build_with_changed(n, x, &w);
-    membership_builder_finalize_member_info(&w);
+    membership_builder_attach_info_to_members(&w);
     if (e == ERR_OK && x->waiter.dry_run)
         e = replica_is_leader(n) ? reconfigure_check_quorum(n, w.members, w.n) : ERR_OK;
     else if (e == ERR_OK)
@@ -414,7 +414,7 @@ static enum err move_leader(struct node *n, uint64_t to)
     return e == ERR_OK ? proposer_step_raft_and_update(n, &event) : e;
 }
 
-enum err reconfigure_validate_request(struct node *n, const struct request *r)
+enum err reconfigure_validate_membership_or_leader_change(struct node *n, const struct request *r)
 {
     struct reconfigure x = { .waiter.dry_run = true, .node = n, .request = *r };
     if (r->type == REQUEST_MOVE_LEADER)
@@ -448,7 +448,7 @@ static void on_result(struct reconfigure *x, enum err e)
         x->step = STEP_WAITING;
     else
         record_result(x->node, x, e);
-    node_request_loop_iteration(x->node);
+    node_schedule_immediate_loop_iteration(x->node);
 }
 
 /* True if the current membership shows that the change was cancelled. A committed change has not

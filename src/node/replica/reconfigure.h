@@ -30,7 +30,7 @@ struct membership_builder {
 };
 void membership_builder_add(struct membership_builder *builder, uint64_t id, unsigned votes,
                             const struct peer_info *info);
-void membership_builder_finalize_member_info(
+void membership_builder_attach_info_to_members(
     struct membership_builder *builder); /* call after the last add; makes members[].info valid */
 
 /* The result of a membership request. `why` is a detailed error message or NULL, and `member` is
@@ -56,7 +56,8 @@ void reconfigure_add_precondition(struct reconfigure *change, const struct kv_ve
 void reconfigure_detach_done_callback(struct reconfigure *change);
 /* Validates a membership change or leadership transfer as far as this member can, without
  * performing it. */
-enum err reconfigure_validate_request(struct node *n, const struct request *r) MUST_CHECK;
+enum err reconfigure_validate_membership_or_leader_change(struct node *n,
+                                                          const struct request *r) MUST_CHECK;
 /* Returns an error message that names the voters that are down or the member that cannot lead, and
  * says what to do. Returns NULL if e has a different cause. */
 const char *reconfigure_explain_refusal(const struct node *n, const struct request *r, enum err e,

@@ -158,7 +158,7 @@ static bool on_iteration(struct node *n)
     proposer_process_pending(n);
     cluster_version_try_raise(n);
     replica_request_periodic_read_index(n);
-    member_health_compare_clock_to_peers_if_unknown(n);
+    member_health_check_clock_skew_if_not_yet_known(n);
     reconfigure_advance_membership_changes(n);
     cluster_propose_member_details(n);
     peers_flush(n);
@@ -169,7 +169,7 @@ void replica_flush_peer_frames_and_wake_loop(struct node *n)
 {
     peers_flush(n);
     if (n->state.replica->has_new_work)
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
 }
 
 void replica_finish_checkpoint_install(struct node *n)

@@ -174,9 +174,9 @@ enum clock_state replica_clock_state(const struct node *n);
 
 /* ---- startup: the log on disk is applied before any client is served ---- */
 
-/* Call before replica_load_or_join. `log_segment_bytes` is the size of a log segment.
- * `on_member_removed` is called each time a peer reports that this member was removed or that its
- * data directory was replaced. */
+/* Call before replica_load_data_dir_or_require_join. `log_segment_bytes` is the size of a log
+ * segment. `on_member_removed` is called each time a peer reports that this member was removed or
+ * that its data directory was replaced. */
 void replica_set_segment_size_and_removal_hook(struct node *n, uint32_t log_segment_bytes,
                                                void (*on_member_removed)(struct node *n));
 
@@ -186,8 +186,9 @@ enum replica_start_result {
     REPLICA_JOINING,
     REPLICA_REFUSED, /* the reason has been logged */
 };
-enum replica_start_result replica_load_or_join(struct node *n) MUST_CHECK;
-/* True once this joining node knows its member id; then call replica_load_or_join again. */
+enum replica_start_result replica_load_data_dir_or_require_join(struct node *n) MUST_CHECK;
+/* True once this joining node knows its member id; then call replica_load_data_dir_or_require_join
+ * again. */
 bool replica_poll_join_completion(struct node *n);
 bool replica_connect_peers(struct node *n); /* logs the reason and returns false on failure */
 
@@ -249,7 +250,7 @@ bool replica_quorum_is_stalled(const struct node *n);
 /* True if this member is stalled (replica_is_stalled), but a majority of the voters has recently
  * reported that they are working. A member that gets no such reports returns false, because it may
  * be cut off by a partition. */
-bool replica_is_stalled_but_quorum_is_not(const struct node *n);
+bool replica_is_stalled_while_majority_is_healthy(const struct node *n);
 /* True if the write would exceed --quota-backend-bytes, and does not fit in the reserve that a full
  * store keeps for emergency writes either. */
 bool replica_is_over_quota(struct node *n, const struct request *r);

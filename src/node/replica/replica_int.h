@@ -280,7 +280,7 @@ enum err auto_join_start(struct node *n, const struct raft_member *members, size
                          uint64_t cluster, uint64_t self, char *why) MUST_CHECK;
 /* True if --auto-join is in progress, and every other initial member has replied that the cluster
  * does not exist yet. */
-bool auto_join_all_peers_report_no_cluster(const struct node *n);
+bool auto_join_have_all_peers_reported_no_cluster(const struct node *n);
 
 /* ---- restored.c ---- */
 
@@ -351,16 +351,15 @@ bool store_space_is_exhausted(const struct node *n);
 bool store_is_full_of_tombstones(const struct node *n);
 /* Returns the write's priority for the space reserve, which decides whether a full store accepts
  * the write. A priority that is already set in `r` is kept. */
-struct request_reserve store_space_get_write_priority_for_reserve(struct node *n,
-                                                                  const struct request *r);
+struct request_reserve store_space_get_write_priority(struct node *n, const struct request *r);
 /* Returns ERR_NOSPACE if this member has too little space for the write. */
 enum err store_space_admit_write(struct node *n, const struct request *r) MUST_CHECK;
 /* Returns how many more bytes of commands fit in the log without allocating disk space. */
 int64_t store_space_log_bytes_left(const struct node *n);
 /* Returns ERR_NOSPACE if disks are full and `r` would use preallocated log space that is reserved
  * for more important requests. Call it after adding `r` to the pending commands. */
-enum err store_space_require_log_space_for_request(struct node *n,
-                                                   const struct request *r) MUST_CHECK;
+enum err store_space_check_log_has_space_for_request(struct node *n,
+                                                     const struct request *r) MUST_CHECK;
 /* Adds `bytes`, the size of a batch of log records, to follower_log_bytes. That field estimates how
  * much log space the followers with full disks have used. */
 void store_space_update_estimate_of_follower_log_size(struct node *n, size_t bytes);
@@ -371,7 +370,7 @@ void store_space_charge_write_to_reserve(struct node *n, const struct request *r
 /* ---- vitals.c ---- */
 
 void member_health_poll_peers_and_check_self(struct node *n);
-void member_health_compare_clock_to_peers_if_unknown(struct node *n);
+void member_health_check_clock_skew_if_not_yet_known(struct node *n);
 void member_health_handle_peer_message(struct node *n, uint64_t from, const struct peer_frame *f);
 bool member_health_clock_is_suspect(const struct node *n);
 bool member_health_is_fit_to_lead(const struct node *n);
@@ -381,7 +380,7 @@ bool member_health_is_fit_to_lead(const struct node *n);
 const char *replica_explain_why_member_cannot_lead(const struct node *n, uint64_t id);
 bool replica_member_has_full_disk(const struct node *n, uint64_t id);
 /* True if so many voting followers have full disks that the rest cannot form a quorum. */
-bool replica_full_disks_prevent_quorum(const struct node *n);
+bool replica_is_quorum_blocked_by_full_disks(const struct node *n);
 /* On the leader: estimates how many more bytes of log a quorum can store, ignoring the leader's own
  * disk. */
 int64_t member_health_estimate_free_log_bytes_of_quorum(const struct node *n);
@@ -394,7 +393,7 @@ void apply_committed_entries(struct node *n);
 void large_delete_abort(struct node *n, enum err e);
 /* Sends ERR_TIMEOUT to the client of the running large delete, if its wait began earlier than
  * `wait_began_before_ms`. */
-void large_delete_send_timeout_if_overdue(struct node *n, int64_t wait_began_before_ms);
+void large_delete_reply_with_timeout_if_overdue(struct node *n, int64_t wait_began_before_ms);
 void replica_record_txn_metrics(struct metrics *m, const struct kv_txn_result *t);
 
 /* ---- leasing.c ---- */

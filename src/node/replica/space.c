@@ -66,7 +66,7 @@ bool store_space_is_exhausted(const struct node *n)
 
 bool replica_writes_blocked_by_full_peer_disks(const struct node *n)
 {
-    return (space_of(n)->quorum_low || replica_full_disks_prevent_quorum(n)) &&
+    return (space_of(n)->quorum_low || replica_is_quorum_blocked_by_full_disks(n)) &&
            !replica_is_out_of_disk_or_memory(n) && !alarm_any(&n->machine.alarms, ALARM_NOSPACE) &&
            !exceeds_backend_quota(n, 1);
 }
@@ -84,8 +84,7 @@ static int64_t cost_in_reserve(const struct node *n, const struct request *r)
     return exhausted || exceeds_backend_quota(n, cost) ? cost : 0;
 }
 
-struct request_reserve store_space_get_write_priority_for_reserve(struct node *n,
-                                                                  const struct request *r)
+struct request_reserve store_space_get_write_priority(struct node *n, const struct request *r)
 {
     return r->reserve.class ? r->reserve
                             : space_reserve_compute_write_priority(&n->machine, r, &n->turn);
@@ -94,8 +93,7 @@ struct request_reserve store_space_get_write_priority_for_reserve(struct node *n
 static bool fits_reserve(struct node *n, const struct request *r, int64_t cost)
 {
     return space_of(n)->reserve_used_bytes + cost <=
-           space_reserve_limit_for_write_priority(
-               store_space_get_write_priority_for_reserve(n, r).class);
+           space_reserve_limit_for_write_priority(store_space_get_write_priority(n, r).class);
 }
 
 bool replica_is_over_quota(struct node *n, const struct request *r)
@@ -109,7 +107,7 @@ enum err store_space_admit_write(struct node *n, const struct request *r)
     int64_t cost = cost_in_reserve(n, r);
     if (!cost)
         return ERR_OK;
-    if (store_space_get_write_priority_for_reserve(n, r).class)
+    if (store_space_get_write_priority(n, r).class)
         return fits_reserve(n, r, cost) ? ERR_OK : ERR_NOSPACE;
     /* The NOSPACE alarm is not checked here. The state machine enforces it, after it has checked
      * permissions. */
@@ -131,7 +129,7 @@ static void refill_reserve(struct node *n)
 void store_space_charge_write_to_reserve(struct node *n, const struct request *r)
 {
     int64_t cost = cost_in_reserve(n, r);
-    if (!cost || !store_space_get_write_priority_for_reserve(n, r).class)
+    if (!cost || !store_space_get_write_priority(n, r).class)
         return;
     /* Use of the space reserve is measured as the store's growth from a starting size. Record that
      * size before the first write that uses the reserve, or the write would not be counted. */
@@ -185,7 +183,7 @@ bool replica_has_log_space_for_logins(const struct node *n)
            log_has_space_for(n, LOG_PRIORITY_LOGIN);
 }
 
-enum err store_space_require_log_space_for_request(struct node *n, const struct request *r)
+enum err store_space_check_log_has_space_for_request(struct node *n, const struct request *r)
 {
     if (!space_of(n)->disk_low && !space_of(n)->quorum_low)
         return ERR_OK;
@@ -193,9 +191,9 @@ enum err store_space_require_log_space_for_request(struct node *n, const struct 
      * might become the leader. */
     if ((replica_leader_id(n) && !replica_is_leader(n)) || transfer_is_loading_snapshot(n))
         return ERR_OK;
-    enum reserve_class class = store_space_get_write_priority_for_reserve(n, r).class;
+    enum reserve_class class = store_space_get_write_priority(n, r).class;
     enum log_priority priority =
-        request_priority_for_log_space_on_full_disk(&n->machine, r, class, &n->turn);
+        request_get_log_priority_when_disk_is_full(&n->machine, r, class, &n->turn);
     return log_has_space_for(n, priority) ? ERR_OK : ERR_NOSPACE;
 }
 
@@ -235,7 +233,7 @@ void store_space_update_usage(struct node *n, bool segment_alloc_failed)
     s->store_full = counted_bytes(n) > limit;
     s->disk_low = s->log_blocked || segment_alloc_failed ||
                   free_bytes < (uint64_t)DISK_RESERVE_BYTES * (s->disk_low ? 2 : 1);
-    s->quorum_low = replica_is_leader(n) && replica_full_disks_prevent_quorum(n);
+    s->quorum_low = replica_is_leader(n) && replica_is_quorum_blocked_by_full_disks(n);
     if (!transfer_is_loading_snapshot(n))
         refill_reserve(n);
     bool full = replica_is_out_of_disk_or_memory(n) || s->quorum_low;

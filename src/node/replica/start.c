@@ -208,7 +208,7 @@ void replica_set_segment_size_and_removal_hook(struct node *n, uint32_t log_segm
     n->state.replica->on_removed = on_member_removed;
 }
 
-enum replica_start_result replica_load_or_join(struct node *n)
+enum replica_start_result replica_load_data_dir_or_require_join(struct node *n)
 {
     struct replica *r = n->state.replica;
     struct raft_member members[RAFT_MEMBERS_MAX];
@@ -236,7 +236,7 @@ enum replica_start_result replica_load_or_join(struct node *n)
 bool replica_poll_join_completion(struct node *n)
 {
     peers_flush(n);
-    n->state.replica->all_are_new = auto_join_all_peers_report_no_cluster(n);
+    n->state.replica->all_are_new = auto_join_have_all_peers_reported_no_cluster(n);
     bool over = n->header.member_id || n->state.replica->all_are_new;
     if (over)
         peers_close(n);

@@ -70,7 +70,7 @@ static void open_run(struct job *job)
 static void want_checkpoint(struct node *n, struct sending *s)
 {
     s->phase = SEND_CHECKPOINT;
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 static void open_done(struct job *job)
@@ -192,7 +192,7 @@ void transfer_start_sending_snapshot(struct node *n, uint64_t peer)
         return; /* all slots are still closing; Raft will retry */
     *s = (struct sending){ .peer = peer, .phase = SEND_WAITING };
     n->state.replica->transfer->n_sending++;
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 /* Starts the waiting transfers whose peers are connected. */

@@ -105,7 +105,7 @@ static void on_chunk_staged(struct node *n, uint64_t offset)
         return;
     }
     r->phase = RECEIVE_DRAINING;
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 static void chunk_done(struct job *job)

@@ -156,7 +156,7 @@ bool replica_member_has_full_disk(const struct node *n, uint64_t id)
     return id == n->header.member_id ? n->state.replica->space.disk_low : v && v->disk_low;
 }
 
-bool replica_full_disks_prevent_quorum(const struct node *n)
+bool replica_is_quorum_blocked_by_full_disks(const struct node *n)
 {
     const struct cluster *c = &n->state.replica->cluster;
     size_t voters = 0, low = 0, down = 0;
@@ -182,7 +182,7 @@ bool replica_quorum_is_stalled(const struct node *n)
     return working <= voters / 2 || n->state.replica->age.cannot_commit;
 }
 
-bool replica_is_stalled_but_quorum_is_not(const struct node *n)
+bool replica_is_stalled_while_majority_is_healthy(const struct node *n)
 {
     const struct cluster *c = &n->state.replica->cluster;
     size_t voters = 0, working = 0;
@@ -375,7 +375,7 @@ void member_health_poll_peers_and_check_self(struct node *n)
 
 /* Compares clocks with the other members at once, instead of at the next tick, if we do not yet
  * know whether our clock can be trusted. That is the case after startup. */
-void member_health_compare_clock_to_peers_if_unknown(struct node *n)
+void member_health_check_clock_skew_if_not_yet_known(struct node *n)
 {
     if (replica_clock_state(n) != CLOCK_UNKNOWN || !replica_leader_id(n) ||
         loop_now_ms(n->loop) - vitals_of(n)->requested_ms < QUERY_RETRY_MS)

@@ -7,7 +7,7 @@
 
 static void on_timer(void *context)
 {
-    node_request_loop_iteration(context);
+    node_schedule_immediate_loop_iteration(context);
 }
 
 void write_turns_open(struct node *n)
@@ -235,7 +235,7 @@ void write_turn_send_start_or_end_frame(struct node *n)
         if (t->member == n->header.member_id)
             /* The leader itself has the write turn, so there is no peer to notify. Request another
              * loop iteration to check whether the turn can already end. */
-            node_request_loop_iteration(n);
+            node_schedule_immediate_loop_iteration(n);
         else if (peers_protocol_version(n, t->member) >= peer_since(PEER_TURN))
             peers_send(n, t->member, &f);
     }
@@ -271,7 +271,7 @@ void write_turn_drop_writes_of_lost_peer(struct node *n, uint64_t peer)
         end_turn(n);
     else
         release_writes(n, 0);
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 void write_turn_fail_all_delayed_writes(struct node *n)

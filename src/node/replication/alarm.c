@@ -63,9 +63,9 @@ void region_alarms_raise(struct replication *r, enum alarm_kind kind, struct spa
              slog_quote(arena_text(&r->n->turn, buf_all(&a->text))));
 }
 
-void region_alarms_require_manual_clear(struct replication *r, enum alarm_kind kind,
-                                        struct span region, struct span key_to_delete,
-                                        int64_t since_ms)
+void region_alarms_mark_as_needing_manual_clear(struct replication *r, enum alarm_kind kind,
+                                                struct span region, struct span key_to_delete,
+                                                int64_t since_ms)
 {
     struct raised *a = find_alarm(r, kind, region);
     if (!a)
@@ -83,7 +83,7 @@ static void remove_alarm(struct replication *r, size_t at)
     mem_free(&r->n->alloc, a, sizeof(*a));
 }
 
-void region_alarms_clear(struct replication *r)
+void region_alarms_close(struct replication *r)
 {
     while (r->alarms.all.n)
         remove_alarm(r, 0);

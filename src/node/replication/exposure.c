@@ -107,7 +107,7 @@ static struct span key_of(const struct region_op *op)
     if (op->kind == REGION_OP_PUT || op->kind == REGION_OP_DELETE)
         return op->put.key;
     if (op->kind == REGION_OP_PART)
-        return crdt_get_owning_key_of_part(op->auth.name);
+        return crdt_get_key_from_part_name(op->auth.name);
     return op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ? op->auth.name : SPAN_NONE;
 }
 
@@ -171,7 +171,7 @@ static void inquiry_free(struct replication *r, struct unreplicated_writes_query
     mem_free(&r->n->alloc, q, sizeof(*q));
 }
 
-void unreplicated_writes_continue_queries(struct replication *r)
+void unreplicated_writes_run_queries_step(struct replication *r)
 {
     for (size_t i = r->inquiries.n; i-- > 0;) {
         struct unreplicated_writes_query *q = r->inquiries.items[i];
@@ -188,7 +188,7 @@ void unreplicated_writes_continue_queries(struct replication *r)
     }
 }
 
-void unreplicated_writes_close_queries(struct replication *r)
+void unreplicated_writes_free_all_queries(struct replication *r)
 {
     for (size_t i = 0; i < r->inquiries.n; i++)
         inquiry_free(r, r->inquiries.items[i]);

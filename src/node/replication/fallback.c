@@ -110,7 +110,7 @@ static void close_at(struct replication *r, size_t at)
     mem_free(&r->n->alloc, b, sizeof(*b));
 }
 
-void region_fallback_conns_ping_or_close_idle(struct replication *r)
+void region_ping_or_close_idle_fallback_connections(struct replication *r)
 {
     int64_t now = region_now_ms(r);
     for (size_t i = r->fallbacks.n; i-- > 0;) {
@@ -128,7 +128,7 @@ void region_fallback_conns_ping_or_close_idle(struct replication *r)
     }
 }
 
-void region_fallback_conns_close(struct replication *r)
+void region_close_fallback_connections(struct replication *r)
 {
     while (r->fallbacks.n)
         close_at(r, 0);

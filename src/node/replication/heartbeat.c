@@ -308,7 +308,7 @@ void region_heartbeat_on_frame(struct replication *r, struct region_channel *c,
     } else if (x) {
         on_region_heartbeat(r, c, x, h);
         if (timed && c->current && h->beat.len)
-            region_sync_set_peer_heartbeat_freshness(
+            region_sync_set_time_of_peer_heartbeat(
                 r->sync, x->name, region_now_ms(r) - (int64_t)h->age_ms - c->delay_ms);
     }
 }

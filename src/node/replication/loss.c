@@ -122,8 +122,8 @@ static void put_alarm(struct node *n, struct txn *t, struct span key, enum data_
     txn_put(t, key, &value);
 }
 
-void region_add_flag_override_ended_alarm(struct node *n, struct txn *t, struct span flag_key,
-                                          bool flag_deleted)
+void region_raise_alarm_for_ended_flag_override(struct node *n, struct txn *t, struct span flag_key,
+                                                bool flag_deleted)
 {
     struct span flag = span_from(flag_key, keys_prefix(KEYS_FLAG).len);
     const char *text = arena_format(
@@ -175,7 +175,7 @@ static bool raise_stored(void *context, struct span key, const struct kv_version
     if (span_u8(&text, &loss) && loss < LOSSES && span_whole(&text, &wall_ms) &&
         span_sized(&text, REGION_NAME_MAX, &region)) {
         region_alarms_raise(context, alarm_of[loss], region, "%.*s", SPAN_ARG(text));
-        region_alarms_require_manual_clear(context, alarm_of[loss], region, key, wall_ms);
+        region_alarms_mark_as_needing_manual_clear(context, alarm_of[loss], region, key, wall_ms);
     }
     return true;
 }

@@ -20,7 +20,7 @@ bool region_ping_address(struct node *n, struct span url)
 {
     struct replication *r = n->state.region;
     struct region_ping *p = NULL;
-    if (!r->running || !region_conn_local_member_listens_for_peers(n) || url.len > REGION_URL_MAX)
+    if (!r->running || !region_conn_has_local_peer_listener(n) || url.len > REGION_URL_MAX)
         return false;
     for (size_t i = 0; i < r->probes.n; i++)
         if (span_is(url, r->probes.items[i]->url))

@@ -152,7 +152,7 @@ static void add_receiver(struct replication *r, uint32_t group, uint64_t origin,
     VEC_PUSH(&r->intakes.all, &r->n->alloc, in);
 }
 
-void replication_receivers_clear(struct replication *r)
+void replication_receivers_free_all(struct replication *r)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++) {
         struct replication_receiver *in = r->intakes.all.items[i];
@@ -165,7 +165,7 @@ void replication_receivers_clear(struct replication *r)
 
 static void restart_streams(struct replication *r, const struct region_table *t)
 {
-    replication_receivers_clear(r);
+    replication_receivers_free_all(r);
     r->intakes.stale = false;
     for (size_t g = 0; g < t->n_groups; g++)
         for (size_t i = 0; i < t->n_regions; i++)
@@ -502,7 +502,7 @@ size_t replication_receivers_queued_bytes(const struct replication *r)
     return bytes;
 }
 
-int64_t replication_newest_held_back_record_time_ms(struct replication *r)
+int64_t replication_get_newest_future_dated_record_ms(struct replication *r)
 {
     uint64_t newest = 0;
     for (size_t i = 0; i < r->intakes.all.n; i++) {

@@ -147,7 +147,7 @@ static void step_down(struct replication *r)
     r->term = 0;
     r->sync_refused = 0;
     region_sync_on_leadership_change(r->sync, false);
-    replication_receivers_clear(r);
+    replication_receivers_free_all(r);
 }
 
 /* Starts or stops the replication work that only the leader does. A new leader first proposes the
@@ -184,7 +184,7 @@ static void tick(struct replication *r)
     data_loss_detect_and_queue_alarms(r);
     region_ping_close_idle_conns(r);
     standby_persist_state_and_try_takeover(r);
-    forwarded_requests_send_and_expire(r);
+    forwarded_requests_send_pending_and_fail_expired(r);
     clock_skew_check_against_peer_majority(r);
     home_lease_update_state_and_wake_writes(r);
     replicated_auth_recheck_permissions_if_stale(r);
@@ -200,7 +200,7 @@ static void on_timer(void *context)
 {
     struct replication *r = context;
     if (transfer_is_loading_snapshot(r->n)) {
-        forwarded_requests_send_and_expire(r);
+        forwarded_requests_send_pending_and_fail_expired(r);
         region_schedule_replication_timer(r, TICK_MS);
         return;
     }
@@ -216,9 +216,9 @@ static void on_timer(void *context)
     region_send_due_heartbeats(r);
     global_quorum_advance_pending_requests(r);
     if (r->local_requests)
-        forwarded_requests_send_and_expire(r);
+        forwarded_requests_send_pending_and_fail_expired(r);
     region_advance_running_admin_tasks(r);
-    unreplicated_writes_continue_queries(r);
+    unreplicated_writes_run_queries_step(r);
     if (r->advanced && r->hooks && r->hooks->advanced)
         r->hooks->advanced(r->n);
     r->advanced = false;
@@ -301,7 +301,7 @@ static void follow_users(struct replication *r)
     for (size_t i = 0; i < count; i++)
         subsystems_on_auth_command_applied(
             r->n, &(struct reply){ .type = REQUEST_USER_PASSWORD, .login.user = users[i] });
-    struct span deleted = region_last_user_deleted_by_anti_entropy(r->n->machine.region);
+    struct span deleted = region_get_user_just_deleted_by_anti_entropy(r->n->machine.region);
     if (deleted.len)
         subsystems_on_auth_command_applied(
             r->n, &(struct reply){ .type = REQUEST_USER_DELETE, .login.user = deleted });
@@ -460,8 +460,8 @@ static void close_subsystem(struct node *n)
     struct replication *r = n->state.region;
     global_quorum_requests_close(r);
     region_admin_tasks_close(r);
-    unreplicated_writes_close_queries(r);
-    region_alarms_clear(r);
+    unreplicated_writes_free_all_queries(r);
+    region_alarms_close(r);
     region_sync_close(r->sync);
     VEC_CLOSE(&r->losses, &n->alloc);
     VEC_CLOSE(&r->probes, &n->alloc);

@@ -123,7 +123,7 @@ static void dial(struct replication *r, struct remote_region *x, struct span url
     snprintf(x->url, sizeof(x->url), "%.*s", SPAN_ARG(url));
     if (node_is_copy(r->n) && !c->member)
         snprintf(x->error, sizeof(x->error), "this cluster is a test copy, and calls no region");
-    else if (!region_conn_local_member_listens_for_peers(r->n))
+    else if (!region_conn_has_local_peer_listener(r->n))
         snprintf(x->error, sizeof(x->error), "this member was started without --listen-peers");
     else if (c->line ? !region_conn_set_address(c->line, x->url)
                      : !(c->line = region_conn_open(r->n, x->url, c)))
@@ -234,7 +234,7 @@ static void check_connection(struct replication *r, struct region_channel *c)
 
 void remote_regions_tick(struct replication *r)
 {
-    region_fallback_conns_ping_or_close_idle(r);
+    region_ping_or_close_idle_fallback_connections(r);
     dial_regions_of(r, region_active_table(r));
     dial_regions_of(r, regions_proposed_table(r->n->machine.regions));
     dial_leader(r, region_federation_id(r) ? replica_leader_id(r->n) : 0);
@@ -254,7 +254,7 @@ void remote_regions_tick(struct replication *r)
 void remote_regions_close(struct replication *r)
 {
     dial_leader(r, 0);
-    region_fallback_conns_close(r);
+    region_close_fallback_connections(r);
     while (r->remotes.n)
         remote_close(r, r->remotes.items[--r->remotes.n]);
     VEC_CLOSE(&r->remotes, &r->n->alloc);

@@ -52,8 +52,8 @@ int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if u
 /* Adds to `t` a put that raises the "lost" alarm, to report that this region's override of the flag
  * `flag_key` has ended. `flag_deleted` is true if the home region deleted the flag, and false if it
  * switched the flag on again. */
-void region_add_flag_override_ended_alarm(struct node *n, struct txn *t, struct span flag_key,
-                                          bool flag_deleted);
+void region_raise_alarm_for_ended_flag_override(struct node *n, struct txn *t, struct span flag_key,
+                                                bool flag_deleted);
 /* True if --region-trust-strict is set and this region's copy of the users and roles cannot be
  * trusted. That is the case if the copy is older than --region-trust, or this region has been
  * removed. */
@@ -136,7 +136,7 @@ region_forward_request(struct node *n, struct span region, uint32_t groups,
                        const struct region_frame_request *r, int64_t timeout_ms,
                        region_forward_callback *done, void *context);
 /* Cancels a forwarded request. Its callback will not be called. */
-void region_forward_cancel(struct node *n, struct region_forwarded_request *f);
+void region_cancel_forwarded_request(struct node *n, struct region_forwarded_request *f);
 
 /* The destination of a response. It is a plain value, so it may outlive the connection. */
 struct region_caller {
@@ -212,7 +212,7 @@ void region_admin_task_detach_done_callback(struct node *n, struct region_admin_
 /* Stops the task before its next step. The `done` callback still runs, after the task's last
  * proposal has been applied. The result that the callback gets does not show whether the task took
  * effect. */
-void region_admin_task_request_stop(struct node *n, struct region_admin_task_run *r);
+void region_admin_task_stop_before_next_step(struct node *n, struct region_admin_task_run *r);
 /* Checks whether the task would be refused, without running it. Uses only checks that any member
  * can make. `is_local` is true if this region would run the task. *detail receives an explanation
  * for the operator, or NULL. */

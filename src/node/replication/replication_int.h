@@ -503,7 +503,7 @@ void replication_sender_close(struct replication *r, struct region_channel *c);
 /* ---- receiver.c: the leader's subscriptions to other regions' replication records ---- */
 
 void replication_receivers_open(struct replication *r);
-void replication_receivers_clear(struct replication *r);
+void replication_receivers_free_all(struct replication *r);
 void replication_receivers_tick(struct replication *r);
 void replication_receivers_propose_records(struct replication *r);
 void replication_receivers_on_disconnect(struct replication *r, const struct remote_region *remote);
@@ -515,7 +515,7 @@ void replication_receivers_raise_alarms(struct replication *r);
 size_t replication_receivers_queued_bytes(const struct replication *r);
 /* Received records are held back if their timestamp is too far ahead of our clock. Returns the
  * newest such timestamp, or 0 if no record is held back. */
-int64_t replication_newest_held_back_record_time_ms(struct replication *r);
+int64_t replication_get_newest_future_dated_record_ms(struct replication *r);
 
 /* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
 
@@ -575,12 +575,12 @@ struct region_channel *region_fallback_pick_conn_to_untried_member(struct replic
 void region_fallback_conn_receive_frame(struct replication *r, struct region_channel *c,
                                         const struct region_frame *f);
 void region_fallback_conn_mark_disconnected(struct replication *r, struct region_channel *c);
-void region_fallback_conns_ping_or_close_idle(struct replication *r);
-void region_fallback_conns_close(struct replication *r);
+void region_ping_or_close_idle_fallback_connections(struct replication *r);
+void region_close_fallback_connections(struct replication *r);
 
 /* ---- request.c, task.c, exposure.c ---- */
 
-void forwarded_requests_send_and_expire(struct replication *r);
+void forwarded_requests_send_pending_and_fail_expired(struct replication *r);
 void forwarded_requests_on_disconnect(struct replication *r, const struct region_channel *c);
 void forwarded_requests_close(struct replication *r);
 void region_on_forwarded_request(struct replication *r, struct region_channel *c,
@@ -600,8 +600,8 @@ void region_on_forwarded_response(struct replication *r, uint64_t channel,
 void region_propose_table_version_upgrade_if_ready(struct replication *r);
 void region_advance_running_admin_tasks(struct replication *r);
 void region_admin_tasks_close(struct replication *r);
-void unreplicated_writes_continue_queries(struct replication *r);
-void unreplicated_writes_close_queries(struct replication *r);
+void unreplicated_writes_run_queries_step(struct replication *r);
+void unreplicated_writes_free_all_queries(struct replication *r);
 
 /* ---- quorum.c, health.c ---- */
 
@@ -687,11 +687,11 @@ __attribute__((format(printf, 4, 5))) void region_alarms_raise(struct replicatio
                                                                const char *format, ...);
 /* Marks a raised alarm as one that lasts until the operator deletes `key_to_delete`, and adds that
  * instruction to its text. Call it after region_alarms_raise. */
-void region_alarms_require_manual_clear(struct replication *r, enum alarm_kind kind,
-                                        struct span region, struct span key_to_delete,
-                                        int64_t since_ms);
+void region_alarms_mark_as_needing_manual_clear(struct replication *r, enum alarm_kind kind,
+                                                struct span region, struct span key_to_delete,
+                                                int64_t since_ms);
 const struct region_alarm *region_alarms_list(const struct replication *r, struct arena *arena,
                                               size_t *n);
-void region_alarms_clear(struct replication *r);
+void region_alarms_close(struct replication *r);
 void region_update_gauges(struct node *n, struct gauges *g);
 void region_write_peer_metrics(struct node *n, struct buf *out);

@@ -46,7 +46,7 @@ static size_t index_of(const struct replication *r, uint64_t id)
     return low;
 }
 
-void region_forward_cancel(struct node *n, struct region_forwarded_request *f)
+void region_cancel_forwarded_request(struct node *n, struct region_forwarded_request *f)
 {
     struct replication *r = n->state.region;
     size_t at = index_of(r, f->id);
@@ -70,7 +70,7 @@ static void finish(struct replication *r, struct region_forwarded_request *f, en
                                                       ? STATUS_UNKNOWN
                                                       : STATUS_NOT_EXECUTED };
     r->refused += e == ERR_REGION_UNREACHABLE && !relayed;
-    region_forward_cancel(r->n, f);
+    region_cancel_forwarded_request(r->n, f);
     if (relayed)
         region_respond_to_forwarded_request(r->n, caller, a ? a : &none);
     else
@@ -280,7 +280,7 @@ static void run_here(struct replication *r, struct region_forwarded_request *f)
     buf_close(&bytes);
 }
 
-void forwarded_requests_send_and_expire(struct replication *r)
+void forwarded_requests_send_pending_and_fail_expired(struct replication *r)
 {
     /* Visit only the requests that exist now, and track them by id, because callbacks may add and
      * cancel requests during the loop. */
@@ -410,5 +410,5 @@ void region_respond_to_forwarded_request(struct node *n, struct region_caller ca
         region_channel_send_frame(r, c, &f);
     else if (caller.connection == THIS_MEMBER)
         region_on_forwarded_response(r, THIS_MEMBER, &f.answer);
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }

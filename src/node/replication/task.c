@@ -8,8 +8,8 @@ void region_admin_task_finish(struct region_admin_task_run *t, enum err e)
     t->step = NULL;
 }
 
-void region_admin_task_set_step(struct replication *r, struct region_admin_task_run *t,
-                                task_step *step)
+void region_admin_task_schedule_next_step(struct replication *r, struct region_admin_task_run *t,
+                                          task_step *step)
 {
     t->step = step;
     t->step_ms = region_now_ms(r);
@@ -35,7 +35,7 @@ void region_admin_task_propose_command(struct replication *r, struct region_admi
 {
     struct region_command c = { .kind = (uint8_t)kind, .flag = flag };
     t->proposed = region_propose_command(r, &c, &t->proposer.waiter);
-    region_admin_task_set_step(r, t, next);
+    region_admin_task_schedule_next_step(r, t, next);
 }
 
 /* ---- draining, rejoining, clocks ---- */
@@ -122,7 +122,7 @@ static void drain_begin(struct replication *r, struct region_admin_task_run *t)
     if (region_admin_task_fail_if_data_would_be_lost(r, t, region_own_name(r)))
         return;
     t->proposed = region_propose_command(r, &c, &t->proposer.waiter);
-    region_admin_task_set_step(r, t, drain_wait);
+    region_admin_task_schedule_next_step(r, t, drain_wait);
 }
 
 static const struct region_channel *find_split_channel(const struct replication *r,
@@ -206,7 +206,7 @@ static void rejoin_propose(struct replication *r, struct region_admin_task_run *
 {
     t->task.change = (struct region_change){ .kind = REGION_CHANGE_REJOIN };
     if (regions_local_region_removal_reason(r->n->machine.regions))
-        region_admin_task_set_step(r, t, region_admin_task_begin_table_change);
+        region_admin_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
     else if (regions_local_region_is_drained(r->n->machine.regions))
         undo_drain(r, t);
     else if (is_being_removed(r))
@@ -216,7 +216,7 @@ static void rejoin_propose(struct replication *r, struct region_admin_task_run *
         EXPLAIN(t, "no other region is reachable, so this one cannot tell whether it was removed. "
                    "Check the network, then run the command again");
     else
-        region_admin_task_set_step(r, t, region_admin_task_await_change_in_all_regions);
+        region_admin_task_schedule_next_step(r, t, region_admin_task_await_change_in_all_regions);
 }
 
 /* Finishes the task and returns true if `confman region rejoin` would change nothing. The caller
@@ -271,13 +271,13 @@ static void rejoin_begin(struct replication *r, struct region_admin_task_run *t)
         t->proposed = region_propose_command_with_seal_fingerprint(r, word, c->federation,
                                                                    &t->proposer.waiter);
     }
-    region_admin_task_set_step(r, t, rejoin_propose);
+    region_admin_task_schedule_next_step(r, t, rejoin_propose);
 }
 
 static void takeover_wait(struct replication *r, struct region_admin_task_run *t)
 {
     if (r->term && !regions_get_reason_for_new_writer_id(r->n->machine.regions))
-        region_admin_task_set_step(r, t, rejoin_propose);
+        region_admin_task_schedule_next_step(r, t, rejoin_propose);
     else
         region_admin_task_explain_missing_region_acks(r, t);
 }
@@ -298,7 +298,7 @@ static void begin_on_standby(struct replication *r, struct region_admin_task_run
         region_admin_task_finish(t, ERR_REGION_STANDBY);
     } else if (rejoins || removes) {
         t->proposed = standby_propose_takeover_of_region(r, &t->proposer.waiter);
-        region_admin_task_set_step(r, t, rejoins ? takeover_wait : begin_task);
+        region_admin_task_schedule_next_step(r, t, rejoins ? takeover_wait : begin_task);
     } else {
         EXPLAIN(t, "%s", err_native_text(ERR_REGION_STANDBY));
     }
@@ -306,11 +306,11 @@ static void begin_on_standby(struct replication *r, struct region_admin_task_run
 
 static void accept_begin(struct replication *r, struct region_admin_task_run *t)
 {
-    int64_t held_ms = replication_newest_held_back_record_time_ms(r);
+    int64_t held_ms = replication_get_newest_future_dated_record_ms(r);
     int64_t own_ms = region_hlc_ms(region_last_hlc(r->n->machine.region));
     int64_t ms = held_ms > own_ms ? held_ms : own_ms;
-    if (!region_clock_skew_wait_ms(r->n->machine.region, region_hlc(ms),
-                                   loop_wall_ms(r->n->loop))) {
+    if (!region_ms_to_wait_for_future_timestamp(r->n->machine.region, region_hlc(ms),
+                                                loop_wall_ms(r->n->loop))) {
         EXPLAIN(t, "no record here is ahead of the clock; if an alarm says so, run this in the "
                    "region that it names");
         region_admin_task_finish(t, ERR_REGION_THERE);
@@ -318,7 +318,7 @@ static void accept_begin(struct replication *r, struct region_admin_task_run *t)
     }
     t->task.change = (struct region_change){ .kind = REGION_CHANGE_ACCEPT,
                                              .id = (uint64_t)ms + REGION_AHEAD_MS };
-    region_admin_task_set_step(r, t, region_admin_task_begin_table_change);
+    region_admin_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
 }
 
 static void restamp_wait(struct replication *r, struct region_admin_task_run *t)
@@ -332,13 +332,13 @@ static void restamp_wait(struct replication *r, struct region_admin_task_run *t)
                    "received all writes of the other regions. Run it again when confman region "
                    "status shows that this region has caught up");
         region_admin_task_finish(t, ERR_REGION_JOINING);
-    } else if (region_clock_skew_wait_ms(s, region_last_hlc(s),
-                                         loop_wall_ms(r->n->loop) + REGION_AHEAD_MS)) {
+    } else if (region_ms_to_wait_for_future_timestamp(s, region_last_hlc(s),
+                                                      loop_wall_ms(r->n->loop) + REGION_AHEAD_MS)) {
         EXPLAIN(t, "the writes still have future timestamps, because some region did not report "
                    "what it has applied. Run this again when all regions are up");
         region_admin_task_finish(t, ERR_REGION_PENDING);
     } else {
-        region_admin_task_set_step(r, t, region_admin_task_await_change_in_all_regions);
+        region_admin_task_schedule_next_step(r, t, region_admin_task_await_change_in_all_regions);
     }
 }
 
@@ -369,9 +369,9 @@ static void restamp_begin(struct replication *r, struct region_admin_task_run *t
                 slower->channel.name);
     if (slower || clock_skew_blocks_writes(r))
         region_admin_task_finish(t, ERR_REGION_CLOCK_SKEW);
-    else if (region_clock_skew_wait_ms(r->n->machine.region,
-                                       region_sync_max_replicated_hlc(r->sync),
-                                       loop_wall_ms(r->n->loop)))
+    else if (region_ms_to_wait_for_future_timestamp(r->n->machine.region,
+                                                    region_sync_max_replicated_hlc(r->sync),
+                                                    loop_wall_ms(r->n->loop)))
         region_admin_task_finish(t, ERR_REGION_STAMPS_APPLIED);
     else
         region_admin_task_propose_command(r, t, REGION_DO_RESTAMP, false, restamp_wait);
@@ -466,7 +466,7 @@ static void home_begin(struct replication *r, struct region_admin_task_run *t)
     if (here && t->task.force)
         m = (struct region_home_move){ .kind = REGION_MOVE_FORCE, .prefix = t->task.prefix };
     t->proposed = region_propose_home_region_change(r, &m, &t->proposer.waiter);
-    region_admin_task_set_step(r, t, home_wait);
+    region_admin_task_schedule_next_step(r, t, home_wait);
 }
 
 /* ---- repairs ---- */
@@ -515,7 +515,7 @@ static void repair_begin(struct replication *r, struct region_admin_task_run *t)
     t->repaired = region_get_stats(r->n->machine.region).repaired;
     region_sync_schedule_repair(r->sync, t->task.region);
     r->sync_due = true;
-    region_admin_task_set_step(r, t, repair_wait);
+    region_admin_task_schedule_next_step(r, t, repair_wait);
 }
 
 /* ---- running tasks ---- */
@@ -534,7 +534,7 @@ static void begin_task(struct replication *r, struct region_admin_task_run *t)
     };
     bool founds = t->task.kind == REGION_TASK_CHANGE && t->task.change.kind == REGION_CHANGE_FOUND;
     if (founds || (r->term && region_active_table(r)))
-        region_admin_task_set_step(r, t, first[t->task.kind]);
+        region_admin_task_schedule_next_step(r, t, first[t->task.kind]);
     else if (!region_active_table(r))
         region_admin_task_finish(t, ERR_REGION_NONE);
     else if (!replica_is_leader(r->n))
@@ -559,7 +559,7 @@ struct region_admin_task_run *region_admin_task_start(struct node *n,
     t->task.prefix = arena_copy(&t->arena, task->prefix);
     t->task.region = arena_copy(&t->arena, task->region);
     t->task.change = (struct region_change){ 0 };
-    region_admin_task_set_step(r, t, begin_task);
+    region_admin_task_schedule_next_step(r, t, begin_task);
     if (task->kind == REGION_TASK_CHANGE) {
         buf_reset(&r->scratch);
         region_change_encode(&task->change, &r->scratch);
@@ -583,10 +583,10 @@ static void stop_task(struct replication *r, struct region_admin_task_run *t)
     region_admin_task_finish(t, ERR_OK);
 }
 
-void region_admin_task_request_stop(struct node *n, struct region_admin_task_run *t)
+void region_admin_task_stop_before_next_step(struct node *n, struct region_admin_task_run *t)
 {
     if (t->step)
-        region_admin_task_set_step(n->state.region, t, stop_task);
+        region_admin_task_schedule_next_step(n->state.region, t, stop_task);
 }
 
 static void advance(struct replication *r, struct region_admin_task_run *t)

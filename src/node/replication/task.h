@@ -39,8 +39,8 @@ struct region_admin_task_run {
 /* ---- task.c ---- */
 
 void region_admin_task_finish(struct region_admin_task_run *t, enum err e);
-void region_admin_task_set_step(struct replication *r, struct region_admin_task_run *t,
-                                task_step *step);
+void region_admin_task_schedule_next_step(struct replication *r, struct region_admin_task_run *t,
+                                          task_step *step);
 /* Returns the epoch of the region table, or 0 if there is no table. */
 uint64_t region_current_table_epoch(const struct replication *r);
 /* Proposes a command. `next` runs once it is applied. */

@@ -73,7 +73,7 @@ static void drill_wait(struct replication *r, struct region_admin_task_run *t)
     r->drill_until_ms = r->heartbeat_ms = 0;
     t->exposed = count_own_records(r) - t->exposed;
     if (r->term)
-        region_admin_task_set_step(r, t, drill_report);
+        region_admin_task_schedule_next_step(r, t, drill_report);
     else
         region_admin_task_finish(t, ERR_LEADER_CHANGED);
 }
@@ -97,5 +97,5 @@ void region_admin_task_begin_partition_drill(struct replication *r, struct regio
     r->drill_until_ms = region_now_ms(r) + t->task.drill_ms;
     r->heartbeat_ms = 0;
     slog(SLOG_WARN, "a drill cuts this region off", "ms=%lld", (long long)t->task.drill_ms);
-    region_admin_task_set_step(r, t, drill_wait);
+    region_admin_task_schedule_next_step(r, t, drill_wait);
 }

@@ -156,7 +156,7 @@ void region_admin_task_explain_missing_region_acks(struct replication *r,
              x->refusal == REGION_REFUSED_VERSION)) {
             struct region_change withdraw = { .kind = REGION_CHANGE_WITHDRAW };
             t->proposed = propose_change(r, &withdraw, &t->proposer.waiter);
-            region_admin_task_set_step(
+            region_admin_task_schedule_next_step(
                 r, t, x->refusal == REGION_REFUSED_VERSION ? change_too_old : change_withdrawn);
         }
     }
@@ -211,7 +211,7 @@ static void change_switch(struct replication *r, struct region_admin_task_run *t
         if (x && region_now_ms(r) - t->step_ms > RETRY_MS)
             region_admin_task_finish(t, ERR_REGION_WAITING);
     } else if (in_force(r, &t->task.change)) {
-        region_admin_task_set_step(r, t, region_admin_task_await_change_in_all_regions);
+        region_admin_task_schedule_next_step(r, t, region_admin_task_await_change_in_all_regions);
     } else {
         EXPLAIN(t, "the change was withdrawn");
         region_admin_task_finish(t, ERR_REGION_NOTHING);
@@ -227,7 +227,7 @@ static void await_copy(struct replication *r, struct region_admin_task_run *t, s
             SPAN_ARG(region));
     t->not_before_ms = region_now_ms(r) + 2 * TICK_MS;
     if (region_now_ms(r) - t->begun_ms < RETRY_MS)
-        region_admin_task_set_step(r, t, region_admin_task_begin_table_change);
+        region_admin_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
     else
         region_admin_task_finish(t, ERR_REGION_JOINING);
 }
@@ -236,11 +236,11 @@ static void change_confirm(struct replication *r, struct region_admin_task_run *
 {
     const struct regions *table = r->n->machine.regions;
     struct span by = SPAN_NONE;
-    enum err refused = regions_why_proposed_table_was_rejected(table, &by);
+    enum err refused = regions_get_rejection_reason_for_proposed_table(table, &by);
     if (is_target(r, &t->task.change)) {
-        region_admin_task_set_step(r, t, change_switch);
+        region_admin_task_schedule_next_step(r, t, change_switch);
     } else if (region_current_table_epoch(r) > t->epoch && in_force(r, &t->task.change)) {
-        region_admin_task_set_step(r, t, region_admin_task_await_change_in_all_regions);
+        region_admin_task_schedule_next_step(r, t, region_admin_task_await_change_in_all_regions);
     } else if (regions_proposed_table(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
         region_admin_task_explain_missing_region_acks(r, t);
         if (t->step == change_confirm)
@@ -252,7 +252,7 @@ static void change_confirm(struct replication *r, struct region_admin_task_run *
         region_admin_task_finish(t, refused);
     } else if (region_current_table_epoch(r) >
                t->epoch) { /* another region changed the table first */
-        region_admin_task_set_step(r, t, region_admin_task_begin_table_change);
+        region_admin_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
     } else {
         EXPLAIN(t, "the change was withdrawn");
         region_admin_task_finish(t, ERR_REGION_NOTHING);
@@ -289,7 +289,7 @@ void region_admin_task_on_table_change_result(struct replication *r,
     t->proposed = ERR_OK;
     if (e == ERR_OK && (t->task.change.kind != REGION_CHANGE_WITHDRAW ||
                         regions_get_bitmask_of_missing_table_acks(r->n->machine.regions))) {
-        region_admin_task_set_step(r, t, change_confirm);
+        region_admin_task_schedule_next_step(r, t, change_confirm);
     } else if (e == ERR_REGION_JOINING) {
         await_copy(r, t, region_own_name(r));
     } else if (e == ERR_REGION_SELF && region_is_home_of_any_prefix(r) && !t->task.change.force) {
@@ -301,7 +301,7 @@ void region_admin_task_on_table_change_result(struct replication *r,
     } else if (e == ERR_REGION_SELF || (early && (e == ERR_REGION_PENDING || e == ERR_LEVEL))) {
         EXPLAIN(t, "%s; run the command again", err_native_text(e));
         t->not_before_ms = region_now_ms(r) + 2 * TICK_MS;
-        region_admin_task_set_step(r, t, region_admin_task_begin_table_change);
+        region_admin_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
     } else {
         if (e == ERR_REGION_UNKNOWN && t->task.change.kind == REGION_CHANGE_REMOVE)
             explain_repeated_removal(r, t);
@@ -452,7 +452,7 @@ void region_admin_task_begin_table_change(struct replication *r, struct region_a
     t->task.change.upgraded =
         t->task.change.kind == REGION_CHANGE_FOUND && r->n->machine.level >= MACHINE_LEVEL_REGIONS;
     t->proposed = propose_change(r, &t->task.change, &t->proposer.waiter);
-    region_admin_task_set_step(r, t, region_admin_task_on_table_change_result);
+    region_admin_task_schedule_next_step(r, t, region_admin_task_on_table_change_result);
 }
 
 static void fill_own_urls(struct replication *r, struct region_admin_task_run *t)
@@ -474,7 +474,7 @@ void region_admin_task_prepare_table_change(struct replication *r, struct region
 {
     struct region_change *c = &t->task.change;
     struct tcp_address a;
-    if (c->kind == REGION_CHANGE_FOUND && !region_conn_local_member_listens_for_peers(r->n)) {
+    if (c->kind == REGION_CHANGE_FOUND && !region_conn_has_local_peer_listener(r->n)) {
         region_admin_task_finish(t, ERR_REGION_NO_ADDRESS);
         return;
     }
@@ -483,7 +483,7 @@ void region_admin_task_prepare_table_change(struct replication *r, struct region
     if (!c->n_urls && (c->kind == REGION_CHANGE_FOUND ||
                        (c->kind == REGION_CHANGE_URLS && span_equal(c->name, region_own_name(r)))))
         fill_own_urls(r, t);
-    region_admin_task_set_step(r, t, region_admin_task_begin_table_change);
+    region_admin_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
     for (size_t i = 0; i < c->n_urls; i++)
         if (tcp_parse(arena_text(&t->arena, c->urls[i]), &a, NULL) != ERR_OK || !a.host[0] ||
             strcmp(a.host, "0.0.0.0") == 0 || strcmp(a.host, "::") == 0) {

@@ -243,8 +243,8 @@ static void scrub_conflict(struct node *n, const struct kv_version *v)
     if (!span_starts(bytes, SPAN("{\"key\":\"" SECRET_ROOT)) ||
         region_conflict_decode(bytes, &n->turn, &c) != ERR_OK)
         return;
-    struct span value =
-        region_conflict_value_to_restore(n->machine.region, &c, kv_create_revision(v), &n->turn);
+    struct span value = region_compute_value_to_restore_from_conflict(
+        n->machine.region, &c, kv_create_revision(v), &n->turn);
     bool marks = !c.after_removal && region_conflict_is_for_deleted_secret(n->machine.region, &c,
                                                                            kv_create_revision(v));
     if (value.len == c.value.len && !marks)
@@ -276,7 +276,8 @@ static bool resolve_denylist_conflict(struct node *n, const struct kv_version *v
     txn_require_unchanged(&t, n->machine.kv, c.key);
     /* Restore the revocation even if it seems to have expired, because our clock may be ahead.
      * Passing 0 as the current time disables the expiry check. */
-    if (denylist_losing_revocation_is_stricter(c.value, now ? kv_value(now) : SPAN_NONE, 0))
+    if (denylist_is_conflict_loser_stricter_than_current(c.value, now ? kv_value(now) : SPAN_NONE,
+                                                         0))
         t.ops[t.n_ops++] =
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = c.key, .value = c.value } };
     txn_delete(&t, kv_key(v), SPAN_NONE);

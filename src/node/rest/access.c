@@ -72,7 +72,7 @@ static void handle_public(struct call *call)
         [ACCESS_LOGOUT] = start_logout,
         [ACCESS_OIDC_START] = oidc_start_browser_login,
         [ACCESS_OIDC_CALLBACK] = oidc_handle_login_callback,
-        [ACCESS_OIDC_CODE] = oidc_handle_code_login,
+        [ACCESS_OIDC_CODE] = oidc_handle_authorization_code_login,
         [ACCESS_OIDC_DEVICE] = oidc_start_device_login,
         [ACCESS_OIDC_POLL] = oidc_poll_device_login,
         [ACCESS_OIDC_LOGOUT] = oidc_redirect_to_logout,
@@ -337,7 +337,7 @@ void access_on_rest_reply(struct call *call, const struct reply *reply)
         call_answer_http(call, &out);
         return;
     }
-    if (of_accounts && !service_accounts_continue_request_on_reply(call, reply))
+    if (of_accounts && !service_accounts_handle_step_reply(call, reply))
         return;
     if (changes && reply->type != REQUEST_NONE && !start_change(call, &e))
         return;

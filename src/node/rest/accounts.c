@@ -205,7 +205,7 @@ static bool omits_a_key(struct call *call)
     return false;
 }
 
-bool service_accounts_continue_request_on_reply(struct call *call, const struct reply *reply)
+bool service_accounts_handle_step_reply(struct call *call, const struct reply *reply)
 {
     enum err e = ERR_OK;
     /* A service account request first reads the user list, which makes sure that this member is up

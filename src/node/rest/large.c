@@ -153,7 +153,7 @@ static void submit(struct large *x, void (*run)(struct job *job), void (*done)(s
 static bool finish_job(struct large *x)
 {
     x->busy = false;
-    node_request_loop_iteration(x->node);
+    node_schedule_immediate_loop_iteration(x->node);
     if (call_release_hold(x->call))
         return true;
     close_large(x);
@@ -424,8 +424,8 @@ static void describe_batch(struct large *x)
                                .kind = kind,
                                .environment = c->undoes ? SPAN_NONE : c->environment,
                                .prefix = c->import ? c->import->prefix : SPAN_NONE,
-                               .scope = batch_key_prefix_of_import_or_rollback(c, n->machine.kv,
-                                                                               &x->arena),
+                               .scope = batch_get_key_prefix_of_import_or_rollback(c, n->machine.kv,
+                                                                                   &x->arena),
                                .log = c->log,
                                .changes = (int64_t)c->n,
                                .unchanged = (int64_t)c->unchanged,
@@ -477,9 +477,9 @@ static bool store(struct large *x)
     x->start_proposed = true;
     x->batch.state = BATCH_RUNNING;
     x->batch.head = now.head;
-    batch_build_txn_to_start(&x->batch, n->machine.kv, &n->turn, &txn);
+    batch_build_txn_to_create_batch(&x->batch, n->machine.kv, &n->turn, &txn);
     if (n->machine.level >= MACHINE_LEVEL_GUARDS) {
-        config_txn_require_no_import_or_reference_change(n->machine.kv, &txn, &n->turn);
+        config_txn_require_fence_key_unchanged(n->machine.kv, &txn, &n->turn);
         config_txn_force_concurrent_writes_to_retry(&txn, &n->turn);
     }
     x->call->conflicts = x->lost_starts;
@@ -503,7 +503,7 @@ static void on_replied(struct call *call, const struct reply *reply)
 {
     struct large *x = (struct large *)call->work;
     x->stores--;
-    node_request_loop_iteration(x->node);
+    node_schedule_immediate_loop_iteration(x->node);
     if (reply->err != ERR_OK) {
         refuse(x, reply->err, NULL);
     } else if (x->phase == DISCARDING) {
@@ -611,7 +611,7 @@ static bool share_of_batches_is_used_up(struct node *n, struct span user)
     return user_has_reached_fair_share(own, total, BATCHES_RUNNING_MAX);
 }
 
-void batch_handle_rest_write_too_large_for_one_txn(struct call *call)
+void batch_handle_oversized_rest_write(struct call *call)
 {
     struct node *n = call->node;
     struct change_set *c = call->rest->change;
@@ -651,7 +651,7 @@ void batch_handle_rest_write_too_large_for_one_txn(struct call *call)
     VEC_PUSH(&n->state.larges->items, &n->alloc, x);
     call_push_work_item(call, &x->work, &large_work);
     n->metrics.larges++;
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
     if (queue_behind_batch(x))
         return;
     if (c->import) {
@@ -865,8 +865,8 @@ static void run_batches(struct call_request *request)
                (all[0].state == BATCH_STOPPED || all[0].state == BATCH_STORING)) {
         resume(request, &all[0]);
     } else {
-        rest_respond_batches(all, kept, a->verb == BATCHES_LIST, next_before, n->machine.kv,
-                             &call->arena, &answer);
+        rest_respond_with_batch_or_batch_list(all, kept, a->verb == BATCHES_LIST, next_before,
+                                              n->machine.kv, &call->arena, &answer);
         call_answer_http(call, &answer);
     }
 }

@@ -12,7 +12,7 @@
 
 /* Handles the successful reply to one step of an account call. Returns true if the caller should
  * now respond from call->rest->access, and false if the call continues or has been refused. */
-bool service_accounts_continue_request_on_reply(struct call *call, const struct reply *reply);
+bool service_accounts_handle_step_reply(struct call *call, const struct reply *reply);
 
 /* Applies the per-prefix rate limits to the planned changes of a batch, as one request. */
 enum err transaction_rate_limit_batch(struct call_request *request) MUST_CHECK;
@@ -36,4 +36,4 @@ bool batch_replan_if_outdated(struct call_request *request);
 
 enum { LARGE_LISTED_MAX = 1000 /* changes listed in one response */ };
 /* Handles an import, rollback or undo whose changes may not fit in one transaction. */
-void batch_handle_rest_write_too_large_for_one_txn(struct call *call);
+void batch_handle_oversized_rest_write(struct call *call);

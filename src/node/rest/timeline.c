@@ -70,7 +70,7 @@ static void run(struct call_request *request)
     } else {
         x->timeline = timeline_open(&n->alloc, request->call->rest->timeline);
         VEC_PUSH(&n->state.looks->items, &n->alloc, x);
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
     }
 }
 

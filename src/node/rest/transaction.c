@@ -79,8 +79,7 @@ static void validate_and_commit(struct call_request *request)
     const struct change_set *c = call->rest->change;
     bool fenced = (c->gathers || c->given) && call->node->machine.level >= MACHINE_LEVEL_GUARDS;
     if (fenced)
-        config_txn_require_no_import_or_reference_change(call->node->machine.kv, &r->txn,
-                                                         &call->arena);
+        config_txn_require_fence_key_unchanged(call->node->machine.kv, &r->txn, &call->arena);
     if (!call_validate_write(call))
         return;
     if (fenced) {
@@ -109,7 +108,7 @@ static void plan(struct call_request *request)
     if (!waits)
         rest_prepare_change(rest, n->machine.kv, &call->arena, &a, &writes);
     if (waits || rest->change->large) {
-        batch_handle_rest_write_too_large_for_one_txn(call);
+        batch_handle_oversized_rest_write(call);
         return;
     }
     if (!writes) {

@@ -100,10 +100,10 @@ static void respond_rollout(struct request_state *a, const struct rollout *r, in
             rollout_load_region_reports(call->node, r->id, &call->arena, &live.regions);
     }
     if (a->req->what == ROLLOUTS_CLIENTS)
-        rest_respond_rollout_clients(call->rest, r, live.census ? live.census : &empty_census,
-                                     &call->arena, &out);
+        rest_respond_with_rollout_clients(call->rest, r, live.census ? live.census : &empty_census,
+                                          &call->arena, &out);
     else
-        rest_respond_rollout(call->rest, r, &live, call->node->machine.kv, &call->arena, &out);
+        rest_respond_with_rollout(call->rest, r, &live, call->node->machine.kv, &call->arena, &out);
     respond(a, &out);
 }
 
@@ -283,7 +283,7 @@ static void try_gates(void *context)
             continue;
         *g = (struct rollout_gate_query){ .on_result = on_gate_trial, .context = a };
         struct rollout_gate_result result =
-            !rollout_plan_changes_any_key_of_kind(&r->plan, false) &&
+            !rollout_plan_has_change_of_kind(&r->plan, false) &&
                     rollout_promql_uses_host_list_variables(r->plan.gates[i].text)
                 ? rollout_make_gate_result(ROLLOUT_HOLDS,
                                            "flags roll out by user, so $in and $out have no hosts")

@@ -302,8 +302,8 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
         return row->error;
     struct span root = keys_prefix(s->kind == DELIVERY_FLAGS ? KEYS_FLAG : KEYS_CONFIG);
     struct span key = ARENA_JOIN(&x->arena, root, s->environment, SPAN("/"), s->text);
-    return client_error_tag_with_required_read_access(row->error, key, s->kind != DELIVERY_KEY,
-                                                      &x->arena);
+    return client_error_prepend_read_permission_tag(row->error, key, s->kind != DELIVERY_KEY,
+                                                    &x->arena);
 }
 
 /* True if the census includes the clients of `user`. Normally it includes only the users from whom

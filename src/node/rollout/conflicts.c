@@ -18,7 +18,7 @@ struct lost_end {
     struct rollout_state next; /* the state that the rollout should have */
 };
 
-bool rollout_is_state_conflict_record(const struct kv_version *v)
+bool rollout_is_conflict_about_rollout_state(const struct kv_version *v)
 {
     struct span start = SPAN("{\"key\":\"");
     return span_starts(kv_key(v), keys_prefix(KEYS_CONFLICT)) && span_starts(kv_value(v), start) &&
@@ -56,7 +56,7 @@ static bool read_lost_end(struct node *n, const struct kv_version *v, struct los
     const struct kv *kv = n->machine.kv;
     struct region_conflict c;
     struct rollout_state lost;
-    if (!rollout_is_state_conflict_record(v) ||
+    if (!rollout_is_conflict_about_rollout_state(v) ||
         region_conflict_decode(kv_value(v), &n->turn, &c) != ERR_OK ||
         !rollout_encoded_state_is_finished(c.value) ||
         !rollout_state_decode(c.value, &n->turn, &lost) || !lost.n_log)
@@ -138,7 +138,7 @@ bool rollout_was_ended_by_other_home_region(struct node *n, const struct rollout
     return true;
 }
 
-void rollout_mark_done_if_former_home_region_finished(struct node *n)
+void rollout_mark_done_if_completed_by_former_home(struct node *n)
 {
     struct kv_range_result all = unchecked_conflicts(n);
     struct lost_end end;

@@ -198,7 +198,7 @@ static void on_census_done(void *context)
                                 .region = regions_local_name(n->machine.regions) };
     struct rollout_state next;
     if (r && !d->home) {
-        rollout_store_local_region_progress_report(n, r, &d->memory, &f);
+        rollout_propose_report_for_local_region(n, r, &d->memory, &f);
     } else if (r &&
                rollout_was_ended_by_other_home_region(n, r, &d->draft_checked_revision, &next)) {
         /* Another home region has ended the rollout. If it rolled back, roll back here too. If it
@@ -211,7 +211,7 @@ static void on_census_done(void *context)
             &n->turn);
         f.n_regions = rollout_load_region_reports(n, r->id, &n->turn, &f.regions);
         f.ahead = rollout_find_blocking_rollout_id(
-            rollout_get_active_not_ended_by_direct_write(config_get_rollout_index(n)), r);
+            rollout_get_rollouts_still_in_effect(config_get_rollout_index(n)), r);
         if (rollout_compute_next_state(r, &d->memory, &f, &n->turn, &next) &&
             clock_allows(n, r, &next))
             propose(d, r, &next);

@@ -56,9 +56,9 @@ static void write_own(struct node *n, const struct txn *t, const struct rollout 
         rollout_audit_state_transition(n, &r, stops, census);
 }
 
-void rollout_store_local_region_progress_report(struct node *n, const struct rollout *r,
-                                                struct rollout_leader_state *leader,
-                                                const struct rollout_inputs *inputs)
+void rollout_propose_report_for_local_region(struct node *n, const struct rollout *r,
+                                             struct rollout_leader_state *leader,
+                                             const struct rollout_inputs *inputs)
 {
     struct span self = regions_local_name(n->machine.regions),
                 key = rollout_region_report_key(self, r->id, &n->turn);

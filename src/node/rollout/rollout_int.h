@@ -96,7 +96,7 @@ void rollout_audit_state_transition(struct node *n, const struct request *reques
 /* ---- conflicts.c ---- */
 
 /* True if `v` is a stored conflict about a rollout's state. */
-bool rollout_is_state_conflict_record(const struct kv_version *v);
+bool rollout_is_conflict_about_rollout_state(const struct kv_version *v);
 /* True if the rollout `r` is still running here, but a former or concurrent home region has ended
  * it. Sets *next to its final state. *draft_checked_revision lets this function skip a draft that
  * has not changed since the last call. Start it at 0, and keep it between calls. */
@@ -106,7 +106,7 @@ bool rollout_was_ended_by_other_home_region(struct node *n, const struct rollout
 /* Handles rollouts that another region completed while it was the home region. Marks them as done
  * here too, even if this region has rolled them back. Called periodically on the leader of the
  * current home region. */
-void rollout_mark_done_if_former_home_region_finished(struct node *n);
+void rollout_mark_done_if_completed_by_former_home(struct node *n);
 
 /* ---- regions.c ---- */
 
@@ -115,9 +115,9 @@ size_t rollout_load_region_reports(struct node *n, int64_t id, struct arena *are
                                    const struct rollout_region_report **out);
 struct rollout_regions rollout_list_region_names(struct node *n, struct arena *arena);
 /* Writes this region's report. Called on the leader of a region that is not the home region. */
-void rollout_store_local_region_progress_report(struct node *n, const struct rollout *r,
-                                                struct rollout_leader_state *leader,
-                                                const struct rollout_inputs *inputs);
+void rollout_propose_report_for_local_region(struct node *n, const struct rollout *r,
+                                             struct rollout_leader_state *leader,
+                                             const struct rollout_inputs *inputs);
 void rollout_delete_old_region_reports(struct node *n);
 
 /* ---- calls.c ---- */

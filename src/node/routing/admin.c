@@ -22,7 +22,7 @@ static void audit(struct call *call, enum err e)
 {
     const struct region_rest_request *a = call->rest->regions;
     const struct http_request *r = &call->http;
-    struct span body = span_text(redact_urls_copy(r->body, &call->arena));
+    struct span body = span_text(redact_urls_into_arena(r->body, &call->arena));
     const char *const names[] = { "method", "path", "query", a->webhook.len ? "prefix" : "body" };
     const struct span values[] = { r->method, r->path, r->query,
                                    a->webhook.len ? a->prefix : body };
@@ -140,7 +140,7 @@ static void run_here(struct call *call)
     if (verb == REGIONS_STATUS)
         regions_respond_with_status_json(call);
     else if (verb == REGIONS_WHAT_IF_LOST)
-        regions_respond_data_loss_preview(call);
+        regions_handle_data_loss_preview_request(call);
     else
         run_task(call);
 }
@@ -274,7 +274,7 @@ static void run(struct call_request *request)
     else if (!conflict_webhook_url_is_allowed(call->rest->regions->webhook, &call->arena))
         call_refuse_http(call, ERR_BAD_REQUEST, "/webhook: must be https, or http to this machine");
     else if (verb == REGIONS_EXPLAIN && call->node->machine.regions)
-        routing_handle_geodns_explain(call);
+        routing_handle_geodns_explain_request(call);
     else if (verb >= REGIONS_CONFLICTS && verb <= REGIONS_DISCARD)
         region_conflicts_handle_rest(call);
     else if (regions_current_table(call->node->machine.regions))

@@ -80,7 +80,7 @@ static void read_from_home(struct routing_call_state *x, int64_t timeout_ms,
         call_end(x->call, ERR_TOO_MANY_REQUESTS);
         return;
     }
-    session_track_replication_groups_of_key_range(x, HOME_KEY, SPAN_NONE);
+    session_record_access_to_key_range(x, HOME_KEY, SPAN_NONE);
     /* The function above has also set x->key, the key by which this request is routed, to HOME_KEY.
      * Undo that, or the client's own request could be forwarded to the home region. */
     x->key = SPAN_NONE;

@@ -82,7 +82,7 @@ static void cursor_seek(struct cursor *c, size_t at, struct arena *arena)
                                 : json_object_get(c->page, "next_page_token");
     buf_open(&text, arena->alloc);
     if (json_is_string(id))
-        jsonr_append_unquoted(id, &text);
+        jsonr_append_as_plain_string_or_json(id, &text);
     c->id = arena_take(arena, &text);
 }
 
@@ -250,7 +250,7 @@ static void on_response(struct routing_call_state *x)
     query_next(call, s);
 }
 
-void conflicts_send_api_request_to_other_regions(struct call *call, struct span local_response)
+void conflicts_fan_out_request_to_other_regions(struct call *call, struct span local_response)
 {
     static const struct work_ops surveying = { 0 };
     const struct regions *regions = call->node->machine.regions;
@@ -264,7 +264,7 @@ void conflicts_send_api_request_to_other_regions(struct call *call, struct span 
     for (size_t i = 0; t && i < t->n_regions; i++)
         if (!span_equal(t->regions[i].name, s->names[0]))
             s->names[s->n++] = arena_copy(&call->arena, t->regions[i].name);
-    query_remove_all(&call->http.query, SPAN("region"), &call->arena);
+    query_remove_params_by_name(&call->http.query, SPAN("region"), &call->arena);
     routing_get_call_state(call)->conflict = SPAN_NONE;
     call_push_work_item(call, &s->work, &surveying);
     query_next(call, s);

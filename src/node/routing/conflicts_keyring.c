@@ -9,7 +9,7 @@
 struct span conflict_get_keyring_store_key(const struct region_conflict *c, struct arena *arena)
 {
     return store_key_holds_archived_transit_key(c->key)
-               ? keyring_archive_path_to_transit_key_path(c->key, arena)
+               ? keyring_get_transit_store_key_from_archive_key(c->key, arena)
                : c->key;
 }
 
@@ -49,9 +49,9 @@ bool conflict_restore_would_overwrite_keyring(struct call *call, const struct re
            !(is_of_revoked_key(c) || was_trimmed(call, c, kv_value(now)));
 }
 
-struct span conflict_cap_restored_min_transit_key_version(struct call *call,
-                                                          const struct region_conflict *c,
-                                                          struct span restored_value)
+struct span conflict_cap_transit_key_min_version_on_restore(struct call *call,
+                                                            const struct region_conflict *c,
+                                                            struct span restored_value)
 {
     const struct kv_version *stored = kv_get(call->node->machine.kv, c->key, 0);
     struct secret_keys restored;
@@ -92,7 +92,8 @@ void conflict_back_up_keyring_before_restore(struct call *call, const struct reg
         key_archive_remove_deletion_markers(call->node, t, ring_key, c->value);
 }
 
-bool conflict_require_only_encryption_keys_lost(struct call *call, const struct region_conflict *c)
+bool conflict_refuse_unless_only_encryption_keys_lost(struct call *call,
+                                                      const struct region_conflict *c)
 {
     if (loss_of(call, c).only_keys)
         return true;

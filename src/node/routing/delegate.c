@@ -146,7 +146,7 @@ static void on_replicated(struct routing_call_state *x)
         return;
     }
     if (reply.err == ERR_REGION_DRAINED) {
-        routing_reject_for_drained_region(call, HOME_KEY);
+        routing_reject_write_to_drained_region(call, HOME_KEY);
         return;
     }
     if (reply.err == ERR_OK && x->rest_of_command.len) {
@@ -257,7 +257,7 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
         splits && local.txn.n_success ? routing_encode_write_as_command(call, &local) : SPAN_NONE;
     x->target = arena_copy(&call->arena, place.home);
     x->answered = on_home_response;
-    session_track_replication_groups_of_key_range(x, HOME_KEY, SPAN_NONE);
+    session_record_access_to_key_range(x, HOME_KEY, SPAN_NONE);
     /* As a side effect, the function above has made HOME_KEY the call's routing key. Undo that.
      * This write may be part of a login that precedes the client's actual request, and that request
      * must be routed by its own key. */

@@ -55,15 +55,15 @@ static int64_t group_size(struct node *n, uint32_t group)
     return keys;
 }
 
-int64_t mass_delete_key_count_confirmed_by_caller(const struct call *call)
+int64_t mass_delete_get_confirmed_key_count(const struct call *call)
 {
     if (call->rest && call->rest->confirm_deletions)
         return call->rest->confirm_deletions;
     return call->regional ? call->regional->confirm_deletions : 0;
 }
 
-bool mass_delete_check_call_is_within_limit(struct routing_call_state *routing, struct span user,
-                                            const struct region_verdict *verdict)
+bool mass_delete_enforce_limit_for_call(struct routing_call_state *routing, struct span user,
+                                        const struct region_verdict *verdict)
 {
     struct node *n = routing->call->node;
     int64_t count = (int64_t)verdict->deletions, recent = 0;
@@ -71,7 +71,7 @@ bool mass_delete_check_call_is_within_limit(struct routing_call_state *routing, 
     /* If this write is a retry after a conflict, do not count its deletions again. The first
      * attempt was counted, but deleted nothing. */
     int64_t counted = key == routing->counted_key ? routing->counted_deletions : 0;
-    if (count <= mass_delete_key_count_confirmed_by_caller(routing->call) || count <= counted)
+    if (count <= mass_delete_get_confirmed_key_count(routing->call) || count <= counted)
         return true;
     struct deleter *d = deleter_of(n, hash_bytes(user, verdict->group));
     for (int i = 0; i < WINDOW_S; i++)
@@ -94,7 +94,7 @@ bool mass_delete_check_call_is_within_limit(struct routing_call_state *routing, 
     return false;
 }
 
-void mass_delete_limit_free_caller_counters(struct node *n)
+void mass_delete_free_per_caller_counters(struct node *n)
 {
     struct federation *f = n->state.federation;
     if (f->deleters)

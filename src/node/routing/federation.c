@@ -141,7 +141,7 @@ static void close(struct node *n)
 {
     struct federation *f = n->state.federation;
     CHECK(!f->waiting.n && !f->incoming && !f->n_forwarded);
-    mass_delete_limit_free_caller_counters(n);
+    mass_delete_free_per_caller_counters(n);
     buf_close(&f->push_token);
     VEC_CLOSE(&f->waiting, &n->alloc);
     VEC_CLOSE(&f->blocking, &n->alloc);
@@ -154,6 +154,6 @@ const struct subsystem federation_subsystem = { .name = "federation",
                                                 .end = end,
                                                 .close = close,
                                                 .dropped =
-                                                    routing_reset_caught_up_flag_and_session_token,
+                                                    routing_reset_state_before_checkpoint_load,
                                                 .reauthorize = forward_reauthorize_blocking_queries,
                                                 .tick = tick };

@@ -75,7 +75,7 @@ static bool stays_off(struct span definition, const struct kv_version *override,
 
 /* ---- storing an override ---- */
 
-bool flag_override_try_turn_flags_off_locally(struct routing_call_state *routing)
+bool flag_override_try_run_kill_switch_locally(struct routing_call_state *routing)
 {
     struct call *call = routing->call;
     struct node *n = call->node;
@@ -125,7 +125,7 @@ enum err flag_override_validate_write(struct call *call, const struct request *r
             continue;
         const struct kv_version *v =
             is_put_below(op, KEYS_FLAG) ? stored_flag(n, op->put.key) : NULL;
-        if (!v || !flagset_change_only_switches_off(kv_value(v), op->put.value, &n->turn))
+        if (!v || !flagset_change_is_kill_switch(kv_value(v), op->put.value, &n->turn))
             return refusal(call, ERR_FLAG_OVERRIDE);
         const struct kv_version *earlier = served_override(n, op->put.key);
         if (earlier && !stays_off(op->put.value, earlier, &n->turn))
@@ -167,7 +167,7 @@ static enum err require_unchanged_overrides(struct call *call, struct kv_txn *tx
     return ERR_OK;
 }
 
-enum err flag_rewrite_write_as_region_local_override(struct call *call, struct request *r)
+enum err flag_convert_kill_switch_to_flag_override(struct call *call, struct request *r)
 {
     struct keys_buffer buffer;
     enum err e = call_reauthorize_kv_request(call, r);
@@ -234,7 +234,7 @@ static bool is_obsolete(struct node *n, struct kill_switch_check *check,
 {
     const struct kv_version *now = stored_flag(n, key), *history[HISTORY_MAX];
     if (!now || (span_equal(kv_key(now), key) && is_off_for_everybody(n, now, override) &&
-                 !kill_switch_must_rewrite_already_off_flag(check, now)))
+                 !kill_switch_needs_write_even_if_flag_is_off(check, now)))
         return true;
     size_t count = kv_versions(n->machine.kv, key, 0, history, HISTORY_MAX);
     for (size_t i = 0; i < count && history[i]->mod_revision > override->mod_revision; i++) {
@@ -271,7 +271,7 @@ static void end_override(struct node *n, const struct kv_version *override, stru
     txn_put(&t, keys_prefix(KEYS_PENDING), &empty);
     const struct kv_version *now = stored_flag(n, key);
     if (!now || !is_off_for_everybody(n, now, override))
-        region_add_flag_override_ended_alarm(n, &t, key, !now);
+        region_raise_alarm_for_ended_flag_override(n, &t, key, !now);
     struct request r = txn_to_request(&t, true);
     r.author = SPAN("regions");
     if (replica_propose(n, &r, NULL, 0) == ERR_OK)
@@ -306,7 +306,7 @@ static struct span build_change(struct node *n, const struct kv_version *overrid
     jsonw_put_text(&w, "environment", environment);
     jsonw_put_text(&w, "key", name);
     jsonw_put_number(&w, "if_version",
-                     span_equal(kv_key(now), key) ? kv_version_counted_across_deletes(now) : 0);
+                     span_equal(kv_key(now), key) ? kv_get_cumulative_version_number(now) : 0);
     jsonw_name(&w, "value");
     jsonw_raw(&w, off);
     jsonw_object_end(&w);
@@ -362,7 +362,7 @@ static void forget_delivery(struct node *n, size_t at)
     struct override_delivery *d = f->deliveries.items[at];
     f->deliveries.items[at] = f->deliveries.items[--f->deliveries.n];
     if (d->forwarding)
-        region_forward_cancel(n, d->forwarding);
+        region_cancel_forwarded_request(n, d->forwarding);
     mem_free(&n->alloc, d, sizeof(*d));
 }
 

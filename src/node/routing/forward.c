@@ -104,7 +104,7 @@ static void on_answer(void *context, enum err e, const struct region_frame_answe
     x->retry_ms = 0;
     if (a)
         copy_response(x, a);
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
     x->answered(x);
 }
 
@@ -137,7 +137,7 @@ static void cancel(struct call *call)
     if (call->regional->blocks && !call->node->state.stopping)
         send_cancellation(call->regional);
     untrack(call->regional);
-    region_forward_cancel(call->node, call->regional->forwarding);
+    region_cancel_forwarded_request(call->node, call->regional->forwarding);
 }
 
 static const struct work_ops forwarded = { .gone = cancel };
@@ -167,8 +167,7 @@ void forward_http_request_to_target_region(struct routing_call_state *routing,
     buf_open(&headers, &n->alloc);
     put_number(&headers, HOPS_HEADER, routing->hops + 1);
     put_number(&headers, AUTH_HEADER, auth_enabled(n->machine.auth));
-    put_number(&headers, "confirm_deletions",
-               mass_delete_key_count_confirmed_by_caller(routing->call));
+    put_number(&headers, "confirm_deletions", mass_delete_get_confirmed_key_count(routing->call));
     put_header(&headers, SPAN(SESSION_HEADER),
                session_encode_consistency_tokens(&routing->session, &routing->call->arena));
     /* Put our request ID before the client's headers. The receiver uses the first header of this
@@ -636,7 +635,7 @@ void forward_handle_incoming_request(struct node *n, struct region_caller caller
         run_consul_call(call, e);
     else
         call_run_or_refuse_forwarded_request(call, e);
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 void forward_reject_incoming_requests_if_partitioned(struct node *n)

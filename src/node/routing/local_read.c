@@ -53,7 +53,7 @@ static void classify(struct routing_call_state *x, struct span key, struct span 
     x->groups = x->absent = 0;
     x->arriving = x->incomplete = x->unopened = x->homed_elsewhere = false;
     x->homed_here = x->has_no_home = x->home_in_transit = false;
-    session_track_replication_groups_of_key_range(x, key, range_end);
+    session_record_access_to_key_range(x, key, range_end);
     x->key = SPAN_NONE;
 }
 
@@ -90,7 +90,7 @@ static bool check(struct routing_call_state *x)
     else if (x->home_in_transit && awaits_home(x))
         call_end(x->call, ERR_REGION_MOVING);
     else
-        return session_admit_call_unless_region_stale(x);
+        return session_check_region_is_fresh_enough(x);
     return false;
 }
 
@@ -149,7 +149,7 @@ bool routing_defer_read_if_stale(struct call *call, void (*resume)(struct call *
 /* Checks that this region's data is recent enough for an xDS stream. If not, rejects the call and
  * returns false. It does not wait for the region to catch up, because xDS clients reconnect by
  * themselves. */
-bool routing_admit_xds_stream_if_region_is_fresh(struct call *call)
+bool routing_check_consistency_for_xds_stream(struct call *call)
 {
     if (!demands_consistency(call) || !routing_caller_is_authenticated(call))
         return true;
@@ -257,7 +257,7 @@ bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct c
     return true;
 }
 
-bool routing_admit_subscription_unless_stale(struct call *call)
+bool routing_check_region_can_serve_subscription(struct call *call)
 {
     struct routing_call_state *x = call->regional;
     if (!x || !x->local_read)

@@ -127,8 +127,8 @@ static void reject_local_keys(struct call *call, const struct footprint *f)
         routing_reject_keys_with_different_homes(call, f->homed, f->local);
 }
 
-bool routing_reject_if_keys_span_regions(const struct routing_call_state *routing,
-                                         const struct request *r)
+bool routing_reject_if_keys_need_different_regions(const struct routing_call_state *routing,
+                                                   const struct request *r)
 {
     struct call *call = routing->call;
     bool wants_home = routing_requested_consistency_level(call) == CONSISTENCY_HOME;

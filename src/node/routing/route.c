@@ -34,7 +34,7 @@ static void refuse_absent(struct call *call, struct span key)
 /* Rejects a write because a region is drained. If the key has a home region, the error names that
  * region, because it may not be the one to which the client sent the write. For etcd and Vault
  * clients, the message still starts with the standard text, by which they recognize the error. */
-void routing_reject_for_drained_region(struct call *call, struct span key)
+void routing_reject_write_to_drained_region(struct call *call, struct span key)
 {
     const struct regions *regions = call->node->machine.regions;
     struct region_key_placement place = region_get_key_placement(regions, key.len ? key : HOME_KEY);
@@ -60,7 +60,7 @@ static void reject_with_verdict(struct call *call, const struct region_verdict *
     if (v->err == ERR_REGION_ABSENT)
         refuse_absent(call, v->key);
     else if (v->err == ERR_REGION_DRAINED)
-        routing_reject_for_drained_region(call, v->key);
+        routing_reject_write_to_drained_region(call, v->key);
     else if (v->err == ERR_REGION_MIXED)
         routing_reject_keys_with_different_homes(call, v->key, v->other_key);
     else if (v->err == ERR_REGION_ELSEWHERE || v->err == ERR_REGION_MOVING)
@@ -97,7 +97,7 @@ static void run_here(struct routing_call_state *x)
         routing_begin_global_quorum_request(x);
     else if (revision)
         routing_reject_call(x->call, ERR_REGION_REPEATED, "revision %lld", (long long)revision);
-    else if (!reject_write_on_standby(x) && session_admit_call_unless_region_stale(x))
+    else if (!reject_write_on_standby(x) && session_check_region_is_fresh_enough(x))
         x->go_on(x->call);
 }
 
@@ -157,7 +157,7 @@ static void send_home_response(struct routing_call_state *x)
  * read it back. */
 static void on_home_response(struct routing_call_state *x)
 {
-    if ((!x->answer || x->answer->status == 503) && flag_override_try_turn_flags_off_locally(x))
+    if ((!x->answer || x->answer->status == 503) && flag_override_try_run_kill_switch_locally(x))
         return;
     if (retry_after_catalog_is_published(x))
         return;
@@ -187,7 +187,7 @@ static bool home_settled(struct routing_call_state *x)
 
 static void on_fenced(struct routing_call_state *x)
 {
-    if (flag_override_try_turn_flags_off_locally(x) ||
+    if (flag_override_try_run_kill_switch_locally(x) ||
         routing_reject_call_if_on_standby(x->call, ERR_REGION_FENCED))
         return;
     x->call->node->metrics.region_writes_fenced += !x->reads;
@@ -201,7 +201,7 @@ static void on_fenced(struct routing_call_state *x)
 static void on_no_home(struct routing_call_state *x, struct region_key_placement place)
 {
     enum err e = place.may == REGION_MOVING ? ERR_REGION_MOVING : ERR_REGION_JOINING;
-    if (!flag_override_try_turn_flags_off_locally(x) &&
+    if (!flag_override_try_run_kill_switch_locally(x) &&
         !routing_reject_call_if_on_standby(x->call, e))
         call_end(x->call, e);
 }
@@ -384,7 +384,7 @@ static void classify_rest(struct routing_call_state *x)
     x->reads = !rest_request_modifies_state(c, &x->call->http);
     x->forwardable = !x->reads || wants_home(x->call);
     if (rest_route_accesses_home_region_data(c))
-        session_track_replication_groups_of_key_range(x, HOME_KEY, SPAN_NONE);
+        session_record_access_to_key_range(x, HOME_KEY, SPAN_NONE);
     else if (rest_is_raw_kv_request(c))
         session_track_replication_groups_of_request(x, &c->request);
 }
@@ -393,7 +393,7 @@ static bool refuse_mixed_rest(const struct routing_call_state *x)
 {
     struct call *call = x->call;
     if (call->rest->route == ROUTE_KEYS)
-        return routing_reject_if_keys_span_regions(x, &call->rest->request);
+        return routing_reject_if_keys_need_different_regions(x, &call->rest->request);
     return (call->from->relayed || call_requires_global_quorum(call)) &&
            routing_reject_if_txn_writes_registry(call);
 }
@@ -403,7 +403,7 @@ static bool route_rest(struct call *call, void (*go_on)(struct call *call))
     const struct rest_call *c = call->rest;
     if (call_has_session_token(call) &&
         (rest_route_accesses_home_region_data(c) || rest_is_raw_kv_request(c)) &&
-        session_reject_token_unless_multi_region(call))
+        session_reject_token_if_no_region_table(call))
         return true;
     if (!call->node->machine.regions)
         return false;
@@ -516,7 +516,7 @@ __attribute__((noinline)) static bool classify_and_route(struct call *call, stru
         routing_get_call_state(call)->message = arena_copy(&call->arena, bytes);
         return true;
     }
-    if (session_reject_token_unless_multi_region(call) || refuse_arriving(&probe))
+    if (session_reject_token_if_no_region_table(call) || refuse_arriving(&probe))
         return true;
     bool global = call_requires_global_quorum(call) && call->node->machine.regions;
     if ((!(probe.groups | probe.absent) && !probe.key.len && !global) ||
@@ -534,7 +534,7 @@ __attribute__((noinline)) static bool classify_and_route(struct call *call, stru
     x->reads = probe.reads;
     x->forwardable = probe.forwardable;
     audit_save_request_keys(call, r);
-    if (routing_reject_if_keys_span_regions(x, r))
+    if (routing_reject_if_keys_need_different_regions(x, r))
         return true;
     assign_request_id(x, &(struct http_request){ .path = span_text(call->method->path) });
     if (!global && runs_without_checks(x))
@@ -594,7 +594,7 @@ static size_t count_range(struct call *call, const struct kv_delete *d)
 
 static bool on_propose_override(struct call *call, struct request *r)
 {
-    enum err e = flag_rewrite_write_as_region_local_override(call, r);
+    enum err e = flag_convert_kill_switch_to_flag_override(call, r);
     if (e == ERR_OK)
         return false;
     audit_log_request_outcome(call, r, e);
@@ -665,8 +665,7 @@ static bool on_propose_shared(struct call *call, struct request *r)
     struct routing_call_state *x = routing_get_call_state(call);
     if (await_lease(x, r, &v, e))
         return true;
-    session_track_replication_groups_of_key_range(x, request_of_auth(r->type) ? HOME_KEY : v.key,
-                                                  SPAN_NONE);
+    session_record_access_to_key_range(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
     if ((e != ERR_OK || v.deletions) && call_reauthorize_kv_request(call, r) != ERR_OK)
         /* The write is unauthorized, so skip the checks below and let the state machine deny it.
          * Their error messages could reveal to the caller how many keys the range has. */
@@ -676,7 +675,7 @@ static bool on_propose_shared(struct call *call, struct request *r)
      * limit. */
     bool steps = e == ERR_REGION_MANY && r->type == REQUEST_DELETE;
     v.deletions = steps ? count_range(call, &r->del) : v.deletions;
-    if ((e == ERR_OK || steps) && !mass_delete_check_call_is_within_limit(x, r->author, &v))
+    if ((e == ERR_OK || steps) && !mass_delete_enforce_limit_for_call(x, r->author, &v))
         return true;
     if (e != ERR_OK) {
         if (!routing_try_delegate_write_to_home_region(call, r) && !on_home_moved(call, e))
@@ -708,7 +707,7 @@ static bool reject_mass_deletion(struct call *call, size_t count)
     };
     struct request who = { .type = REQUEST_TXN };
     return v.group && login_set_request_author(call, &who) == ERR_OK &&
-           !mass_delete_check_call_is_within_limit(routing_get_call_state(call), who.author, &v);
+           !mass_delete_enforce_limit_for_call(routing_get_call_state(call), who.author, &v);
 }
 
 const struct regional_hooks federation_hooks = {
@@ -716,13 +715,13 @@ const struct regional_hooks federation_hooks = {
     .rest = on_rest_request,
     .message = on_message,
     .local_read = routing_defer_read_if_stale,
-    .may_subscribe = routing_admit_subscription_unless_stale,
-    .may_stream = routing_admit_xds_stream_if_region_is_fresh,
+    .may_subscribe = routing_check_region_can_serve_subscription,
+    .may_stream = routing_check_consistency_for_xds_stream,
     .push_token = session_get_token_covering_configs_and_flags,
     .propose = on_propose,
     .moved = on_home_moved,
     .deletes = reject_mass_deletion,
-    .confirmed_deletions = mass_delete_key_count_confirmed_by_caller,
+    .confirmed_deletions = mass_delete_get_confirmed_key_count,
     .delegate = routing_try_delegate_write_to_home_region,
     .catch_up = routing_defer_until_caught_up_with_home,
     .catch_up_for_login = routing_defer_login_until_caught_up_with_home,

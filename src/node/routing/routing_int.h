@@ -171,7 +171,7 @@ __attribute__((format(printf, 3, 4))) void routing_reject_call(struct call *call
                                                                const char *format, ...);
 /* Like routing_reject_call, but `text` replaces the error's standard text. */
 void routing_reject_with_text(struct call *call, enum err e, const char *text);
-void routing_reject_for_drained_region(struct call *call, struct span key);
+void routing_reject_write_to_drained_region(struct call *call, struct span key);
 /* A response whose body is one JSON object. */
 struct json_response {
     struct buf body;
@@ -195,8 +195,8 @@ void routing_reject_keys_with_different_homes(struct call *call, struct span key
                                               struct span other_key);
 /* Rejects a request on raw keys that no single region can serve: some of its keys require
  * forwarding it to another region, and that region cannot serve the remaining keys. */
-bool routing_reject_if_keys_span_regions(const struct routing_call_state *routing,
-                                         const struct request *r);
+bool routing_reject_if_keys_need_different_regions(const struct routing_call_state *routing,
+                                                   const struct request *r);
 /* Rejects a transaction that changes the service registry, which must never be forwarded. */
 bool routing_reject_if_txn_writes_registry(struct call *call);
 
@@ -205,10 +205,11 @@ bool routing_reject_if_txn_writes_registry(struct call *call);
 bool routing_defer_read_if_stale(struct call *call, void (*resume)(struct call *call));
 bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct call *call));
 bool routing_defer_watch_if_stale(struct call *call, const struct request *r, struct span message);
-bool routing_admit_subscription_unless_stale(struct call *call); /* false if it rejected the call */
+bool routing_check_region_can_serve_subscription(
+    struct call *call); /* false if it rejected the call */
 /* Checks that this region is as up to date as the call demands before it opens an xDS stream. If
  * not, rejects the call and returns false. */
-bool routing_admit_xds_stream_if_region_is_fresh(struct call *call);
+bool routing_check_consistency_for_xds_stream(struct call *call);
 
 /* ---- barrier.c ---- */
 
@@ -221,7 +222,7 @@ bool routing_await_read_index_if_needed(const struct routing_call_state *routing
                                         void (*resume)(struct call *call));
 /* Sets federation.caught_up once this member has caught up with its leader after loading state. */
 void routing_set_caught_up_flag_if_ready(struct node *n);
-void routing_reset_caught_up_flag_and_session_token(struct node *n);
+void routing_reset_state_before_checkpoint_load(struct node *n);
 
 /* ---- session.c ---- */
 
@@ -238,13 +239,13 @@ bool session_token_has_newer_region_table(const struct call *call);
 /* If the call has a session token but this cluster has no region table, rejects the call and
  * returns true. The cluster may be an empty replacement for a lost region, so ignoring the token
  * could hide the client's earlier writes. */
-bool session_reject_token_unless_multi_region(struct call *call);
+bool session_reject_token_if_no_region_table(struct call *call);
 /* Returns a session token that covers this member's current configs and flags. The span is valid
  * until the state changes. */
 struct span session_get_token_covering_configs_and_flags(struct node *n);
 /* Records that the call accesses the replication groups of this key or range. */
-void session_track_replication_groups_of_key_range(struct routing_call_state *routing,
-                                                   struct span key, struct span range_end);
+void session_record_access_to_key_range(struct routing_call_state *routing, struct span key,
+                                        struct span range_end);
 void session_track_replication_groups_of_request(struct routing_call_state *routing,
                                                  const struct request *r);
 /* True if the call need not wait for the writes in its session token. There are two cases:
@@ -254,7 +255,7 @@ void session_track_replication_groups_of_request(struct routing_call_state *rout
 bool session_can_skip_wait_for_replication(struct routing_call_state *routing);
 /* Rejects the call and returns false if this region's data is too old for the call's session token
  * or max_staleness_ms. */
-bool session_admit_call_unless_region_stale(struct routing_call_state *routing);
+bool session_check_region_is_fresh_enough(struct routing_call_state *routing);
 size_t session_build_response_headers(struct call *call, struct http_header *out);
 
 /* ---- forward.c ---- */
@@ -318,12 +319,11 @@ struct span routing_encode_write_as_command(struct call *call, const struct requ
 
 /* Called when a call's home region is unavailable. If the call switches flags off, runs it in this
  * region and returns true. */
-bool flag_override_try_turn_flags_off_locally(struct routing_call_state *routing);
+bool flag_override_try_run_kill_switch_locally(struct routing_call_state *routing);
 enum err flag_override_validate_write(struct call *call, const struct request *r) MUST_CHECK;
 /* Authorizes and validates a write that switches flags off while their home region is unavailable.
  * Then rewrites `r` to store flag overrides instead of the flags. */
-enum err flag_rewrite_write_as_region_local_override(struct call *call,
-                                                     struct request *r) MUST_CHECK;
+enum err flag_convert_kill_switch_to_flag_override(struct call *call, struct request *r) MUST_CHECK;
 void flag_overrides_reconcile_with_home_region(struct node *n);
 void flag_overrides_close(struct node *n);
 
@@ -334,10 +334,10 @@ bool conflict_webhook_url_is_allowed(struct span webhook, struct arena *arena);
 
 /* ---- deletions.c ---- */
 
-int64_t mass_delete_key_count_confirmed_by_caller(const struct call *call);
-bool mass_delete_check_call_is_within_limit(struct routing_call_state *routing, struct span user,
-                                            const struct region_verdict *verdict);
-void mass_delete_limit_free_caller_counters(struct node *n);
+int64_t mass_delete_get_confirmed_key_count(const struct call *call);
+bool mass_delete_enforce_limit_for_call(struct routing_call_state *routing, struct span user,
+                                        const struct region_verdict *verdict);
+void mass_delete_free_per_caller_counters(struct node *n);
 
 /* ---- admin.c, status.c, traffic.c, conflicts.c: REST handlers ---- */
 
@@ -345,8 +345,8 @@ void mass_delete_limit_free_caller_counters(struct node *n);
  * call with that explanation and returns true. */
 bool routing_reject_if_own_region_was_removed(struct call *call, enum err e);
 void regions_respond_with_status_json(struct call *call);
-void regions_respond_data_loss_preview(struct call *call);
-void routing_handle_geodns_explain(struct call *call);
+void regions_handle_data_loss_preview_request(struct call *call);
+void routing_handle_geodns_explain_request(struct call *call);
 void routing_handle_load_balancer_health_check(struct call *call);
 void region_conflicts_handle_rest(struct call *call);
 
@@ -359,9 +359,9 @@ struct span conflict_get_keyring_store_key(const struct region_conflict *c, stru
 /* Returns the value to write when conflict `c` is restored. This is normally `restored_value`
  * unchanged. For a transit key, min_available_version is capped at its current value, because
  * raising it would make the older key versions unusable for good. */
-struct span conflict_cap_restored_min_transit_key_version(struct call *call,
-                                                          const struct region_conflict *c,
-                                                          struct span restored_value);
+struct span conflict_cap_transit_key_min_version_on_restore(struct call *call,
+                                                            const struct region_conflict *c,
+                                                            struct span restored_value);
 /* True if the conflict's store key currently holds a key ring (a set of encryption keys), which
  * restoring the conflict must not overwrite. */
 bool conflict_restore_would_overwrite_keyring(struct call *call, const struct region_conflict *c);
@@ -371,7 +371,8 @@ void conflict_back_up_keyring_before_restore(struct call *call, const struct reg
                                              struct txn *t);
 /* True if the conflict's losing write can be fully restored by adding its encryption keys to the
  * key archive, because nothing else was lost. Otherwise refuses the call and returns false. */
-bool conflict_require_only_encryption_keys_lost(struct call *call, const struct region_conflict *c);
+bool conflict_refuse_unless_only_encryption_keys_lost(struct call *call,
+                                                      const struct region_conflict *c);
 /* Adds to `t` a write that saves the conflict's encryption keys, if any, in the key archive. On
  * failure, refuses the call and returns false. */
 bool conflict_add_encryption_key_backup_to_txn(struct call *call, const struct region_conflict *c,
@@ -384,4 +385,4 @@ enum { CONFLICTS_PAGE_BYTES_MAX = 4 << 20 };
 /* Sends a conflicts request to the other regions after it has run here, and then responds to the
  * client. `local_response` is this region's response, or empty if this region does not have the
  * conflict. */
-void conflicts_send_api_request_to_other_regions(struct call *call, struct span local_response);
+void conflicts_fan_out_request_to_other_regions(struct call *call, struct span local_response);

@@ -36,7 +36,7 @@ bool session_token_has_newer_region_table(const struct call *call)
     return false;
 }
 
-bool session_reject_token_unless_multi_region(struct call *call)
+bool session_reject_token_if_no_region_table(struct call *call)
 {
     if (!call_has_session_token(call) || regions_current_table(call->node->machine.regions) ||
         !routing_caller_is_authenticated(call))
@@ -104,7 +104,7 @@ static bool track_one_key(struct routing_call_state *x, struct span key)
     const struct machine *m = &x->call->node->machine;
     struct region_key_placement place = region_get_key_placement(m->regions, key);
     if (place.kind == REGION_LOCAL) {
-        x->arriving |= region_peer_has_proposed_sharing_key(m->region, key);
+        x->arriving |= region_is_key_in_prefix_proposed_by_peer(m->region, key);
         return false;
     }
     *(place.may == REGION_ABSENT ? &x->absent : &x->groups) |= bit_of(x, place.group);
@@ -129,8 +129,8 @@ static void track_prefix_in_range(struct routing_call_state *x, struct span pref
         track_one_key(x, prefix);
 }
 
-void session_track_replication_groups_of_key_range(struct routing_call_state *routing,
-                                                   struct span key, struct span range_end)
+void session_record_access_to_key_range(struct routing_call_state *routing, struct span key,
+                                        struct span range_end)
 {
     const struct region_table *t = table_of(routing);
     if (track_one_key(routing, key) && !routing->key.len)
@@ -151,33 +151,32 @@ static void touch_txn(struct routing_call_state *x, const struct kv_txn *t)
     for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
         const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
         if (op->type == KV_OP_RANGE)
-            session_track_replication_groups_of_key_range(x, op->range.key, op->range.range_end);
+            session_record_access_to_key_range(x, op->range.key, op->range.range_end);
         else if (op->type == KV_OP_PUT)
-            session_track_replication_groups_of_key_range(x, op->put.key, SPAN_NONE);
+            session_record_access_to_key_range(x, op->put.key, SPAN_NONE);
         else if (op->type == KV_OP_DELETE)
-            session_track_replication_groups_of_key_range(x, op->del.key, op->del.range_end);
+            session_record_access_to_key_range(x, op->del.key, op->del.range_end);
         else if (op->type == KV_OP_TXN)
             touch_txn(x, op->txn);
     }
     for (size_t i = 0; i < t->n_compares; i++)
-        session_track_replication_groups_of_key_range(x, t->compares[i].key,
-                                                      t->compares[i].range_end);
+        session_record_access_to_key_range(x, t->compares[i].key, t->compares[i].range_end);
 }
 
 void session_track_replication_groups_of_request(struct routing_call_state *routing,
                                                  const struct request *r)
 {
     if (r->type == REQUEST_RANGE)
-        session_track_replication_groups_of_key_range(routing, r->range.key, r->range.range_end);
+        session_record_access_to_key_range(routing, r->range.key, r->range.range_end);
     else if (r->type == REQUEST_PUT)
-        session_track_replication_groups_of_key_range(routing, r->put.key, SPAN_NONE);
+        session_record_access_to_key_range(routing, r->put.key, SPAN_NONE);
     else if (r->type == REQUEST_DELETE)
-        session_track_replication_groups_of_key_range(routing, r->del.key, r->del.range_end);
+        session_record_access_to_key_range(routing, r->del.key, r->del.range_end);
     else if (r->type == REQUEST_TXN)
         touch_txn(routing, &r->txn);
     else if (request_changes_users_or_roles(r->type) ||
              (r->type >= REQUEST_USER_GET && r->type <= REQUEST_ROLE_LIST))
-        session_track_replication_groups_of_key_range(routing, HOME_KEY, SPAN_NONE);
+        session_record_access_to_key_range(routing, HOME_KEY, SPAN_NONE);
 }
 
 /* ---- session tokens ---- */
@@ -326,7 +325,7 @@ static bool meets_zero_staleness_at_home(const struct routing_call_state *x)
            !x->homed_elsewhere && !x->has_no_home && !home_is_fenced(x);
 }
 
-bool session_admit_call_unless_region_stale(struct routing_call_state *routing)
+bool session_check_region_is_fresh_enough(struct routing_call_state *routing)
 {
     struct call *call = routing->call;
     struct span worst = SPAN_NONE;

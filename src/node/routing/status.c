@@ -211,7 +211,7 @@ static void on_call_gone(struct call *call)
 
 static const struct work_ops inquiring = { .gone = on_call_gone };
 
-void regions_respond_data_loss_preview(struct call *call)
+void regions_handle_data_loss_preview_request(struct call *call)
 {
     const struct region_rest_request *a = call->rest->regions;
     struct inquiry *q = ARENA_NEW(&call->arena, struct inquiry);

@@ -16,7 +16,7 @@ static enum err may_read(struct call *call, struct span service)
     return call_authorize(call, call_acl_resource_for_prefix(CALL_READ, key, &call->arena));
 }
 
-void routing_handle_geodns_explain(struct call *call)
+void routing_handle_geodns_explain_request(struct call *call)
 {
     static const char *const reasons[] = {
         [CATALOG_FIT] = "serving",

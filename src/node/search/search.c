@@ -149,7 +149,7 @@ static struct span find_author(struct search *s, struct span key, struct secret_
             break;
     }
     const struct kv_version *first = writes[i - 1];
-    bool known = i < n || timeline_did_write_add_secret_version(kv, first, scratch);
+    bool known = i < n || timeline_is_new_secret_version(kv, first, scratch);
     return known ? kv_author(kv, first) : SPAN_NONE;
 }
 
@@ -191,7 +191,7 @@ static void visit_key(struct search *s, const struct kv_version *v, struct span 
     if (s->kind == SEARCH_SECRET) {
         read_secret(s, v, scratch, &item);
     } else {
-        item.version = kv_version_counted_across_deletes(v);
+        item.version = kv_get_cumulative_version_number(v);
         item.updated_ms = kv_updated_ms(v);
         item.by = kv_author(s->request.call->node->machine.kv, v);
     }

@@ -5,7 +5,7 @@
 #include "base/text.h"
 #include "node/secrets/secret_int.h"
 
-struct span seal_encode_info_for_joining_member(struct node *n)
+struct span seal_encode_key_id_and_settings_for_join(struct node *n)
 {
     const struct kv_version *config = seal_find_config(n);
     struct secret_keys roots;
@@ -31,7 +31,7 @@ static const char *try_key_service(struct node *n, const struct secret_seal *con
     return matches ? NULL : "the key service returned another key";
 }
 
-const char *seal_verify_can_unseal_before_joining(struct node *n, struct span seal_info)
+const char *seal_test_unseal_before_joining_cluster(struct node *n, struct span seal_info)
 {
     const struct seal *s = seal_of(n);
     struct secret_seal config;

@@ -72,14 +72,15 @@ uint64_t key_archive_compute_transit_key_id(const struct secret_keys *key)
  * have had the same name, so this compares `key` with the fingerprints that the marker stores. */
 static bool marker_is_of(const struct kv_version *marker, const struct secret_keys *key)
 {
-    return key->n && (keyring_deletion_marker_lists_fingerprint(
+    return key->n && (keyring_deletion_marker_contains_fingerprint(
                           kv_value(marker), key_archive_compute_transit_key_id(key)) ||
                       keyring_deletion_marker_lists_any_version(kv_value(marker), key));
 }
 
 static struct kv_range_result deletion_markers(struct node *n, struct span ring_key)
 {
-    return entries_below(n, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &n->turn), 0);
+    return entries_below(
+        n, keyring_build_store_prefix_of_key_archive(KEYRING_DELETED, ring_key, &n->turn), 0);
 }
 
 /* Returns the deletion markers for the store key `ring_key`, except those for the transit key that
@@ -103,7 +104,7 @@ static bool was_deleted(const struct kv_range_result *markers, const struct secr
 {
     uint64_t fingerprint = markers->n ? keyring_key_fingerprint(k) : 0;
     for (size_t i = 0; i < markers->n; i++)
-        if (keyring_deletion_marker_lists_fingerprint(kv_value(markers->items[i]), fingerprint))
+        if (keyring_deletion_marker_contains_fingerprint(kv_value(markers->items[i]), fingerprint))
             return true;
     return false;
 }
@@ -132,8 +133,10 @@ struct archived_keyrings key_archive_read_keyrings(struct node *n, struct span r
     if (!n->machine.regions && !has_inherited_keys(n))
         return out;
     const struct kv_range_result found[] = {
-        entries_below(n, keyring_archive_key_prefix(KEYRING_KEPT, ring_key, &n->turn), 0),
-        entries_below(n, keyring_archive_key_prefix(KEYRING_NEW, ring_key, &n->turn), 0)
+        entries_below(
+            n, keyring_build_store_prefix_of_key_archive(KEYRING_KEPT, ring_key, &n->turn), 0),
+        entries_below(n, keyring_build_store_prefix_of_key_archive(KEYRING_NEW, ring_key, &n->turn),
+                      0)
     };
     out.items = ARENA_ARRAY(&n->turn, struct secret_keys, found[0].n + found[1].n + 1);
     for (size_t k = 0; k < 2; k++)
@@ -242,7 +245,7 @@ static bool is_reachable(const struct archived_keyrings *kept, const struct seal
     return found;
 }
 
-bool key_archive_needs_seal_key_that_lost_conflict(struct node *n, const uint8_t *id)
+bool key_archive_is_missing_seal_key(struct node *n, const uint8_t *id)
 {
     struct secret_keys roots;
     bool missing = false, helps = !id;
@@ -318,7 +321,7 @@ enum err key_archive_add_seal_key_that_lost_conflict(struct node *n, const uint8
     struct secret_keys roots;
     uint8_t id[CIPHER_ID];
     cipher_id(key, id);
-    if (!key_archive_is_enabled(n) || !key_archive_needs_seal_key_that_lost_conflict(n, id) ||
+    if (!key_archive_is_enabled(n) || !key_archive_is_missing_seal_key(n, id) ||
         seal_read_ring(n, SPAN(SECRET_SEAL), &roots) != ERR_OK)
         return ERR_NOT_FOUND;
     if (region_get_key_placement(n->machine.regions, SPAN(KEYRING_KEPT)).may != REGION_WRITABLE)
@@ -335,8 +338,8 @@ int64_t key_archive_count_entries(struct node *n)
     return kv_count(n->machine.kv, SPAN(KEYRING_KEPT), keys_prefix_end(KEYS_KEYRING));
 }
 
-void key_archive_add_range_delete_to_txn(struct node *n, struct txn *t, struct span from,
-                                         struct span end)
+void key_archive_delete_range_in_txn(struct node *n, struct txn *t, struct span from,
+                                     struct span end)
 {
     if (keeps_keys(n) && kv_count(n->machine.kv, from, end))
         txn_delete(t, from, end);
@@ -364,10 +367,11 @@ void key_archive_add_deletion_marker(struct node *n, struct txn *t, struct span 
         buf_u64(&b, key_archive_compute_transit_key_id(&ring));
     uint64_t hash = siphash((struct siphash_key){ 0, 0 }, buf_all(&b), SPAN_NONE);
     struct span id = arena_format_span(t->arena, "%016" PRIx64, hash);
-    txn_put(
-        t,
-        ARENA_JOIN(t->arena, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, t->arena), id),
-        &b);
+    txn_put(t,
+            ARENA_JOIN(
+                t->arena,
+                keyring_build_store_prefix_of_key_archive(KEYRING_DELETED, ring_key, t->arena), id),
+            &b);
 }
 
 void key_archive_remove_deletion_markers(struct node *n, struct txn *t, struct span ring_key,

@@ -152,7 +152,7 @@ enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHE
     }
     if (by && key_archive_find_root_key(n, by, root) == ERR_OK)
         return ERR_OK;
-    if (key_archive_needs_seal_key_that_lost_conflict(n, NULL))
+    if (key_archive_is_missing_seal_key(n, NULL))
         return ERR_SEALED;
     return keys.n ? warn_if_key_is_awaited(n, SPAN(SECRET_SEAL), missing_key_error(n))
                   : ERR_NOT_FOUND;
@@ -211,7 +211,7 @@ enum err ring_decrypt(struct node *n, const struct key_ring *r, int64_t number, 
     cipher_wipe(key, sizeof(key));
     if (opened)
         return ERR_OK;
-    if (key_archive_needs_seal_key_that_lost_conflict(n, NULL))
+    if (key_archive_is_missing_seal_key(n, NULL))
         return ERR_SEALED;
     return e == ERR_OK || e == ERR_NOT_FOUND ? missing_key_error(n) : e;
 }
@@ -361,7 +361,7 @@ bool seal_ensure_root_key(struct call *call, enum err *e)
     if (*e != ERR_OK)
         return false;
     if (!missing)
-        seal_replicate_config(n, &t, s->ids[0], SPAN_NONE);
+        seal_add_replicated_config_to_txn(n, &t, s->ids[0], SPAN_NONE);
     seal_commit_txn(call, &t, true);
     return true;
 }

@@ -36,7 +36,7 @@ static enum err migrate_to_file(struct call *call, const char **detail)
     cipher_wipe(key, sizeof(key));
     if (e != ERR_OK)
         return e;
-    seal_replicate_config(n, &t, id, SPAN_NONE);
+    seal_add_replicated_config_to_txn(n, &t, id, SPAN_NONE);
     txn_require_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
     txn_delete(&t, SPAN(SECRET_SEAL_CONFIG), SPAN_NONE);
     seal_commit_change(call, &t);
@@ -108,7 +108,7 @@ static enum err put_seal(struct call *call, const struct seal_job *j)
     if (e != ERR_OK)
         return e;
     if (call->rest->secret->verb == SECRET_MIGRATE) {
-        if (!seal_earlier_changes_reached_all_regions(n, SECRET_MIGRATE))
+        if (!seal_all_regions_are_ready_for_operation(n, SECRET_MIGRATE))
             return ERR_SEAL_MOVED;
         e = seal_put_root_keys(n, &t, j->key);
         if (e != ERR_OK)

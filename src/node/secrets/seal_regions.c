@@ -52,7 +52,8 @@ const struct kv_version *seal_find_config(struct node *n)
     return shared && kv_value(shared).len ? shared : NULL;
 }
 
-void seal_replicate_config(struct node *n, struct txn *t, const uint8_t *id, struct span config)
+void seal_add_replicated_config_to_txn(struct node *n, struct txn *t, const uint8_t *id,
+                                       struct span config)
 {
     struct buf b;
     if (!key_archive_is_enabled(n) || !replica_is_in_config_home_region(n))
@@ -67,7 +68,7 @@ void seal_put_config(struct node *n, struct txn *t, const struct secret_seal *co
     struct buf b;
     buf_open(&b, &n->alloc);
     secret_seal_write(config, &b);
-    seal_replicate_config(n, t, config->id, buf_all(&b));
+    seal_add_replicated_config_to_txn(n, t, config->id, buf_all(&b));
     txn_require_unchanged(t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
     txn_put(t, SPAN(SECRET_SEAL_CONFIG), &b);
 }
@@ -82,7 +83,7 @@ void seal_replicate_existing_config(struct node *n)
     if (!id || !describes(own, id) || secrets_store_get(n, shared_config_key(n, id)))
         return;
     txn_require_mod_revision(&t, shared_config_key(n, id), 0);
-    seal_replicate_config(n, &t, id, kv_value(own));
+    seal_add_replicated_config_to_txn(n, &t, id, kv_value(own));
     (void)!replica_propose_txn(n, &t); /* Ignore errors: the next tick tries again. */
 }
 
@@ -97,7 +98,7 @@ static bool is_irreplaceable(struct node *n, const struct kv_version *own)
     return !copy || !span_equal(kv_value(copy), kv_value(own));
 }
 
-void seal_refresh_local_copy_of_config(struct node *n)
+void seal_copy_shared_seal_config_to_local(struct node *n)
 {
     if (!key_archive_is_enabled(n) || !replica_is_leader(n))
         return;
@@ -136,10 +137,10 @@ static bool all_regions_have(const struct node *n, struct span key)
  * - Changing the seal requires that all regions have the root keys.
  * - Adding a root key requires that all regions have the last change of the seal.
  * Otherwise a region that takes over as the home might be unable to decrypt a root key. */
-bool seal_earlier_changes_reached_all_regions(struct node *n, enum secret_verb verb)
+bool seal_all_regions_are_ready_for_operation(struct node *n, enum secret_verb verb)
 {
     struct span prefix =
-        keyring_archive_key_prefix(KEYRING_KEPT, SPAN(SECRET_SEAL_CONFIG), &n->turn);
+        keyring_build_store_prefix_of_key_archive(KEYRING_KEPT, SPAN(SECRET_SEAL_CONFIG), &n->turn);
     struct kv_range range = { .key = prefix, .range_end = kv_prefix_end(prefix, &n->turn) };
     struct kv_range_result changes;
     if (!secrets_cluster_is_federated(n))
@@ -154,7 +155,7 @@ bool seal_earlier_changes_reached_all_regions(struct node *n, enum secret_verb v
     return true;
 }
 
-bool seal_check_regions_allow_change(struct call *call, unsigned *polls)
+bool seal_check_change_is_safe_for_all_regions(struct call *call, unsigned *polls)
 {
     struct node *n = call->node;
     const struct secret_ask *a = call->rest->secret;
@@ -173,7 +174,7 @@ bool seal_check_regions_allow_change(struct call *call, unsigned *polls)
         secrets_refuse(call, ERR_LEVEL,
                        "a region below cluster version 12 would be locked out by a new seal: "
                        "upgrade all regions first");
-    else if (seal_earlier_changes_reached_all_regions(n, a->verb))
+    else if (seal_all_regions_are_ready_for_operation(n, a->verb))
         return true;
     else if ((*polls)++ < SPREAD_POLLS_MAX)
         call_suspend((struct call_request *)call->work, SPREAD_POLL_MS);

@@ -107,7 +107,7 @@ void key_archive_add_old_seal_key(struct node *n, struct txn *t, const uint8_t *
                                   const uint8_t by[CIPHER_KEY]);
 /* True if the current seal cannot decrypt a kept root key, because a seal that lost a conflict
  * encrypts it. With an id, the seal key with that id must also be such a one. */
-bool key_archive_needs_seal_key_that_lost_conflict(struct node *n, const uint8_t *id);
+bool key_archive_is_missing_seal_key(struct node *n, const uint8_t *id);
 /* Proposes to keep the key of such a seal, encrypted with the current one. Returns ERR_NOT_FOUND if
  * the key is not needed. */
 enum err key_archive_add_seal_key_that_lost_conflict(struct node *n,
@@ -122,19 +122,20 @@ const struct kv_version *seal_find_config(struct node *n);
 /* Adds to t a write of the configuration, for this cluster and for the other regions. */
 void seal_put_config(struct node *n, struct txn *t, const struct secret_seal *config);
 /* Adds only the write for the other regions. An empty configuration means a key file. */
-void seal_replicate_config(struct node *n, struct txn *t, const uint8_t *id, struct span config);
+void seal_add_replicated_config_to_txn(struct node *n, struct txn *t, const uint8_t *id,
+                                       struct span config);
 /* Shares the configuration of a seal that is older than the regions or their upgrade. */
 void seal_replicate_existing_config(struct node *n);
 /* Copies the current seal's configuration over an outdated local one. A region that is removed
  * drops the shared keys, and then has only the local configuration. */
-void seal_refresh_local_copy_of_config(struct node *n);
+void seal_copy_shared_seal_config_to_local(struct node *n);
 /* True if the seal is a key file, and the root keys are still encrypted with the previous one. */
 bool seal_has_new_key_file(struct node *n);
 /* True if all regions have the earlier changes that this change of the seal relies on. */
-bool seal_earlier_changes_reached_all_regions(struct node *n, enum secret_verb verb);
+bool seal_all_regions_are_ready_for_operation(struct node *n, enum secret_verb verb);
 /* Returns true if the regions allow the call's change of the seal now. Otherwise the call has been
  * refused, or waits and runs again. *polls counts those waits, and starts at 0. */
-bool seal_check_regions_allow_change(struct call *call, unsigned *polls);
+bool seal_check_change_is_safe_for_all_regions(struct call *call, unsigned *polls);
 enum err seal_import_settings(struct call *call, struct span text, const char **detail) MUST_CHECK;
 
 /* ---- unseal.c: how this node obtains the seal key ---- */

@@ -157,8 +157,8 @@ void key_archive_remove_deletion_markers(struct node *n, struct txn *t, struct s
 uint64_t key_archive_compute_transit_key_id(const struct secret_keys *key);
 #define KEY_ARCHIVE_ID_SETTING "first_fingerprint"
 /* Adds to `t` the deletion of the key archive's entries in [from, end), if there are any. */
-void key_archive_add_range_delete_to_txn(struct node *n, struct txn *t, struct span from,
-                                         struct span end);
+void key_archive_delete_range_in_txn(struct node *n, struct txn *t, struct span from,
+                                     struct span end);
 
 /* ---- verify.c: checking a backup, on a node that is not running ---- */
 

@@ -198,7 +198,7 @@ static void on_tick(struct node *n)
     if (transfer_is_loading_snapshot(n))
         return;
     seal_replicate_existing_config(n);
-    seal_refresh_local_copy_of_config(n);
+    seal_copy_shared_seal_config_to_local(n);
     for (size_t i = 0; seal_of(n)->n_keys > 1 && i < seal_of(n)->n_keys; i++)
         (void)!key_archive_add_seal_key_that_lost_conflict(
             n, seal_of(n)->keys[i]); /* the next tick tries again */
@@ -260,7 +260,7 @@ static struct span wait_description(struct node *n)
     struct buf b;
     buf_open(&b, &n->alloc);
     seal_describe_why_sealed(n, &b);
-    if (key_archive_needs_seal_key_that_lost_conflict(n, NULL))
+    if (key_archive_is_missing_seal_key(n, NULL))
         buf_text(&b, "the key of a seal that lost a conflict, which some secrets need: give its "
                      "shares to confman seal unseal, or its file as --seal-key-file-previous");
     struct span out = arena_copy(&n->turn, buf_all(&b));
@@ -412,7 +412,7 @@ enum err seal_unseal(struct node *n, const struct secret_ask *a)
     enum err e = seal_read_config(n, &config);
     if (a->reset)
         forget_shares(seal_of(n));
-    if (a->data.len && key_archive_needs_seal_key_that_lost_conflict(n, NULL))
+    if (a->data.len && key_archive_is_missing_seal_key(n, NULL))
         return add_lost_share(n, a->data);
     seal_get_status(n, &now);
     if (e == ERR_NOT_FOUND && n->params.seal_key_file[0] && now.sealed) {

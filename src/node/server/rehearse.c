@@ -92,7 +92,7 @@ static bool check_seal(struct node *n)
 {
     char text[PROCESS_INPUT_MAX];
     size_t len = fread(text, 1, sizeof(text), stdin);
-    const char *why = len ? seal_verify_can_unseal_before_joining(n, span_of(text, len)) : NULL;
+    const char *why = len ? seal_test_unseal_before_joining_cluster(n, span_of(text, len)) : NULL;
     return !why || slog_failure("this member could not open the cluster's seal", why);
 }
 

@@ -209,7 +209,7 @@ static bool start_node(struct node *n)
     bool asked = n->state.server->joining;
     slabs_start_prefaulting(&n->state.server->slabs,
                             n->loop); /* prefaults pages until the log is applied */
-    enum replica_start_result begun = replica_load_or_join(n);
+    enum replica_start_result begun = replica_load_data_dir_or_require_join(n);
     if (begun == REPLICA_REFUSED)
         return false;
     if (!asked)

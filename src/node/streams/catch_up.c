@@ -30,7 +30,8 @@ static bool watches_shared_keys(const struct regions *regions, const struct watc
     return region_get_key_placement(regions, key).kind != REGION_LOCAL;
 }
 
-int64_t watcher_get_region_rejoin_revision_if_behind(const struct node *n, const struct watcher *w)
+int64_t watcher_get_compact_revision_after_region_rejoin(const struct node *n,
+                                                         const struct watcher *w)
 {
     const struct machine *m = &n->machine;
     const struct kv_version *v = m->regions ? kv_get(m->kv, MACHINE_REJOIN_KEY, 0) : NULL;
@@ -72,17 +73,17 @@ static bool resume_waiting(struct node *n, struct watcher_catch_up *c)
         c->idle++;
         if (!c->has_room(w))
             continue;
-        if (watcher_get_region_rejoin_revision_if_behind(n, w)) {
+        if (watcher_get_compact_revision_after_region_rejoin(n, w)) {
             c->idle = 0;
             c->lost(n, w);
             c->told(n);
             arena_reset(&n->apply);
             continue;
         }
-        if (watch_is_range(w) && !watch_resume_catch_up(c->hub, w))
+        if (watch_is_on_key_range(w) && !watch_resume_catch_up(c->hub, w))
             continue;
         c->idle = 0;
-        if (watch_is_range(w))
+        if (watch_is_on_key_range(w))
             continue;
         read_single_key(n, c, w);
         if (!loop_left(n->loop))

@@ -86,7 +86,7 @@ static enum call_consistency consistency_of(const struct call *call)
     return local ? CALL_LOCAL : CALL_AVAILABLE;
 }
 
-void config_file_handle_rest_download(struct call *call)
+void document_handle_rest_download(struct call *call)
 {
     const struct rest_call *rest = call->rest;
     struct config_poll *p = &ARENA_NEW(&call->arena, struct document_poll)->poll;

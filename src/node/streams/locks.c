@@ -577,7 +577,7 @@ static void observe(struct contender *l)
     enum err e = denial_of(l);
     /* Like a watch, an observer outlives the expiry of its token, so authorize its user. */
     if (e == ERR_OK)
-        e = authorize_user_kv_request(n, stream_get_user(call, &l->user), &r);
+        e = authorize_user_for_kv_request(n, stream_get_user(call, &l->user), &r);
     if (e == ERR_OK)
         e = machine_check_read_is_available(&n->machine, &r);
     if (e != ERR_OK) {
@@ -652,7 +652,7 @@ void locks_on_keys_changed(struct node *n, const struct machine_done *d)
     for (size_t i = 0; i < n_batches; i++)
         set_due(batches[i].watcher->owner);
     if (n_batches)
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
 }
 
 /* A contender that is denied leaves the queue when it is due, and one that is still writing its key
@@ -669,13 +669,13 @@ void locks_reauthorize(struct node *n)
         struct span user = stream_get_user(l->call, &l->user);
         bool revoked = l->user.len && !user.len;
         l->denied = revoked ? login_get_error_for_invalid_credential(l->call)
-                            : authorize_user_kv_request(n, user, &all);
+                            : authorize_user_for_kv_request(n, user, &all);
         if (l->denied == ERR_OK && l->step == STEP_WAIT)
             l->denied = authorize_user_for_resource(
                 n, user, call_acl_resource_for_key(CALL_PUT, buf_all(&l->key)));
         if (l->denied != ERR_OK && (l->step == STEP_WAIT || l->step == STEP_OBSERVE)) {
             set_due(l);
-            node_request_loop_iteration(n);
+            node_schedule_immediate_loop_iteration(n);
         }
     }
 }
@@ -687,7 +687,7 @@ void locks_end_observers(struct node *n)
             continue;
         l->denied = ERR_UNHEALTHY;
         set_due(l);
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
     }
 }
 
@@ -719,7 +719,7 @@ void locks_resume_ready_waiters(struct node *n)
             acquire_or_wait(l);
         /* Blocked observers alone must not keep the event loop running. */
         if (!is_blocked && loop_clock_us() >= until_us) {
-            node_request_loop_iteration(n);
+            node_schedule_immediate_loop_iteration(n);
             return;
         }
     }

@@ -194,7 +194,7 @@ static void mark_due(struct resolved_views *x, struct resolved_subscriber *v)
 {
     if (ring_is_alone(&v->queue) && !v->failed)
         ring_move_to_end(&x->due, &v->queue);
-    node_request_loop_iteration(x->node);
+    node_schedule_immediate_loop_iteration(x->node);
 }
 
 static void snapshot_outdate(struct resolved_views *x, struct snapshot *s)
@@ -468,7 +468,7 @@ static void retry_or_fail(struct resolved_views *x, struct resolved_subscriber *
 static enum err authorize(struct subscription *u, struct span *user)
 {
     struct request r =
-        call_acl_resource_to_kv_request((struct call_resource){ .verb = CALL_ANYONE });
+        call_build_kv_request_for_permission_check((struct call_resource){ .verb = CALL_ANYONE });
     enum err e = call_authorize_kv_request(u->stream->call, &r);
     *user = r.author;
     return e == ERR_OK ? subscription_check_permission(u->stream, u->view->scope) : e;
@@ -668,7 +668,7 @@ void resolved_views_tick(struct node *n)
     }
 }
 
-void subscription_force_config_update_message(struct subscription *subscription)
+void subscription_schedule_message_even_if_unchanged(struct subscription *subscription)
 {
     subscription->resolved->forced = true;
     mark_due(views_of(subscription->stream->call->node), subscription->resolved);
@@ -760,7 +760,7 @@ void resolved_views_subscribe(struct subscription *subscription, const struct pu
         delivery_expect_acks(subscription->known);
     push_send_notice(subscription->stream, PUSH_SUBSCRIBED, &subscription->id,
                      kv_revision(n->machine.kv));
-    subscription_force_config_update_message(subscription);
+    subscription_schedule_message_even_if_unchanged(subscription);
 }
 
 void resolved_views_unsubscribe(struct subscription *subscription)
@@ -782,7 +782,7 @@ void resolved_views_unsubscribe(struct subscription *subscription)
 
 static void on_retry(void *context)
 {
-    node_request_loop_iteration(context);
+    node_schedule_immediate_loop_iteration(context);
 }
 
 void resolved_views_open(struct node *n)

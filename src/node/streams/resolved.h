@@ -28,7 +28,7 @@ void resolved_views_invalidate_on_kv_changes(struct node *n, const struct kv_cha
 void resolved_views_on_permissions_changed(struct node *n);
 /* Schedules a message for the subscriber even if no config has changed, so that the client gets a
  * revision to acknowledge. */
-void subscription_force_config_update_message(struct subscription *subscription);
+void subscription_schedule_message_even_if_unchanged(struct subscription *subscription);
 /* Does the periodic work for resolved views. Called every second. */
 void resolved_views_tick(struct node *n);
 /* Sends changed configs, with references resolved, to the subscribers that are queued for an

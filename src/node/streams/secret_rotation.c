@@ -263,7 +263,7 @@ static void visit_subscriptions(struct secret_rotation *r)
             if (c->revision && u->known)
                 delivery_secret_due(u->known, c->revision);
             if (c->revision && u->resolved)
-                subscription_force_config_update_message(u);
+                subscription_schedule_message_even_if_unchanged(u);
             if (c->revision && u->wants_secrets)
                 queue_for_subscription(r, u, c);
         }

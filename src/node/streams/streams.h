@@ -53,7 +53,7 @@ void deliveries_handle_rest(struct call *call);
 
 /* ---- document.c: /v1/document ---- */
 
-void config_file_handle_rest_download(struct call *call);
+void document_handle_rest_download(struct call *call);
 
 /* ---- pollers.c ---- */
 

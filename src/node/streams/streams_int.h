@@ -30,9 +30,9 @@ struct streams {
     struct watcher_catch_up behind;
     /* Cache of encoded events, shared by the watchers that receive the same history. */
     struct etcd_events alike;
-    /* The cache that rest_watch_encode_events and call_send_shared_event use to encode an event
-     * only once for many watchers. Its keys are memory addresses, of key versions in the store or
-     * of event texts. It is emptied after each round of events. */
+    /* The cache that rest_watch_encode_events and call_send_event_using_encoding_cache use to
+     * encode an event only once for many watchers. Its keys are memory addresses, of key versions
+     * in the store or of event texts. It is emptied after each round of events. */
     struct map rest_events;
     /* True if a stream is marked to be ended once the current round of events has been sent. */
     bool some_end;

@@ -686,8 +686,8 @@ static struct span labels_from_registry(struct push_stream *s)
     struct node *n = s->call->node;
     struct rollout_registrants trusted = { stream_get_user(s->call, &s->user), is_administrator,
                                            n };
-    return rollout_extra_client_labels_from_registry(config_get_rollout_index(n), n->machine.kv,
-                                                     s->labels, &trusted, &n->turn);
+    return rollout_get_extra_client_labels_from_registry(config_get_rollout_index(n), n->machine.kv,
+                                                         s->labels, &trusted, &n->turn);
 }
 
 /* Sends the welcome message, and starts the subscription that the query string requests. */

@@ -22,7 +22,7 @@ static void send_changes(struct subscription *u, int64_t revision, struct span t
 {
     struct buf *b = subscription_begin_message(u, PUSH_CHANGES);
     push_send_message(u->stream, PUSH_CHANGES, u->id ? 0 : revision, buf_all(b), tail);
-    admit_charge_stream_iteration_budget(u->stream->call, tail.len);
+    admit_count_stream_bytes_toward_iteration_limit(u->stream->call, tail.len);
     u->seen = revision;
     u->stream->call->node->metrics.push_changes++;
     if (u->view->scope->kind == DELIVERY_FLAGS)
@@ -146,7 +146,7 @@ static void fall_behind(struct subscription *u, int64_t revision)
     CHECK(!u->behind && revision > 0 && revision <= kv_revision(n->machine.kv));
     u->behind = watch_add(n->state.streams->subscriptions->hub, &spec, kv_revision(n->machine.kv));
     arena_close(&scratch);
-    node_request_loop_iteration(n);
+    node_schedule_immediate_loop_iteration(n);
 }
 
 static bool has_same_ancestry_at(const struct kv *kv, const struct delivery_scope *s,
@@ -336,7 +336,8 @@ static void read_waves_too(struct subscription *u, int64_t revision)
 
 static bool accepts_changes(const struct subscription *u)
 {
-    return push_has_queue_space(u->stream) && admit_stream_may_grow_now(u->stream->call);
+    return push_has_queue_space(u->stream) &&
+           admit_stream_is_within_iteration_budget(u->stream->call);
 }
 
 /* Sends each subscriber the changes that apply to its rollout wave. Returns false, and sends
@@ -487,7 +488,7 @@ static void send_rollout_history(struct node *n, struct subscription *u,
         }
         if (text.len)
             send_own_changes(u, w.revision, text);
-        admit_charge_stream_iteration_budget(u->stream->call, ENCODING_COST * text.len);
+        admit_count_stream_bytes_toward_iteration_limit(u->stream->call, ENCODING_COST * text.len);
     }
     arena_close(&scratch);
 }
@@ -497,7 +498,7 @@ static void send_history(struct node *n, const struct watch_batch *batch)
     struct subscription *u = batch->watcher->owner;
     struct delivery_scope *s = u->view->scope;
     /* Check first, so as not to encode changes that cannot be sent. */
-    if (!admit_stream_may_grow_now(u->stream->call)) {
+    if (!admit_stream_is_within_iteration_budget(u->stream->call)) {
         watch_mark_unsynced(n->state.streams->subscriptions->hub, batch->watcher,
                             batch->changes[0]->now->mod_revision);
         return;

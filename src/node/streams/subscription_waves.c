@@ -50,7 +50,7 @@ bool rollouts_may_affect_subscription_since(const struct node *n,
 {
     const struct rollout_index *x = config_get_rollout_index(n);
     return scope->kind != DELIVERY_DRAFTS &&
-           (rollout_active_set_mod_revision(x) > revision ||
+           (rollout_get_mod_revision_of_active_rollouts(x) > revision ||
             rest_subscription_in_rollout(scope, rollout_get_active_rollouts(x)));
 }
 
@@ -81,7 +81,7 @@ void rollout_delta_advance_to_next_revision(const struct node *n, struct rollout
                                      .changes = changes,
                                      .n = count };
     for (size_t i = 0; i < count && !touched; i++)
-        touched = rollout_key_may_affect_active_set(delta->before, kv_key(changes[i]->now));
+        touched = rollout_key_may_affect_active_rollouts(delta->before, kv_key(changes[i]->now));
     if (touched)
         delta->after = rollouts_active_at_revision(config_get_rollout_index(n), n->machine.kv,
                                                    revision, arena);

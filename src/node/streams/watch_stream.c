@@ -149,7 +149,8 @@ static void emit_text(void *context, struct span text)
     struct node *n = s->node;
     if (s->ends)
         return;
-    enum err e = call_send_shared_event(s->call, text, &n->state.streams->rest_events, &n->apply);
+    enum err e = call_send_event_using_encoding_cache(s->call, text, &n->state.streams->rest_events,
+                                                      &n->apply);
     if (e != ERR_OK)
         end_later(s, e);
 }
@@ -214,7 +215,7 @@ static void send_events(struct watch_stream *s, const struct watch_batch *batch,
 {
     struct node *n = s->node;
     for (size_t at = 0, count; at < batch->n && !s->ends; at += count) {
-        if (!has_queue_space(s) || !admit_stream_may_grow_now(s->call)) {
+        if (!has_queue_space(s) || !admit_stream_is_within_iteration_budget(s->call)) {
             n->metrics.watch_fell_behind += batch->watcher->synced;
             watch_mark_unsynced(n->state.streams->hub, batch->watcher,
                                 batch->changes[at]->now->mod_revision);
@@ -224,7 +225,8 @@ static void send_events(struct watch_stream *s, const struct watch_batch *batch,
         size_t before = call_queued_bytes(s->call);
         send_message(s, &(struct watch_batch){ batch->watcher, batch->changes + at, count }, alike);
         size_t after = call_queued_bytes(s->call);
-        admit_charge_stream_iteration_budget(s->call, after > before ? after - before : 0);
+        admit_count_stream_bytes_toward_iteration_limit(s->call,
+                                                        after > before ? after - before : 0);
     }
 }
 
@@ -411,7 +413,7 @@ void watch_stream_send_schedule_changes(struct node *n)
     if (!n->state.streams->schedule_cursor)
         n->state.streams->schedule_cursor = n->state.streams->watches;
     if (watch_stream_check_schedules_step(n))
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
 }
 
 /* Returns the revision up to which all of a watcher's events have been sent. */
@@ -442,7 +444,7 @@ static void end_compacted(struct node *n, struct watcher *w)
 {
     struct watch_stream *s = w->owner;
     int64_t compacted = kv_compact_revision(n->machine.kv), id = w->id;
-    int64_t rejoined = watcher_get_region_rejoin_revision_if_behind(n, w);
+    int64_t rejoined = watcher_get_compact_revision_after_region_rejoin(n, w);
     compacted = rejoined > compacted ? rejoined : compacted;
     n->metrics.watch_compacted++;
     if (s->etcd) {
@@ -555,7 +557,7 @@ static enum err authorize_watch(const struct watch_stream *s, struct span user, 
     struct request r = { .type = REQUEST_WATCH_ADD,
                          .plain = s->etcd,
                          .watch = { .key = key, .range_end = range_end } };
-    return authorize_user_kv_request(s->node, user, &r);
+    return authorize_user_for_kv_request(s->node, user, &r);
 }
 
 /* Returns the reason to refuse a watch, or NULL. Like etcd, checks for a negative start revision
@@ -590,7 +592,8 @@ static bool must_refetch_at_start(struct node *n, int64_t start_revision)
 {
     struct push_range all = push_get_environments_range();
     return !start_revision ||
-           start_revision <= rollout_active_set_mod_revision(config_get_rollout_index(n)) ||
+           start_revision <=
+               rollout_get_mod_revision_of_active_rollouts(config_get_rollout_index(n)) ||
            start_revision <= kv_revision_at(n->machine.kv, all.key, all.end, INT64_MAX);
 }
 
@@ -635,7 +638,7 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
         secret_rotation_notify_resumed_watch(&(struct secret_watch){
             s->call, s->user, r->start_revision ? r->start_revision - 1 : 0 });
     if (!w->synced)
-        node_request_loop_iteration(n);
+        node_schedule_immediate_loop_iteration(n);
 }
 
 static void remove_by_id(struct watch_stream *s, int64_t id)

@@ -16,7 +16,7 @@ static const struct auth *auth_of(const struct vault_work *w)
     return w->node->machine.auth;
 }
 
-bool vault_is_root(struct vault_work *w, const struct bearer_token *t)
+bool vault_token_has_root_access(struct vault_work *w, const struct bearer_token *t)
 {
     return !t->chosen &&
            (!auth_enabled(auth_of(w)) || auth_has_role(auth_of(w), t->user, AUTH_ROOT));
@@ -127,7 +127,7 @@ static void set_token_owner(struct vault_work *w, const struct bearer_token *t)
 {
     if (!t->chosen || w->call->token_owner)
         return;
-    struct bearer_token login = t->user.len ? *t : vault_find_login_token(w, t);
+    struct bearer_token login = t->user.len ? *t : vault_find_ancestor_login_token(w, t);
     struct span *owner = ARENA_NEW(&w->call->arena, struct span);
     *owner = arena_copy(&w->call->arena, t->user.len ? t->user : token_user_name(w, &login));
     w->call->token_owner = owner;
@@ -221,7 +221,7 @@ bool vault_authenticate(struct vault_work *w)
 
 /* Consumes one use of a token that has a use limit. The new count is committed before the request's
  * handler runs, so that two requests cannot both get the last use. */
-bool vault_count_token_use(struct vault_work *w)
+bool vault_consume_token_use(struct vault_work *w)
 {
     struct bearer_token *t = &w->caller.token;
     if (!w->has_use_limit || w->used)
@@ -439,8 +439,8 @@ static bool some_role_covers(struct vault_work *w, const struct bearer_token *t,
     return false;
 }
 
-bool vault_roles_allow(struct vault_work *w, const struct bearer_token *t, const char *key,
-                       bool writes)
+bool vault_token_roles_allow_access_to_key(struct vault_work *w, const struct bearer_token *t,
+                                           const char *key, bool writes)
 {
     const struct auth *auth = auth_of(w);
     struct span from = span_text(key);
@@ -464,7 +464,8 @@ static bool roles_allow_route(struct vault_work *w, const struct bearer_token *t
                                          : method >= VAULT_POST || access & VAULT_WRITES;
     if (method == VAULT_LIST && access & VAULT_SECRET && key[strlen(key) - 1] != '/')
         key = VAULT_TEXT(w, "%s/", key);
-    return !(writes && access & VAULT_ROLE) && vault_roles_allow(w, t, key, writes);
+    return !(writes && access & VAULT_ROLE) &&
+           vault_token_roles_allow_access_to_key(w, t, key, writes);
 }
 
 bool vault_mount_is_visible(struct vault_work *w, const struct vault_mount *m)
@@ -473,7 +474,7 @@ bool vault_mount_is_visible(struct vault_work *w, const struct vault_mount *m)
     struct span prefix = span_text(vault_mount_store_key_prefix(w, m));
     if (w->unproven != ERR_OK)
         return false;
-    return vault_is_root(w, t) ||
+    return vault_token_has_root_access(w, t) ||
            match_policies(w, t, VAULT_TEXT(w, "%s/", m->path), false)->rule.below ||
            (m->engine == VAULT_ENGINE_CUBBYHOLE && !t->chosen) ||
            some_role_covers(w, t, prefix, kv_prefix_end(prefix, w->arena), AUTH_READ, true);
@@ -488,13 +489,14 @@ static const unsigned capability_of[VAULT_OTHER] = {
 
 static bool parameters_fit(struct vault_work *w, const struct policy_match *rule, json_t *given)
 {
-    return (policy_parameters_are_within_comparison_limit(rule, given) &&
-            policy_parameters_are_within_comparison_limit(rule, w->in)) ||
+    return (policy_parameter_check_cost_is_within_limit(rule, given) &&
+            policy_parameter_check_cost_is_within_limit(rule, w->in)) ||
            VAULT_BAD(
                w, "the parameters are too many or too long to check against this token's policies");
 }
 
-bool vault_rule_allows(struct vault_work *w, const struct policy_match *rule, json_t *given)
+bool vault_policy_rule_allows_request(struct vault_work *w, const struct policy_match *rule,
+                                      json_t *given)
 {
     enum vault_method method = w->request.method;
     unsigned access = w->route->access, needed = capability_of[method];
@@ -521,7 +523,7 @@ bool vault_caller_is_allowed_to_make_request(struct vault_work *w, json_t *given
         granted = POLICY_DENY;
     w->by_policy = granted != POLICY_DENY;
     for (; m && w->by_policy; m = m->next)
-        w->by_policy = vault_rule_allows(w, &m->rule, given);
+        w->by_policy = vault_policy_rule_allows_request(w, &m->rule, given);
     w->sudo = granted & POLICY_SUDO;
     if (w->by_policy || t->chosen)
         w->call->caller.granted = true;
@@ -540,10 +542,10 @@ static bool is_metered(const struct vault_route *route)
 bool vault_authorize(struct vault_work *w, json_t *given)
 {
     if (!(w->route->access & (VAULT_OPEN | VAULT_TOKEN))) {
-        if (vault_is_root(w, &w->caller.token))
+        if (vault_token_has_root_access(w, &w->caller.token))
             w->by_policy = w->sudo = true;
         else if (!vault_caller_is_allowed_to_make_request(w, given))
-            return vault_count_token_use(w) && deny(w, ERR_PERMISSION_DENIED);
+            return vault_consume_token_use(w) && deny(w, ERR_PERMISSION_DENIED);
         /* A Vault policy can allow more than the user's roles do. Authenticate the pipeline's
          * request again, so that it picks up any access that the policy check has just granted. */
         call_set_request_user_from_login(&w->pipeline);
@@ -556,7 +558,7 @@ bool vault_authorize(struct vault_work *w, json_t *given)
     /* Clients retry a rate-limited request, so it must not count as a use of the token. */
     if (is_metered(w->route) && !vault_check_err(w, call_apply_rate_limits(&w->pipeline)))
         return false;
-    return vault_count_token_use(w);
+    return vault_consume_token_use(w);
 }
 
 const struct vault_match *vault_match_request_to_policies(struct vault_work *w)
@@ -590,7 +592,7 @@ static json_t *capabilities(struct vault_work *w, const struct bearer_token *t,
     path += path[0] == '/';
     size_t len = strlen(path);
     bool folder = len && path[len - 1] == '/';
-    if (vault_is_root(w, t))
+    if (vault_token_has_root_access(w, t))
         return vault_split_commas(w, AUTH_ROOT);
     path = arena_text(w->arena, span_of(path, len - folder));
     unsigned found = creator_is_denied(w, creators, path, folder)
@@ -613,7 +615,7 @@ static size_t match_cost_bytes(struct vault_work *w, const struct bearer_token *
     json_array_extend(names, vault_list_roles_removed_from_token_user(w, t));
     for (size_t i = 0; i < json_array_size(names); i++)
         bytes += POLICY_COST_BYTES + vault_policy_size(w, vault_get_string_from_array(names, i)) +
-                 vault_deleted_policy_text(w, vault_get_string_from_array(names, i)).len;
+                 vault_get_text_of_deleted_policy(w, vault_get_string_from_array(names, i)).len;
     return bytes;
 }
 
@@ -663,7 +665,7 @@ bool vault_handle_capabilities_request(struct vault_work *w)
 bool vault_check_mount_listing_cpu_budget(struct vault_work *w, size_t mounts)
 {
     enum { LISTING_BYTES_MAX = 256 << 20 };
-    return w->unproven != ERR_OK || vault_is_root(w, &w->caller.token) ||
+    return w->unproven != ERR_OK || vault_token_has_root_access(w, &w->caller.token) ||
            mounts * match_cost_bytes(w, &w->caller.token) <= LISTING_BYTES_MAX ||
            VAULT_BAD(w, "too many mounts to check against the policies of this token: read "
                         "sys/internal/ui/mounts/PATH for each mount that you need");

@@ -449,8 +449,9 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
                              vault_encode_base64(
                                  w, vault_random_bytes(w, BEARER_ROLE_RANDOM / 4 * 3), true),
                              r.name));
-        json_object_set_new(r.record, "as_user",
-                            json_boolean(built_in && vault_is_root(w, &w->caller.token)));
+        json_object_set_new(
+            r.record, "as_user",
+            json_boolean(built_in && vault_token_has_root_access(w, &w->caller.token)));
     }
     json_object_update(r.record, fields);
     if (vault_cluster_version_supports_api(w))
@@ -489,8 +490,8 @@ bool vault_handle_approle_request(struct vault_work *w)
     if (!r.record)
         return w->request.native ? VAULT_FAIL(w, 404, "there is no AppRole of this name")
                                  : vault_fail_not_found(w);
-    return vault_respond_data(
-        w, vault_fields_with_defaults(whole ? VAULT_APPROLE_FIELDS : "role_id:s", r.record));
+    return vault_respond_data(w, vault_copy_record_fields_with_defaults(
+                                     whole ? VAULT_APPROLE_FIELDS : "role_id:s", r.record));
 }
 
 /* Handles role/NAME/token-ttl and similar paths, which address a single field. DELETE resets the
@@ -509,7 +510,7 @@ bool vault_handle_approle_field_request(struct vault_work *w)
                    : VAULT_BAD(w, "this path takes %s and nothing else", field);
     bool reads = w->request.method == VAULT_GET;
     json_t *all = vault_autorelease(
-        w, vault_fields_with_defaults(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));
+        w, vault_copy_record_fields_with_defaults(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));
     json_t *one = json_pack("{sO}", field, json_object_get(all, field));
     /* "policies" and "period" are Vault's old names for token_policies and token_period. A read of
      * one of these two paths returns the value under both the old and the new name. We recognize
@@ -535,7 +536,7 @@ static bool narrow_number(struct vault_work *w, json_t *role, const char *own, c
 static bool narrow_networks(struct vault_work *w, json_t *role, const char *own,
                             const char *of_role)
 {
-    struct span limit = vault_join_commas(w, json_object_get(role, of_role));
+    struct span limit = vault_join_strings_with_commas(w, json_object_get(role, of_role));
     json_t *blocks = json_object_get(w->in, own);
     for (size_t i = 0; limit.len && i < json_array_size(blocks); i++)
         if (!bearer_networks_have(limit, span_text(vault_get_string_from_array(blocks, i))))
@@ -579,8 +580,8 @@ bool vault_handle_secret_id_create_request(struct vault_work *w)
         return false;
     if (ttl_s)
         ttl_s = bearer_sooner(ttl_s, jsonr_get_integer(w->mount.record, "max_lease_ttl"));
-    json_t *id = vault_autorelease(
-        w, vault_fields_with_defaults("metadata:m cidr_list:c token_bound_cidrs:c", w->in));
+    json_t *id = vault_autorelease(w, vault_copy_record_fields_with_defaults(
+                                          "metadata:m cidr_list:c token_bound_cidrs:c", w->in));
     /* The accessor normally contains part of the secret ID's hash. A custom secret ID gets a random
      * accessor instead, because a weak ID could be guessed from that hash. */
     w->wrapped_accessor = vault_make_uuid(w, custom ? NULL : hash);
@@ -588,8 +589,8 @@ bool vault_handle_secret_id_create_request(struct vault_work *w)
     vault_set_number(id, "secret_id_num_uses", uses);
     vault_set_number(id, "created_ms", now_ms);
     vault_set_number(id, "expires_ms", ttl_s ? now_ms + ttl_s * 1000 : 0);
-    vault_respond_data(w,
-                       vault_fields_with_defaults("secret_id_accessor:s secret_id_num_uses:i", id));
+    vault_respond_data(
+        w, vault_copy_record_fields_with_defaults("secret_id_accessor:s secret_id_num_uses:i", id));
     vault_set_string(w->out.data, "secret_id", secret);
     vault_set_number(w->out.data, "secret_id_ttl", ttl_s);
     return id_put(w, &r, hash, id);
@@ -599,7 +600,7 @@ static bool respond_secret_id(struct vault_work *w, json_t *id)
 {
     int64_t created = jsonr_get_integer(id, "created_ms"),
             expires = jsonr_get_integer(id, "expires_ms");
-    json_t *out = vault_fields_with_defaults(
+    json_t *out = vault_copy_record_fields_with_defaults(
         "metadata:m cidr_list:c token_bound_cidrs:c secret_id_accessor:s "
         "secret_id_num_uses:i",
         id);
@@ -657,7 +658,8 @@ static bool refuse_unknown_secret_id(struct vault_work *w, const char *secret)
 static bool check_source_address(struct vault_work *w, json_t *blocks, const char *whose)
 {
     return !json_array_size(blocks) ||
-           bearer_networks_have(vault_join_commas(w, blocks), span_text(vault_client_address(w))) ||
+           bearer_networks_have(vault_join_strings_with_commas(w, blocks),
+                                span_text(vault_client_address(w))) ||
            refuse_login(w, VAULT_TEXT(w, "source address \"%s\" unauthorized %s",
                                       vault_client_address(w), whose));
 }

@@ -23,7 +23,7 @@ static const char *export_version(struct vault_work *w, const struct vault_key *
     struct vault_key_material m;
     struct span pem;
     if (strcmp(w->names.word, "public-key") == 0)
-        return vault_key_encode_public(w, k, v);
+        return vault_key_encode_public_key(w, k, v);
     if (vault_key_decrypt_material(w, k, v->number, &m))
         return "";
     if (strcmp(w->names.word, "hmac-key") == 0)
@@ -115,7 +115,7 @@ static const char *encode_version(struct vault_work *w, const struct vault_key *
                    "hmac_key", vault_encode_base64(w, m.hmac, false), "time",
                    vault_format_time(w, v->created_ms), "creation_time",
                    (json_int_t)(v->created_ms / 1000), "public_key",
-                   vault_key_encode_public(w, k, v), "convergent_version",
+                   vault_key_encode_public_key(w, k, v), "convergent_version",
                    jsonr_get_bool(k->settings, "convergent_encryption") ? CONVERGENT_VERSION : 0)));
     struct span fields = SPAN_NONE;
     if (numbers && !vault_convert_key(w, write_numbers, k->type, m.key, &fields))
@@ -136,14 +136,14 @@ static bool has_gaps(const struct vault_key *k)
 static struct span encode_backup(struct vault_work *w, const struct vault_key *k)
 {
     json_t *policy = vault_autorelease(
-        w, vault_fields_with_defaults(SHARED_SETTINGS " backup_info:o", k->settings));
+        w, vault_copy_record_fields_with_defaults(SHARED_SETTINGS " backup_info:o", k->settings));
     int64_t first = jsonr_get_integer(k->settings, "min_available_version");
     bool gaps = has_gaps(k);
     struct buf b, archive;
     if (!gaps && k->versions.items[0].number > first + !first) {
         first = k->versions.items[0].number;
         json_object_set_new(policy, "confman_minimums",
-                            vault_fields_with_defaults(MINIMUMS, k->settings));
+                            vault_copy_record_fields_with_defaults(MINIMUMS, k->settings));
     }
     int64_t oldest = k->oldest > first ? k->oldest : first;
     const char *comma = "";
@@ -267,7 +267,7 @@ static struct span read_numbers(struct vault_work *w, json_t *entry)
     struct buf b;
     buf_open(&b, w->arena->alloc);
     for (size_t i = 0; i < CRYPTO_NUMBERS_MAX; i++) {
-        jsonr_append_unquoted(values[i] ? values[i] : json_null(), &b);
+        jsonr_append_as_plain_string_or_json(values[i] ? values[i] : json_null(), &b);
         buf_u8(&b, 0);
     }
     return vault_move_buf_to_arena(w->arena, &b);
@@ -316,7 +316,8 @@ static bool restore_settings(struct vault_work *w, struct vault_key *k, json_t *
     const struct crypto_key_type *type =
         crypto_find_key_type(NULL, jsonr_get_integer(policy, "type"));
     const char *why = "its key type is not supported";
-    json_t *shared = vault_autorelease(w, vault_fields_with_defaults(SHARED_SETTINGS, policy));
+    json_t *shared =
+        vault_autorelease(w, vault_copy_record_fields_with_defaults(SHARED_SETTINGS, policy));
     json_t *settings = vault_autorelease(
         w, vault_validate_and_convert_param_types(SHARED_SETTINGS, shared, w->arena, &why));
     if (!type || !settings)

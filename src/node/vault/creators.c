@@ -36,7 +36,7 @@ static bool is_same_identity(const struct bearer_token *a, const struct bearer_t
 static void add_creator(struct vault_work *w, const struct bearer_token *t,
                         const struct bearer_token *creator, struct vault_creator **list)
 {
-    if (is_same_identity(t, creator) || vault_is_root(w, creator))
+    if (is_same_identity(t, creator) || vault_token_has_root_access(w, creator))
         return;
     for (const struct vault_creator *c = *list; c; c = c->next)
         if (is_same_identity(&c->token, creator))
@@ -72,7 +72,8 @@ bool vault_load_parent_token(struct vault_work *w, struct bearer_token *t)
     return true;
 }
 
-struct bearer_token vault_find_login_token(struct vault_work *w, const struct bearer_token *t)
+struct bearer_token vault_find_ancestor_login_token(struct vault_work *w,
+                                                    const struct bearer_token *t)
 {
     struct bearer_token oldest = *t, stored;
     struct span bytes;
@@ -84,11 +85,12 @@ struct bearer_token vault_find_login_token(struct vault_work *w, const struct be
     return has_login ? stored : oldest;
 }
 
-struct span vault_encode_login_token_as_creator(struct vault_work *w, const struct bearer_token *t)
+struct span vault_encode_login_ancestor_of_token(struct vault_work *w, const struct bearer_token *t)
 {
     if (t->user.len || !t->chosen || w->node->machine.level < MACHINE_LEVEL_TOKEN_BOUNDS)
         return SPAN_NONE;
-    struct bearer_token login = vault_find_login_token(w, t), stored = policy_identity(&login);
+    struct bearer_token login = vault_find_ancestor_login_token(w, t),
+                        stored = policy_identity(&login);
     struct buf all, one;
     if (!login.chosen)
         return SPAN_NONE;
@@ -139,13 +141,14 @@ bool vault_token_has_deny_rule(struct node *n, const struct bearer_token *t)
     struct arena scratch;
     arena_open(&scratch, &n->alloc);
     struct vault_work w = { .node = n, .arena = &scratch, .pool = json_array() };
-    bool found = !vault_is_root(&w, t) && (has_deny_rule(&w, t) || w.err != ERR_OK);
+    bool found = !vault_token_has_root_access(&w, t) && (has_deny_rule(&w, t) || w.err != ERR_OK);
     vault_free_autoreleased_json(&w);
     arena_close(&scratch);
     return found;
 }
 
-bool vault_token_add_current_user_roles(struct node *n, struct bearer_token *t, struct arena *arena)
+bool vault_token_record_current_roles_of_its_user(struct node *n, struct bearer_token *t,
+                                                  struct arena *arena)
 {
     const struct bearer_token user = { .user = t->user };
     if (n->machine.level < MACHINE_LEVEL_TOKEN_ROLES || !t->user.len || t->wrapping)
@@ -153,18 +156,19 @@ bool vault_token_add_current_user_roles(struct node *n, struct bearer_token *t, 
     struct arena scratch;
     arena_open(&scratch, &n->alloc);
     struct vault_work w = { .node = n, .arena = &scratch, .pool = json_array() };
-    json_t *held = vault_is_root(&w, &user) ? NULL : vault_get_token_policies(&w, &user);
+    json_t *held =
+        vault_token_has_root_access(&w, &user) ? NULL : vault_get_token_policies(&w, &user);
     json_t *recorded = vault_split_commas(&w, t->user_roles);
     size_t before = json_array_size(recorded);
     for (size_t i = 0; i < json_array_size(held); i++) {
         const char *role = vault_get_string_from_array(held, i);
         if (!vault_list_contains(recorded, role) && !strchr(role, ',') &&
-            (vault_policy_size(&w, role) || vault_deleted_policy_text(&w, role).len))
+            (vault_policy_size(&w, role) || vault_get_text_of_deleted_policy(&w, role).len))
             vault_list_insert_sorted(recorded, span_text(role));
     }
     bool changed = json_array_size(recorded) > before;
     if (changed)
-        t->user_roles = arena_copy(arena, vault_join_commas(&w, recorded));
+        t->user_roles = arena_copy(arena, vault_join_strings_with_commas(&w, recorded));
     vault_free_autoreleased_json(&w);
     arena_close(&scratch);
     return changed;
@@ -189,7 +193,7 @@ bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t)
     }
     buf_open(&all, w->arena->alloc);
     buf_open(&one, w->arena->alloc);
-    buf_span(&all, vault_encode_login_token_as_creator(w, t));
+    buf_span(&all, vault_encode_login_ancestor_of_token(w, t));
     for (const struct vault_creator *c = creators; c && can_store; c = c->next) {
         /* Store the orphan token's former ancestors, so that their "deny" rules still apply to the
          * orphan. An ancestor without its own policy list need not be stored: its rules come from

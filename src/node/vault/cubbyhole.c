@@ -103,7 +103,7 @@ static void bind_to_creator(struct vault_work *w, const struct bearer_token *cre
         return;
     t->user = creator->user;
     t->origin = client_token_get_original_login_credential(w->node, creator);
-    if (vault_is_root(w, creator) || t->origin.kind == BEARER_ORIGIN_UNKNOWN)
+    if (vault_token_has_root_access(w, creator) || t->origin.kind == BEARER_ORIGIN_UNKNOWN)
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
 }
 
@@ -121,7 +121,7 @@ static bool wrap(struct vault_work *w, const struct bearer_token *creator, struc
     if (response.len > SECRET_RECORD_MAX)
         return VAULT_FAIL(w, 413, "a response of more than 1 MiB cannot be wrapped");
     bind_to_creator(w, creator, &h.token);
-    h.token.creators = vault_encode_login_token_as_creator(w, creator);
+    h.token.creators = vault_encode_login_ancestor_of_token(w, creator);
     vault_token_extend(w, &h.token, 0);
     if (h.token.expires_ms <= now_ms)
         return vault_check_err(w, ERR_AUTH_TOKEN);

@@ -18,15 +18,15 @@ static bool token_of_policies(struct vault_work *w, struct span list)
     json_t *spellings = vault_find_role_names_ignoring_case(
         w, vault_split_commas(w, span_text(vault_lowercase(arena_text(w->arena, list)))));
     do {
-        const char *name = vault_restore_role_name_case(
+        const char *name = vault_find_exact_role_name_ignoring_case(
             spellings, vault_lowercase(arena_text(w->arena, span_cut(&list, ','))));
-        if (!vault_get_policy(w, name) && !vault_deleted_policy_text(w, name).len &&
+        if (!vault_get_policy(w, name) && !vault_get_text_of_deleted_policy(w, name).len &&
             !vault_role_exists(w, name))
             return VAULT_FAIL(w, 404, "policy \"%s\" does not exist", name);
         vault_list_insert_sorted(names, span_text(name));
     } while (list.len);
-    w->caller.token =
-        (struct bearer_token){ .chosen = true, .policies = vault_join_commas(w, names) };
+    w->caller.token = (struct bearer_token){ .chosen = true,
+                                             .policies = vault_join_strings_with_commas(w, names) };
     return true;
 }
 
@@ -126,7 +126,7 @@ static const struct vault_match *find_refusal(struct vault_work *w)
         if (m->rule.capabilities == POLICY_DENY)
             return m;
     for (m = all; m; m = m->next)
-        if (!vault_rule_allows(w, &m->rule, w->in))
+        if (!vault_policy_rule_allows_request(w, &m->rule, w->in))
             return m;
     return all;
 }
@@ -206,7 +206,7 @@ static void decide(struct vault_work *w, struct can_i_result *out)
     *out = (struct can_i_result){ .allowed = true, .decided_by = "default" };
     if (w->route->access & (VAULT_OPEN | VAULT_TOKEN)) {
         out->reason = "this path needs no permission";
-    } else if (!vault_is_root(w, &w->caller.token)) {
+    } else if (!vault_token_has_root_access(w, &w->caller.token)) {
         explain_rules(w, out);
     } else if (!auth_enabled(w->node->machine.auth)) {
         out->decided_by = "authentication";

@@ -19,7 +19,7 @@ static void replace_origin_by_deadline(struct vault_work *w, struct bearer_token
 {
     enum bearer_origin_kind kind = t->origin.kind;
     if (kind != BEARER_ORIGIN_UNKNOWN && kind != BEARER_ORIGIN_NONE &&
-        kind != BEARER_ORIGIN_PASSWORD && !vault_is_root(w, &w->caller.token))
+        kind != BEARER_ORIGIN_PASSWORD && !vault_token_has_root_access(w, &w->caller.token))
         t->max_ms = bearer_sooner(t->max_ms, t->created_ms + UNRECORDED_ORIGIN_TTL_MS);
     t->max_ms = bearer_sooner(t->max_ms, credential_expiry_ms(w->node, t));
     t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_UNKNOWN };
@@ -29,7 +29,7 @@ static bool check_batch(struct vault_work *w, const struct bearer_token *t)
 {
     if (t->uses || t->period_ms)
         return VAULT_BAD(w, "batch tokens cannot have a period or a limited number of uses");
-    return !vault_is_root(w, t) || VAULT_BAD(w, "batch tokens cannot be root tokens");
+    return !vault_token_has_root_access(w, t) || VAULT_BAD(w, "batch tokens cannot be root tokens");
 }
 
 static bool check_origin(struct vault_work *w, struct bearer_token *t)
@@ -58,7 +58,7 @@ static void record_unknown_names(struct vault_work *w, struct bearer_token *t,
             (!vault_policy_size(w, name) && !vault_role_exists(w, name)))
             vault_list_insert_sorted(unknown, span_text(name));
     }
-    t->unknown_names = vault_join_commas(w, unknown);
+    t->unknown_names = vault_join_strings_with_commas(w, unknown);
 }
 
 /* Computes the token's lifetime, stores the token and adds it to the response. The default maximum
@@ -82,7 +82,7 @@ static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t
         return false;
     /* Give the token an expiry time. The exception is a root token that has a parent token and no
      * TTL: it lasts as long as its parent. */
-    if (t->ttl_ms || max_ms || !t->parent.len || !vault_is_root(w, t) ||
+    if (t->ttl_ms || max_ms || !t->parent.len || !vault_token_has_root_access(w, t) ||
         !vault_cluster_version_supports_api(w)) {
         t->ttl_ms = t->ttl_ms ? t->ttl_ms
                               : bearer_sooner(vault_mount_ttl_s(&w->mount, false) * 1000, max_ms);
@@ -90,7 +90,7 @@ static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t
         t->ttl_ms = t->expires_ms - t->created_ms;
     }
     t->renewable = t->renewable && t->expires_ms && !t->batch;
-    vault_token_add_current_user_roles(w->node, t, w->arena);
+    vault_token_record_current_roles_of_its_user(w->node, t, w->arena);
     if (!vault_token_store(w, h))
         return false;
     vault_respond_auth(w, h);
@@ -130,12 +130,12 @@ static void assign_policies(struct vault_work *w, const struct vault_login *l,
     json_t *named = json_object_get(l->role, "token_policies");
     json_t *spellings = vault_find_role_names_ignoring_case(w, named);
     for (size_t i = 0; i < json_array_size(named); i++)
-        vault_list_insert_sorted(policies, span_text(vault_restore_role_name_case(
+        vault_list_insert_sorted(policies, span_text(vault_find_exact_role_name_ignoring_case(
                                                spellings, vault_get_string_from_array(named, i))));
     if (!jsonr_get_bool(l->role, "token_no_default_policy"))
         vault_list_insert_sorted(policies, SPAN("default"));
     t->chosen = true;
-    t->policies = vault_join_commas(w, policies);
+    t->policies = vault_join_strings_with_commas(w, policies);
     record_unknown_names(w, t, SPAN_NONE);
     t->display = span_text(l->display ? VAULT_TEXT(w, "%s-%.256s", mount, l->display) : mount);
     t->path = span_text(w->request.path);
@@ -180,7 +180,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
         .token = { .renewable = true,
                    .batch = is_batch(jsonr_get_string(w->mount.record, "token_type"),
                                      jsonr_get_string(role, "token_type")),
-                   .networks = vault_join_commas(w, networks),
+                   .networks = vault_join_strings_with_commas(w, networks),
                    .meta = vault_encode_json(w, l->meta),
                    .period_ms = jsonr_get_integer(role, "token_period") * 1000,
                    .explicit_max_ms = jsonr_get_integer(role, "token_explicit_max_ttl") * 1000,
@@ -218,7 +218,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
 
 /* ---- auth/token/create ---- */
 
-bool vault_charge_role_matching_cpu_budget(struct vault_work *w, size_t steps)
+bool vault_count_role_comparisons_toward_limit(struct vault_work *w, size_t steps)
 {
     enum { MATCH_STEPS_MAX = 10000000 };
     w->match_steps += steps;
@@ -232,7 +232,8 @@ bool vault_any_glob_matches(struct vault_work *w, json_t *patterns, const char *
 {
     for (size_t i = 0; i < json_array_size(patterns); i++) {
         const char *pattern = vault_get_string_from_array(patterns, i);
-        if (!vault_charge_role_matching_cpu_budget(w, 1 + strlen(pattern) / 4 + strlen(text) / 16))
+        if (!vault_count_role_comparisons_toward_limit(w,
+                                                       1 + strlen(pattern) / 4 + strlen(text) / 16))
             return false;
         if (policy_glob_matches(pattern, text))
             return true;
@@ -266,7 +267,7 @@ static const char *check_grantable(struct vault_work *w, json_t *role, json_t *h
     bool is_default = strcmp(name, "default") == 0;
     if (role_lists_policy(w, role, false, name))
         return VAULT_TEXT(w, "token policy \"%s\" is disallowed by this role", name);
-    if (strcmp(name, "root") == 0 && !vault_is_root(w, &w->caller.token))
+    if (strcmp(name, "root") == 0 && !vault_token_has_root_access(w, &w->caller.token))
         return "root tokens may not be created without parent token being root";
     if (role_has_allowlist(role))
         return is_default || role_lists_policy(w, role, true, name)
@@ -297,7 +298,7 @@ static const char *spell_name(struct vault_work *w, json_t *role, json_t *held, 
         strcmp(name, "default") == 0)
         return name;
     if (w->sudo || role_has_allowlist(role))
-        return vault_restore_role_name_case(spellings, name);
+        return vault_find_exact_role_name_ignoring_case(spellings, name);
     for (size_t i = 0; i < json_array_size(held); i++)
         if (http_is_word(span_text(vault_get_string_from_array(held, i)), name))
             return vault_get_string_from_array(held, i);
@@ -338,7 +339,7 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
     t->chosen = true;
     t->within_user =
         !w->sudo && !role_has_allowlist(role) && (!parent->chosen || parent->within_user);
-    t->policies = vault_join_commas(w, names);
+    t->policies = vault_join_strings_with_commas(w, names);
     record_unknown_names(w, t, parent->unknown_names);
     return w->err == ERR_OK;
 }
@@ -394,7 +395,7 @@ static void inherit(struct vault_work *w, json_t *role, struct bearer_token *t)
     const struct bearer_token *parent = &w->caller.token;
     t->user = parent->user;
     t->user_roles = parent->user_roles;
-    t->networks = vault_join_commas(w, json_object_get(role, "token_bound_cidrs"));
+    t->networks = vault_join_strings_with_commas(w, json_object_get(role, "token_bound_cidrs"));
     if (wants_orphan(w, role))
         return;
     t->parent = w->caller.key;

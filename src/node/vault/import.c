@@ -50,8 +50,8 @@ static const char *read_secret(struct vault_work *w, json_t *given, struct impor
     const char *why = NULL;
     json_t *in = vault_autorelease(
         w, vault_validate_and_convert_param_types(
-               fields, vault_autorelease(w, vault_fields_with_defaults(fields, given)), w->arena,
-               &why));
+               fields, vault_autorelease(w, vault_copy_record_fields_with_defaults(fields, given)),
+               w->arena, &why));
     json_t *versions = json_object_get(given, "versions");
     struct secret *s = &im->secret;
     if (!in ||

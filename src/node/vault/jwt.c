@@ -118,7 +118,7 @@ static json_t *issuer_cache(struct vault_work *w, json_t *config)
     return json_object_get(all, name);
 }
 
-struct span vault_trim_url_slash(const char *url)
+struct span vault_strip_trailing_slash(const char *url)
 {
     return span_of(url, strlen(url) - (url[0] && url[strlen(url) - 1] == '/'));
 }
@@ -139,7 +139,7 @@ static const char *cache_key_set(struct vault_work *w, const struct jwt_progress
  * failed. */
 static bool fetch_keys(struct vault_work *w, struct jwt_progress *p, json_t *config)
 {
-    struct span base = vault_trim_url_slash(jsonr_get_string(config, "oidc_discovery_url"));
+    struct span base = vault_strip_trailing_slash(jsonr_get_string(config, "oidc_discovery_url"));
     const char *ca = jsonr_get_string(config, base.len ? "oidc_discovery_ca_pem" : "jwks_ca_pem");
     json_t *known = issuer_cache(w, config);
     struct oidc_discovery d;
@@ -159,7 +159,7 @@ static bool fetch_keys(struct vault_work *w, struct jwt_progress *p, json_t *con
     } else if (p->stage == FETCHING) {
         p->problem = cache_key_set(w, p, known);
     } else if (oidc_discovery_read(w->job_result, w->arena, &d) != ERR_OK ||
-               !span_equal(vault_trim_url_slash(p->issuer = arena_text(w->arena, d.issuer)),
+               !span_equal(vault_strip_trailing_slash(p->issuer = arena_text(w->arena, d.issuer)),
                            base)) {
         p->problem = "the discovery document does not name this URL as its issuer";
     } else {
@@ -238,7 +238,7 @@ bool vault_handle_jwt_config_request(struct vault_work *w)
     int urls = !vault_field_equals(w->in, "jwks_url", "") +
                !vault_field_equals(w->in, "oidc_discovery_url", "");
     if (w->request.method == VAULT_GET)
-        return stored ? vault_respond_data(w, vault_fields_with_defaults(shown, stored))
+        return stored ? vault_respond_data(w, vault_copy_record_fields_with_defaults(shown, stored))
                       : vault_fail_not_found(w);
     if (urls + (json_array_size(pems) > 0) != 1)
         return VAULT_BAD(w, "exactly one of 'jwt_validation_pubkeys', 'jwks_url' or "
@@ -269,7 +269,7 @@ bool vault_handle_jwt_role_request(struct vault_work *w)
     if (vault_field_equals(role, "user_claim", ""))
         return VAULT_BAD(w, "a user claim must be defined on the role");
     if (vault_is_empty_value(vault_autorelease(
-            w, vault_fields_with_defaults(
+            w, vault_copy_record_fields_with_defaults(
                    "bound_audiences:l bound_subject:s bound_claims:o token_bound_cidrs:c", role))))
         return VAULT_BAD(w,
                          "must have at least one bound constraint when creating/updating a role");
@@ -328,7 +328,7 @@ bool vault_claim_matches(struct vault_work *w, json_t *wanted, json_t *claim, bo
         if (globs && json_is_string(one) && claim_text(w, one) &&
             vault_any_glob_matches(w, wanted, json_string_value(one)))
             return true;
-        if (!vault_charge_role_matching_cpu_budget(w, json_array_size(wanted)))
+        if (!vault_count_role_comparisons_toward_limit(w, json_array_size(wanted)))
             return false;
         for (size_t k = 0; k < json_array_size(wanted); k++)
             if (json_equal(json_array_get(wanted, k), one))

@@ -19,7 +19,7 @@ bool vault_start_http_fetch(struct vault_work *w, struct vault_fetch *f, const c
                             const char *ca_pem);
 /* Logs why an HTTP request failed, and returns that message. */
 const char *vault_log_auth_provider_http_error(struct vault_work *w, const struct vault_fetch *f);
-struct span vault_trim_url_slash(const char *url); /* url without a trailing slash */
+struct span vault_strip_trailing_slash(const char *url); /* url without a trailing slash */
 
 /* Reads the auth method's config. If the config has changed since the login's handler last ran,
  * also clears w->state, because the keys and verification results in it belong to the former

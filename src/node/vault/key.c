@@ -343,8 +343,8 @@ bool vault_key_init_settings(struct vault_work *w, struct vault_key *k, json_t *
     if (!k->type)
         return VAULT_BAD(w, "unknown key type %.100s", type);
     k->settings = vault_autorelease(
-        w, vault_fields_with_defaults(VAULT_KEY_SETTINGS " convergent_encryption:b key_size:i",
-                                      settings));
+        w, vault_copy_record_fields_with_defaults(
+               VAULT_KEY_SETTINGS " convergent_encryption:b key_size:i", settings));
     vault_set_string(k->settings, "type", k->type->name);
     if (jsonr_get_bool(settings, "derived") && !can_derive(k->type))
         return VAULT_BAD(w, "key derivation is not supported for keys of type %s", type);
@@ -442,8 +442,8 @@ bool vault_handle_key_usage_request(struct vault_work *w)
 
 /* ---- key descriptions ---- */
 
-const char *vault_key_encode_public(struct vault_work *w, const struct vault_key *k,
-                                    const struct secret_key *key_version)
+const char *vault_key_encode_public_key(struct vault_work *w, const struct vault_key *k,
+                                        const struct secret_key *key_version)
 {
     struct vault_key_material m;
     struct span context;
@@ -477,7 +477,7 @@ static json_t *describe_versions(struct vault_work *w, const struct vault_key *k
                                     : json_pack("{ssssssssss}", "name", k->type->algorithm,
                                                 "creation_time",
                                                 vault_format_time(w, v->created_ms), "public_key",
-                                                vault_key_encode_public(w, &all, v),
+                                                vault_key_encode_public_key(w, &all, v),
                                                 "certificate_chain", "", "hybrid_public_key", ""));
     return out;
 }
@@ -486,13 +486,13 @@ static bool describe(struct vault_work *w, const struct vault_key *k)
 {
     enum crypto_family family = k->type->family;
     bool encrypts = family == CRYPTO_AEAD || family == CRYPTO_RSA;
-    json_t *out =
-        vault_fields_with_defaults(VAULT_TEXT(w, VAULT_KEY_SETTINGS " imported_key:b%s%s",
-                                              jsonr_get_bool(k->settings, "derived")
-                                                  ? " kdf:s=hkdf_sha256 convergent_encryption:b"
-                                                  : "",
-                                              family == CRYPTO_HMAC ? " key_size:i" : ""),
-                                   k->settings);
+    json_t *out = vault_copy_record_fields_with_defaults(
+        VAULT_TEXT(w, VAULT_KEY_SETTINGS " imported_key:b%s%s",
+                   jsonr_get_bool(k->settings, "derived")
+                       ? " kdf:s=hkdf_sha256 convergent_encryption:b"
+                       : "",
+                   family == CRYPTO_HMAC ? " key_size:i" : ""),
+        k->settings);
     json_object_update_new(out, json_pack("{sbsbsbsbsO*}", "supports_encryption", encrypts,
                                           "supports_decryption", encrypts, "supports_derivation",
                                           can_derive(k->type), "supports_signing",

@@ -71,8 +71,8 @@ enum err vault_key_check_version_is_available(struct vault_work *w, const struct
 const char *vault_key_decrypt_material(struct vault_work *w, const struct vault_key *k,
                                        int64_t version, struct vault_key_material *out);
 /* Returns the public key in Vault's format. For a derived key, it uses the request's context. */
-const char *vault_key_encode_public(struct vault_work *w, const struct vault_key *k,
-                                    const struct secret_key *key_version);
+const char *vault_key_encode_public_key(struct vault_work *w, const struct vault_key *k,
+                                        const struct secret_key *key_version);
 /* Adds a version in memory. Call vault_ensure_root_key first, and vault_key_save afterwards. */
 bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t version,
                            int64_t created_ms, const struct vault_key_material *m);

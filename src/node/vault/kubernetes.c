@@ -45,7 +45,7 @@ static const char *review_url(struct vault_work *w, json_t *config)
     const char *host = jsonr_get_string(config, "kubernetes_host");
     return VAULT_TEXT(w, "%s%s/apis/authentication.k8s.io/v1/tokenreviews",
                       strstr(host, "://") ? "" : "https://",
-                      arena_text(w->arena, vault_trim_url_slash(host)));
+                      arena_text(w->arena, vault_strip_trailing_slash(host)));
 }
 
 bool vault_handle_kubernetes_config_request(struct vault_work *w)
@@ -56,7 +56,7 @@ bool vault_handle_kubernetes_config_request(struct vault_work *w)
     if (!load_reviewer(w, &reviewer) || (w->request.method == VAULT_GET && !stored))
         return vault_fail_not_found(w);
     if (w->request.method == VAULT_GET) {
-        json_t *out = vault_fields_with_defaults(
+        json_t *out = vault_copy_record_fields_with_defaults(
             VAULT_TEXT(w, "%s " VAULT_KUBERNETES_CONFIG_UNSET, w->route->fields), stored);
         json_object_del(out, "token_reviewer_jwt");
         json_object_set_new(out, "token_reviewer_jwt_set",

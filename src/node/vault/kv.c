@@ -30,7 +30,7 @@ static int64_t refresh_after_s(struct vault_work *w, struct span data)
 {
     const char *why;
     json_t *all = memmem(data.data, data.len, "\"ttl\"", 5) ? vault_parse_json(w, data) : NULL;
-    json_t *given = vault_autorelease(w, vault_fields_with_defaults("ttl:d", all));
+    json_t *given = vault_autorelease(w, vault_copy_record_fields_with_defaults("ttl:d", all));
     int64_t own = jsonr_get_integer(vault_autorelease(w, vault_validate_and_convert_param_types(
                                                              "ttl:d", given, w->arena, &why)),
                                     "ttl");

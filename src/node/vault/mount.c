@@ -264,10 +264,10 @@ const char *vault_mount_accessor(struct vault_work *w, const struct vault_mount 
 
 static json_t *config_of(const struct vault_mount *m, bool effective)
 {
-    json_t *config =
-        vault_fields_with_defaults("default_lease_ttl:d max_lease_ttl:d force_no_cache:b "
-                                   "token_type:s=default-service",
-                                   m->record);
+    json_t *config = vault_copy_record_fields_with_defaults(
+        "default_lease_ttl:d max_lease_ttl:d force_no_cache:b "
+        "token_type:s=default-service",
+        m->record);
     if (effective) {
         vault_set_number(config, "default_lease_ttl", vault_mount_ttl_s(m, false));
         vault_set_number(config, "max_lease_ttl", vault_mount_ttl_s(m, true));
@@ -293,10 +293,10 @@ static void add_lost_paths(struct vault_work *w, const struct vault_mount *m, js
 
 static json_t *describe(struct vault_work *w, const struct vault_mount *m, bool effective)
 {
-    json_t *out =
-        vault_fields_with_defaults("type:s description:s uuid:s options:o seal_wrap:b "
-                                   "external_entropy_access:b plugin_version:s running_sha256:s",
-                                   record_of(w, m));
+    json_t *out = vault_copy_record_fields_with_defaults(
+        "type:s description:s uuid:s options:o seal_wrap:b "
+        "external_entropy_access:b plugin_version:s running_sha256:s",
+        record_of(w, m));
     vault_set_string(out, "accessor", vault_mount_accessor(w, m));
     vault_set_string(out, "running_plugin_version", "v" CONFMAN_VERSION "+builtin");
     json_object_set_new(out, "local", json_boolean(m->engine == VAULT_ENGINE_CUBBYHOLE));
@@ -346,7 +346,8 @@ static json_t *describe_all(struct vault_work *w, bool auth, bool visible)
             json_object_set_new_nocheck(out, name, describe(w, &m, visible));
         else if (vault_field_equals(m.record, "listing_visibility", "unauth"))
             json_object_set_new(
-                out, name, vault_fields_with_defaults("type:s description:s options:o", m.record));
+                out, name,
+                vault_copy_record_fields_with_defaults("type:s description:s options:o", m.record));
     }
     if (!visible)
         describe_displaced(w, auth, out);
@@ -632,8 +633,9 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
                *ring = VAULT_TEXT(w, SECRET_SEAL "/%s", m->store);
     if (kind_of(m->type)->fixed)
         return VAULT_BAD(w, "cannot unmount \"%s/\"", m->path);
-    if (!w->by_policy && !(is_kv(m) && vault_roles_allow(w, &w->caller.token, prefix, true) &&
-                           vault_roles_allow(w, &w->caller.token, ring, true)))
+    if (!w->by_policy &&
+        !(is_kv(m) && vault_token_roles_allow_access_to_key(w, &w->caller.token, prefix, true) &&
+          vault_token_roles_allow_access_to_key(w, &w->caller.token, ring, true)))
         return vault_check_err(w, ERR_PERMISSION_DENIED);
     if (!mount_is_auth_path(m->path) && !seal_is_unsealed(w->node))
         return vault_check_err(w, ERR_SEALED);

@@ -57,7 +57,7 @@ json_t *vault_get_policy(struct vault_work *w, const char *name)
  * The text is kept because a deleted policy must still restrict the tokens that list it. It can
  * restrict them by a "deny", by a more specific rule that grants less, or by constraints on
  * parameters. */
-struct span vault_deleted_policy_text(struct vault_work *w, const char *name)
+struct span vault_get_text_of_deleted_policy(struct vault_work *w, const char *name)
 {
     if (text_of(w, name).data)
         return SPAN_NONE;
@@ -67,7 +67,7 @@ struct span vault_deleted_policy_text(struct vault_work *w, const char *name)
 
 json_t *vault_get_deleted_policy(struct vault_work *w, const char *name)
 {
-    struct span text = vault_deleted_policy_text(w, name);
+    struct span text = vault_get_text_of_deleted_policy(w, name);
     return text.len ? rules_of(w, "deleted policy", name, text) : NULL;
 }
 
@@ -140,7 +140,7 @@ json_t *vault_find_role_names_ignoring_case(struct vault_work *w, json_t *names)
     return found;
 }
 
-const char *vault_restore_role_name_case(json_t *spellings, const char *name)
+const char *vault_find_exact_role_name_ignoring_case(json_t *spellings, const char *name)
 {
     json_t *roles = json_object_get(spellings, name);
     return json_array_size(roles) == 1 ? vault_get_string_from_array(roles, 0) : name;
@@ -195,7 +195,7 @@ static bool write_policy(struct vault_work *w, const char *key, const char *prob
         text = span_text(given);
     if (!text.len)
         return VAULT_BAD(w, "'policy' parameter not supplied or empty");
-    json_t *parsed = policy_check_size_after_label_expansion(text, why)
+    json_t *parsed = policy_check_total_size_of_block_labels(text, why)
                          ? vault_autorelease(w, read(text, why))
                          : NULL;
     if (!parsed)

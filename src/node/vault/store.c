@@ -193,7 +193,7 @@ void vault_destroy_archived_keys(struct vault_work *w, const char *prefix)
 {
     struct span end = end_of(w, prefix);
     size_t skip = strlen("confman/");
-    key_archive_add_range_delete_to_txn(
+    key_archive_delete_range_in_txn(
         w->node, w->txn, span_text(VAULT_TEXT(w, KEYRING_KEPT "%s", prefix + skip)),
         span_text(VAULT_TEXT(w, KEYRING_KEPT "%.*s", SPAN_ARG(span_from(end, skip)))));
 }
@@ -219,7 +219,7 @@ json_t *vault_handle_record_crud(struct vault_work *w, const char *shown_fields)
     else if (w->request.method == VAULT_DEL)
         vault_txn_delete(w, w->key);
     else if (w->request.method == VAULT_GET && record)
-        vault_respond_data(w, vault_fields_with_defaults(shown_fields, record));
+        vault_respond_data(w, vault_copy_record_fields_with_defaults(shown_fields, record));
     else if (w->request.method == VAULT_GET)
         vault_fail_not_found(w);
     if (w->request.method != VAULT_POST)
@@ -306,7 +306,7 @@ const char *vault_format_time(struct vault_work *w, int64_t ms)
     return arena_text(w->arena, span_of(text, sizeof(text)));
 }
 
-struct span vault_join_commas(struct vault_work *w, json_t *list)
+struct span vault_join_strings_with_commas(struct vault_work *w, json_t *list)
 {
     struct buf b;
     buf_open(&b, w->arena->alloc);

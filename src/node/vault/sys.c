@@ -11,11 +11,11 @@
 enum { RANDOM_BYTES_MAX = 128 << 10 };
 
 /* Starts a status response. `constants` lists the response's fields that always have their default
- * value. See vault_fields_with_defaults for the syntax of the list. */
+ * value. See vault_copy_record_fields_with_defaults for the syntax of the list. */
 static json_t *respond_server_status(struct vault_work *w, const struct secret_answer *s,
                                      const char *constants)
 {
-    json_t *out = vault_fields_with_defaults(constants, NULL);
+    json_t *out = vault_copy_record_fields_with_defaults(constants, NULL);
     json_object_set_new(out, "initialized", json_boolean(s->initialized));
     json_object_set_new(out, "sealed", json_boolean(s->sealed));
     vault_set_string(out, "version", VERSION);

@@ -139,7 +139,7 @@ void vault_token_remove(struct vault_work *w, struct span key)
 static bool has_room_for(struct vault_work *w, const struct bearer_token *t)
 {
     int64_t places = BEARER_TOKENS_MAX - vault_count_store_keys_with_prefix(w, BEARER_TOKENS);
-    if (places > 0 && (vault_is_root(w, &w->caller.token) ||
+    if (places > 0 && (vault_token_has_root_access(w, &w->caller.token) ||
                        token_owner_is_under_quota(&w->node->state.vault->tokens, t, places)))
         return true;
     w->node->metrics.vault_tokens_full++;

@@ -54,7 +54,7 @@ bool vault_handle_userpass_user_request(struct vault_work *w)
      * as a confman user would take over that user's logins. So only root may reuse a confman user's
      * name, and nobody may reuse "root". */
     if (is_new && names_confman_user(w) &&
-        (!vault_is_root(w, &w->caller.token) || strcmp(w->names.name, "root") == 0))
+        (!vault_token_has_root_access(w, &w->caller.token) || strcmp(w->names.name, "root") == 0))
         return VAULT_BAD(w, "confman has a user of this name");
     if (password.len && !w->job_result.data) {
         struct hashing *h = ARENA_NEW(w->arena, struct hashing);

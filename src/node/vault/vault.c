@@ -18,7 +18,7 @@ void vault_fail(struct vault_work *w, int status, const char *text)
         return;
     w->err = status == 413 ? ERR_BODY_TOO_LARGE : ERR_BAD_REQUEST;
     w->err_status = status;
-    w->detail = text ? redact_urls_copy(span_text(text), w->arena) : NULL;
+    w->detail = text ? redact_urls_into_arena(span_text(text), w->arena) : NULL;
 }
 
 bool vault_check_err(struct vault_work *w, enum err e)
@@ -86,7 +86,9 @@ static bool respond_help(struct vault_work *w)
     buf_format(&b, "## DESCRIPTION\n\n%s/ is a mount of type %s.\n\n## PATHS\n", w->mount.path,
                w->mount.type);
     for (const struct vault_route *r = vault_routes; r < vault_routes + VAULT_OPS; r++) {
-        json_t *fields = vault_autorelease(w, vault_fields_with_defaults(r->fields, NULL)), *value;
+        json_t *fields =
+                   vault_autorelease(w, vault_copy_record_fields_with_defaults(r->fields, NULL)),
+               *value;
         const char *name;
         if (r->engine != w->mount.engine)
             continue;
@@ -215,7 +217,7 @@ static bool respond_without_handler(struct vault_work *w, enum err e)
     bool may_exist = (e == ERR_NOT_FOUND || e == ERR_METHOD_NOT_ALLOWED) &&
                      w->request.method >= VAULT_POST &&
                      !span_starts(span_text(w->request.path), SPAN("sys/"));
-    if ((may_exist && !catch_up_with_home(w)) || !vault_count_token_use(w))
+    if ((may_exist && !catch_up_with_home(w)) || !vault_consume_token_use(w))
         return false;
     if (e == ERR_OK && needs_vault_listener(w))
         return VAULT_FAIL(w, 404, "this route is served at the address of --vault-listen only");
@@ -249,7 +251,7 @@ static bool dispatch_request(struct vault_work *w)
         return false;
     if (!w->in)
         return VAULT_BAD(w, "%s", why);
-    vault_reset_null_settings(w->route, w->request.method, given, w->in);
+    vault_apply_defaults_for_null_params(w->route, w->request.method, given, w->in);
     w->judged = true;
     return check_final_slash(w) && handlers[w->route->op](w);
 }
@@ -489,7 +491,7 @@ static void on_authenticated(struct call *call)
     /* The caller's credential is recorded now, because the password may change while the request
      * waits for its read index. */
     if (w->request.wrap_ttl_s || span_starts(span_text(w->request.path), SPAN(BEARER_MADE)))
-        w->origin = credential_describe_for_caller(call, w->caller.text);
+        w->origin = credential_describe_for_authenticated_call(call, w->caller.text);
     c->err = ERR_OK; /* unauthenticated routes ignore a bad token */
     if (!c->who)
         c->said = SPAN_NONE;

@@ -252,7 +252,8 @@ struct span vault_random_bytes(struct vault_work *w, size_t bytes);
 const char *vault_make_uuid(struct vault_work *w,
                             const char *hex); /* a random UUID if hex is NULL */
 const char *vault_format_time(struct vault_work *w, int64_t ms);
-struct span vault_join_commas(struct vault_work *w, json_t *list); /* comma-separated */
+struct span vault_join_strings_with_commas(struct vault_work *w,
+                                           json_t *list); /* comma-separated */
 json_t *vault_split_commas(struct vault_work *w, struct span list);
 
 /* ---- mount.c ---- */
@@ -272,7 +273,7 @@ const char *vault_mount_store_key_prefix(struct vault_work *w, const struct vaul
 bool vault_authenticate(struct vault_work *w);
 /* Counts the request against the token's num_uses, once. Returns false if that needs a write, after
  * which the request runs again. */
-bool vault_count_token_use(struct vault_work *w);
+bool vault_consume_token_use(struct vault_work *w);
 /* Checks permissions and rate limits, and counts the use of the token. */
 bool vault_authorize(struct vault_work *w, json_t *given);
 /* True if the policies or roles of the caller's token allow the request. Does not fail it. */
@@ -289,7 +290,8 @@ struct vault_match {
 };
 const struct vault_match *vault_match_request_to_policies(struct vault_work *w);
 /* True if the rule grants what the request needs, and allows its parameters and wrapping. */
-bool vault_rule_allows(struct vault_work *w, const struct policy_match *rule, json_t *given);
+bool vault_policy_rule_allows_request(struct vault_work *w, const struct policy_match *rule,
+                                      json_t *given);
 /* Returns the store key that permissions for this route are checked against, or NULL if there is
  * none. */
 const char *vault_store_key_for_acl_check(struct vault_work *w, const struct vault_mount *m,
@@ -298,15 +300,15 @@ const char *vault_store_key_for_acl_check(struct vault_work *w, const struct vau
 void vault_set_caller(struct vault_work *w, const struct bearer_token *t);
 /* Counts a verified login, once, against the rate limit of the user of its new token t. */
 bool vault_rate_limit_login(struct vault_work *w, const struct bearer_token *t);
-bool vault_is_root(struct vault_work *w, const struct bearer_token *t);
+bool vault_token_has_root_access(struct vault_work *w, const struct bearer_token *t);
 json_t *vault_get_token_policies(struct vault_work *w, const struct bearer_token *t);
 /* The roles that the token has lost because its user has. Their policies still restrict it. */
 json_t *vault_list_roles_removed_from_token_user(struct vault_work *w,
                                                  const struct bearer_token *t);
 /* True if the token's roles allow reading key, and also writing it if writes is set. A key with a
  * trailing slash stands for all keys under it. */
-bool vault_roles_allow(struct vault_work *w, const struct bearer_token *t, const char *key,
-                       bool writes);
+bool vault_token_roles_allow_access_to_key(struct vault_work *w, const struct bearer_token *t,
+                                           const char *key, bool writes);
 bool vault_mount_is_visible(struct vault_work *w, const struct vault_mount *m);
 /* Fails the request if calling vault_mount_is_visible for this many mounts would take too long. */
 bool vault_check_mount_listing_cpu_budget(struct vault_work *w, size_t mounts);
@@ -322,12 +324,14 @@ struct vault_creator {
 /* Replaces *t by the token that created it. Returns false if t has no parent token. */
 bool vault_load_parent_token(struct vault_work *w, struct bearer_token *t);
 /* Returns the token of the login that t descends from. If t or one of its ancestors is an orphan,
- * the result has only the fields that vault_encode_login_token_as_creator stores. */
-struct bearer_token vault_find_login_token(struct vault_work *w, const struct bearer_token *t);
+ * the result has only the fields that vault_encode_login_ancestor_of_token stores. */
+struct bearer_token vault_find_ancestor_login_token(struct vault_work *w,
+                                                    const struct bearer_token *t);
 /* Encodes the login that t descends from as the first entry of a token's `creators`. It is the only
  * entry with a display name and a role, which name the owner in rate limits and the audit log.
  * Returns an empty span if t has a user, because that user is the owner. */
-struct span vault_encode_login_token_as_creator(struct vault_work *w, const struct bearer_token *t);
+struct span vault_encode_login_ancestor_of_token(struct vault_work *w,
+                                                 const struct bearer_token *t);
 /* Lists the creators whose "deny" rules also bind t. The list is valid during this pass. */
 const struct vault_creator *
 vault_list_ancestors_whose_deny_rules_apply(struct vault_work *w, const struct bearer_token *t);
@@ -339,7 +343,7 @@ bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t);
 json_t *vault_get_policy(struct vault_work *w, const char *name); /* the rules; NULL if not found */
 size_t vault_policy_size(struct vault_work *w, const char *name); /* bytes of policy text */
 /* The last text and rules of a deleted policy; empty and NULL if the policy exists or never did. */
-struct span vault_deleted_policy_text(struct vault_work *w, const char *name);
+struct span vault_get_text_of_deleted_policy(struct vault_work *w, const char *name);
 json_t *vault_get_deleted_policy(struct vault_work *w, const char *name);
 /* True if this name, among the token's policies, refers to the role of the same name. */
 bool vault_policy_name_refers_to_confman_role(struct vault_work *w, const struct bearer_token *t,
@@ -347,7 +351,7 @@ bool vault_policy_name_refers_to_confman_role(struct vault_work *w, const struct
 bool vault_role_exists(struct vault_work *w, const char *name);
 /* Requests give policy names in lower case, but a token stores a role's name exactly. If no policy
  * or role has this name, and just one role has it in another case, returns that role's name. */
-const char *vault_restore_role_name_case(json_t *spellings, const char *name);
+const char *vault_find_exact_role_name_ignoring_case(json_t *spellings, const char *name);
 /* Returns the `spellings` for a list of policy names, with at most one scan of all roles. */
 json_t *vault_find_role_names_ignoring_case(struct vault_work *w, json_t *names);
 
@@ -384,7 +388,7 @@ void vault_preview_login_token(struct vault_work *w, const struct vault_login *l
                                struct bearer_token *t);
 bool vault_preview_approle_token(struct vault_work *w, const char *name, struct bearer_token *t);
 /* Counts comparisons with a role's lists, and fails the request if there are too many. */
-bool vault_charge_role_matching_cpu_budget(struct vault_work *w, size_t steps);
+bool vault_count_role_comparisons_toward_limit(struct vault_work *w, size_t steps);
 /* True if any pattern matches. Fails the request if it runs out of match steps. */
 bool vault_any_glob_matches(struct vault_work *w, json_t *patterns, const char *text);
 bool vault_validate_role_token_settings(struct vault_work *w,

@@ -486,7 +486,7 @@ enum err docfile_read(struct span file, struct docfile_options options, struct a
     struct buf converted, json;
     *out = (struct docfile){ 0 };
     if (options.format == DOCFILE_CONFIGMAP)
-        syntax = docfile_format_of_text(file, arena->alloc);
+        syntax = docfile_detect_json_or_yaml_format(file, arena->alloc);
     arena_open(&r.scratch, arena->alloc);
     buf_open(&converted, arena->alloc);
     buf_open(&json, arena->alloc);

@@ -62,7 +62,7 @@ const char *docfile_format_name(enum docfile_format format);
 bool docfile_format_parse(struct span name, enum docfile_format *out);
 bool docfile_format_of_path(const char *path, enum docfile_format *out);
 /* Chooses between JSON and YAML by the first character of the text. */
-enum docfile_format docfile_format_of_text(struct span file, struct alloc *alloc);
+enum docfile_format docfile_detect_json_or_yaml_format(struct span file, struct alloc *alloc);
 
 bool docfile_format_has_only_strings(enum docfile_format format);
 /* True if {"$bytes": "base64"} in the tree stands for a binary value. */

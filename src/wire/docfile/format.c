@@ -51,7 +51,7 @@ bool docfile_format_of_path(const char *path, enum docfile_format *out)
     return strncasecmp(name, ".env.", 5) == 0; /* such as .env.production */
 }
 
-enum docfile_format docfile_format_of_text(struct span file, struct alloc *alloc)
+enum docfile_format docfile_detect_json_or_yaml_format(struct span file, struct alloc *alloc)
 {
     const char *why;
     size_t line;

@@ -134,7 +134,7 @@ static bool read_child(struct reading *r, unsigned depth, struct jdoc *container
 {
     struct jdoc stacked, *child = container->items ? &container->items[container->n] : &stacked;
     *child = (struct jdoc){ 0 };
-    if ((container->type == JDOC_OBJECT && !json_scan_name(&r->scan, &child->name)) ||
+    if ((container->type == JDOC_OBJECT && !json_scan_field_name(&r->scan, &child->name)) ||
         !read_value(r, depth + 1, child))
         return false;
     if (child == &stacked)
@@ -193,7 +193,7 @@ static enum err read_all(struct span text, size_t values_max, struct arena *aren
     VEC_CLOSE(&r.open, arena->alloc);
     if (ok) {
         adopt(root);
-        ok = json_scan_end(&r.scan);
+        ok = json_scan_expect_end_of_input(&r.scan);
     }
     if (r.scan.why) {
         fault->why = r.scan.why;

@@ -185,7 +185,7 @@ bool json_scan_scalar(struct json_scan *s, struct jdoc *out)
     return read_number(s, out);
 }
 
-bool json_scan_name(struct json_scan *s, struct span *name)
+bool json_scan_field_name(struct json_scan *s, struct span *name)
 {
     if (json_scan_peek(s) != '"')
         return json_scan_fail(s, "a name in quotes was expected");
@@ -230,7 +230,7 @@ bool json_scan_begin(struct json_scan *s)
     return true;
 }
 
-bool json_scan_end(struct json_scan *s)
+bool json_scan_expect_end_of_input(struct json_scan *s)
 {
     skip_space(s);
     return s->at == s->text.len || json_scan_fail(s, "unexpected text after the value");

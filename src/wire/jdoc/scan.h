@@ -28,11 +28,11 @@ static inline bool json_scan_fail(struct json_scan *s, const char *why)
 /* Checks that the text is UTF-8, and advances to the start of the top-level JSON value. */
 bool json_scan_begin(struct json_scan *s);
 /* Checks that only white space follows the value. */
-bool json_scan_end(struct json_scan *s);
+bool json_scan_expect_end_of_input(struct json_scan *s);
 /* Reads a string, number, boolean or null into *out, whose value must be zeroed. */
 bool json_scan_scalar(struct json_scan *s, struct jdoc *out);
 /* Reads the name of an object's field, and advances to its value. */
-bool json_scan_name(struct json_scan *s, struct span *name);
+bool json_scan_field_name(struct json_scan *s, struct span *name);
 
 /* These iterate over an array or object whose closing bracket is `end`. Call the first at the
  * opening bracket, and the second after each child. They return true if another child follows.

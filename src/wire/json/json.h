@@ -37,17 +37,18 @@ enum err jsonr_read(struct span text, json_t **out, char *why) MUST_CHECK;
 
 /* The same, and numbers keep their digits, however many, until jsonr_write_lossless writes them.
  * Those that jansson would print in other words (1.50, 1e3, -0, more than 18 digits) are strings to
- * its functions; strings are to be had by jsonr_append_unquoted. */
+ * its functions; strings are to be had by jsonr_append_as_plain_string_or_json. */
 enum err jsonr_read_lossless(struct span text, json_t **out, char *why) MUST_CHECK;
 void jsonr_write_lossless(const json_t *value, struct buf *out);
 /* Like jsonr_read_lossless, but the last of repeated names counts. A server's response can contain
  * them, because it has a flag's definition as it was written. It has the higher limits of a
  * file. */
-enum err jsonr_read_response(struct span text, json_t **out, char *why) MUST_CHECK;
+enum err jsonr_read_lossless_allowing_duplicate_names(struct span text, json_t **out,
+                                                      char *why) MUST_CHECK;
 /* A string to put into what was read so; NULL: it is not UTF-8. */
 json_t *jsonr_new_string(struct span s);
 /* Appends a string as it is, everything else as JSON. */
-void jsonr_append_unquoted(const json_t *value, struct buf *out);
+void jsonr_append_as_plain_string_or_json(const json_t *value, struct buf *out);
 /* For the command line: larger texts; exact: as jsonr_read_lossless. */
 enum err jsonr_parse_file_contents(struct span text, bool exact, json_t **out,
                                    char *why) MUST_CHECK;

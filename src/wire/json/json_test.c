@@ -513,11 +513,11 @@ TEST(json_plain_has_no_marks)
         jsonr_use(&heap);
         buf_open(&b, &heap);
         EXPECT(jsonr_read_lossless(span_text(table[i][0]), &value, why) == ERR_OK);
-        jsonr_append_unquoted(value, &b);
+        jsonr_append_as_plain_string_or_json(value, &b);
         EXPECT(span_is(buf_all(&b), table[i][1]));
         json_t *own = jsonr_new_string(SPAN("\x01"));
         buf_reset(&b);
-        jsonr_append_unquoted(own, &b);
+        jsonr_append_as_plain_string_or_json(own, &b);
         EXPECT(span_is(buf_all(&b), "\x01"));
         json_decref(own);
         buf_close(&b);

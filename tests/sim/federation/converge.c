@@ -58,11 +58,11 @@ static const char *find_difference(const struct host *a, const struct host *b, s
         const struct kv_version *v = found.items[i];
         const struct kv_version *other = kv_get(b->node->machine.kv, kv_key(v), 0);
         if (!other || !span_equal(kv_value(v), kv_value(other)) ||
-            kv_version_counted_across_deletes(v) != kv_version_counted_across_deletes(other))
+            kv_get_cumulative_version_number(v) != kv_get_cumulative_version_number(other))
             return FORMAT("%s and %s differ in %s: versions %lld and %lld", a->name, b->name,
                           arena_text(&memory, kv_key(v)),
-                          (long long)kv_version_counted_across_deletes(v),
-                          other ? (long long)kv_version_counted_across_deletes(other) : 0);
+                          (long long)kv_get_cumulative_version_number(v),
+                          other ? (long long)kv_get_cumulative_version_number(other) : 0);
     }
     return NULL;
 }

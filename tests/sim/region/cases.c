@@ -615,7 +615,7 @@ static void joins_with_auth_and_seal(void)
         site_command(B, (struct region_command){ .kind = REGION_DO_CLOCK, .proof = i });
         HOLDS(!add_region(A, B));
         settle();
-        HOLDS(regions_why_proposed_table_was_rejected(site_table(A), &by) == answers[i]);
+        HOLDS(regions_get_rejection_reason_for_proposed_table(site_table(A), &by) == answers[i]);
         if (i == 0)
             enable_auth(B);
     }
@@ -683,8 +683,8 @@ static void history_travels(void)
     site_checkpoint(A);
     site_checkpoint(B);
     HOLDS(kv_versions(store(B), span_text(key), 0, kept, 8) == 4 && kept[2]->tombstone);
-    HOLDS(kv_version_counted_across_deletes(kept[0]) == 3 &&
-          kv_version_counted_across_deletes(kept[3]) == 1 && span_is(kv_value(kept[3]), "w0"));
+    HOLDS(kv_get_cumulative_version_number(kept[0]) == 3 &&
+          kv_get_cumulative_version_number(kept[3]) == 1 && span_is(kv_value(kept[3]), "w0"));
     world.writes[1].lost = true;
 }
 

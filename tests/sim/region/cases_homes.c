@@ -59,7 +59,7 @@ static void write_unique(int i, const char *key, struct numbers *used)
 {
     bool creates = !get(i, key);
     store(i, key, site_name(i));
-    int64_t number = kv_version_counted_across_deletes(get(i, key));
+    int64_t number = kv_get_cumulative_version_number(get(i, key));
     HOLDS(number < INT64_C(1) << 53 && kv_is_creation(get(i, key)) == creates);
     for (size_t j = 0; j < used->n; j++)
         HOLDS(used->list[j] != number);
@@ -73,7 +73,7 @@ static void versions_without_force(void)
     HOLDS(!move_home(A, OWN, B));
     settle();
     store(B, CONFIG, SPAN("2"));
-    HOLDS(kv_version_counted_across_deletes(get(B, CONFIG)) == 2);
+    HOLDS(kv_get_cumulative_version_number(get(B, CONFIG)) == 2);
 }
 
 /* B and C take over with the same generation, and C wins. B does not learn that, and keeps sending
@@ -272,7 +272,7 @@ static void versions_after_rollback_of_home(void)
         store(A, CONFIG, SPAN("unaware"));
         settle();
         HOLDS(span_is(kv_value(get(B, CONFIG)), "unaware"));
-        HOLDS(kv_version_counted_across_deletes(get(B, CONFIG)) > used.list[used.n - 1]);
+        HOLDS(kv_get_cumulative_version_number(get(B, CONFIG)) > used.list[used.n - 1]);
     }
 }
 

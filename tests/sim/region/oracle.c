@@ -268,7 +268,7 @@ static bool pair_at_rest(int i, int j, uint32_t group)
     struct region_home_move due;
     return !region_is_catching_up(site_state(i), group) &&
            !region_count_tombstones(site_state(i)) &&
-           !regions_next_home_move_to_propose(site_table(i), &due) &&
+           !regions_find_next_home_move_to_propose(site_table(i), &due) &&
            (world.settings.repair_ms || !status.repairing) &&
            regions_current_table(site_table(i))->epoch ==
                regions_current_table(site_table(j))->epoch &&
@@ -324,8 +324,8 @@ static bool pair_equal(int i, int j, uint32_t group)
             (x.version || (x.hlc && y.hlc)) && (x.hlc != y.hlc || x.origin != y.origin);
         if (group_of(world.keys[k]) == group &&
             (shown(i, world.keys[k]) != shown(j, world.keys[k]) || stamps_differ ||
-             (x.version && kv_version_counted_across_deletes(x.version) !=
-                               kv_version_counted_across_deletes(y.version)) ||
+             (x.version && kv_get_cumulative_version_number(x.version) !=
+                               kv_get_cumulative_version_number(y.version)) ||
              !span_equal(region_get_key_placement(site_table(i), key).home,
                          region_get_key_placement(site_table(j), key).home))) {
             trace("%c and %c differ in %s", 'a' + i, 'a' + j, world.keys[k]);

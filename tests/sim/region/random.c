@@ -157,7 +157,7 @@ static void one_tick(void)
 static bool stamps_are_ahead(int i)
 {
     const struct region_state *s = site_state(i);
-    return region_clock_skew_wait_ms(s, region_last_hlc(s), site_wall_ms(i)) > 0;
+    return region_ms_to_wait_for_future_timestamp(s, region_last_hlc(s), site_wall_ms(i)) > 0;
 }
 
 static void recover(enum disaster disaster, int victim)

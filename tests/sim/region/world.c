@@ -184,7 +184,7 @@ static void deliver(int from, int to, struct message m)
                            .bytes = m.bytes });
     } else if (m.kind == BEAT) {
         CHECK(region_sync_on_heartbeat(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
-        region_sync_set_peer_heartbeat_freshness(s->sync, site_name(from), m.sent_ms);
+        region_sync_set_time_of_peer_heartbeat(s->sync, site_name(from), m.sent_ms);
         world.links[from][to].greeted = true;
         world.links[from][to].heard_ms = world.now_ms;
     } else if (m.kind == POLL) {
@@ -217,7 +217,7 @@ static enum region_admission admit(int to, const struct region_applied_record *w
     enum region_admission idle = region_decide_if_received_record_must_wait(s, &a);
     bool due = region_predict_outcome_of_applying_record(s, w->group, w->origin, w->chain, r) ==
                    REGION_APPLIED &&
-               !region_clock_skew_wait_ms(s, r->hlc, a.wall_ms);
+               !region_ms_to_wait_for_future_timestamp(s, r->hlc, a.wall_ms);
     a.proposed = last_applied;
     MUST(due == (idle == REGION_PROPOSE) &&
              (!due || region_decide_if_received_record_must_wait(s, &a) == REGION_PROPOSE),
@@ -251,7 +251,7 @@ static void stream(int from, int to, uint32_t group, struct region_record_id has
         if (via)
             replication_source_on_records_received(&via->relay);
         if (admit(to, &s->record, &r) != REGION_PROPOSE &&
-            region_clock_skew_wait_ms(site_state(to), r.hlc, site_wall_ms(to)))
+            region_ms_to_wait_for_future_timestamp(site_state(to), r.hlc, site_wall_ms(to)))
             return;
         world.links[from][to].records++;
         site_queue(to, (struct region_command){ .kind = REGION_DO_RECORD,

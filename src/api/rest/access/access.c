@@ -696,7 +696,7 @@ static void list_write(struct jsonw *w, const struct rest_call *call, const stru
     jsonw_object(w);
     jsonw_put_array(w, users ? "users" : "roles");
     for (size_t i = 0; i < names.n; i++)
-        if (rest_page_key_range_contains(window, names.items[i]))
+        if (rest_key_is_within_current_page(window, names.items[i]))
             (users ? user_write : role_write)(w, auth, names.items[i], arena);
     jsonw_array_end(w);
     jsonw_object_end(w);

@@ -123,7 +123,7 @@ void rest_respond_accounts(const struct rest_call *call, const struct kv_range_r
         jsonw_object(&w);
         jsonw_put_array(&w, "service_accounts");
         for (size_t i = 0; i < found->n; i++)
-            if (rest_page_key_range_contains(window, name_of(found->items[i])))
+            if (rest_key_is_within_current_page(window, name_of(found->items[i])))
                 write_account(&w, found->items[i], auth, arena);
         jsonw_array_end(&w);
         jsonw_object_end(&w);

@@ -65,7 +65,7 @@ static enum err read_quota(const struct http_request *http, struct arena *arena,
 {
     struct limit_rule *r = &c->request.limit;
     struct query q;
-    enum err e = rest_parse_json_route_query(http, arena, c, &q, detail);
+    enum err e = rest_parse_query_and_require_json_body(http, arena, c, &q, detail);
     *r = (struct limit_rule){ .kind = (uint8_t)kind };
     if (e == ERR_OK)
         e = rest_decode_path_param(c, arena, &r->name, detail);

@@ -97,7 +97,7 @@ enum err consistency_parse_level(struct span level_name, bool has_max_staleness,
 bool query_remove_param(struct span *query, const char *name, struct arena *arena,
                         struct span *value);
 /* Removes every parameter with this name from a query. */
-void query_remove_all(struct span *query, struct span name, struct arena *arena);
+void query_remove_params_by_name(struct span *query, struct span name, struct arena *arena);
 
 /* ---- session tokens (docs/concepts/regions.md) ---- */
 

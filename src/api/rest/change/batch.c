@@ -83,9 +83,9 @@ void rest_respond_batch_started(const struct batch *b, const struct change_set *
     http_finish_json_response(w, 202, arena, out);
 }
 
-void rest_respond_batches(const struct batch *items, size_t n, bool as_list,
-                          int64_t next_page_cursor, const struct kv *kv, struct arena *arena,
-                          struct http_answer *out)
+void rest_respond_with_batch_or_batch_list(const struct batch *items, size_t n, bool as_list,
+                                           int64_t next_page_cursor, const struct kv *kv,
+                                           struct arena *arena, struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;
@@ -118,5 +118,5 @@ void rest_build_batch_response(const struct rest_call *call, const struct kv *kv
     if (!batch_load_metadata_by_id(kv, call->batch->id, arena, &b))
         http_build_error(ERR_BATCH_NOT_FOUND, NULL, arena, out);
     else
-        rest_respond_batches(&b, 1, false, 0, kv, arena, out);
+        rest_respond_with_batch_or_batch_list(&b, 1, false, 0, kv, arena, out);
 }

@@ -24,7 +24,7 @@ static void sides_write(struct jsonw *w, const struct change *x, struct diff_bud
         from.type = x->before->type;
         jsonw_put_object(w, "from");
         config_write_value_and_type_json(w, from.value, from.type);
-        jsonw_put_number(w, "version", kv_version_counted_across_deletes(x->before));
+        jsonw_put_number(w, "version", kv_get_cumulative_version_number(x->before));
         jsonw_put_number(w, "revision", x->before->mod_revision);
         jsonw_object_end(w);
     }
@@ -121,7 +121,7 @@ static void change_answer(const struct rest_call *call, const struct kv *kv,
         const struct kv_version *v = kv_get(kv, c->items[i].key, reply->revision);
         begin_item(w, &c->items[i]);
         if (v)
-            jsonw_put_number(w, "version", kv_version_counted_across_deletes(v));
+            jsonw_put_number(w, "version", kv_get_cumulative_version_number(v));
         jsonw_object_end(w);
     }
     jsonw_array_end(w);

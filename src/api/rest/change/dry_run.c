@@ -88,7 +88,7 @@ void dry_answer(const struct rest_call *call, const struct kv *kv, struct arena 
     const struct kv_version *now = kv_get(kv, key, 0);
     int64_t version = !now                       ? 0
                       : call->route == ROUTE_KEY ? rest_key_version(call, now)
-                                                 : kv_version_counted_across_deletes(now);
+                                                 : kv_get_cumulative_version_number(now);
     struct buf b;
     struct jsonw w;
     if (!kv_compares_hold(kv, &call->request.txn) || (!puts && !now)) {

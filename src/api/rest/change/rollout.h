@@ -26,15 +26,15 @@ struct rollout_live_status {
     int status;
 };
 /* Responds with the details of one rollout. */
-void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
-                          const struct rollout_live_status *live_status, const struct kv *kv,
-                          struct arena *arena, struct http_answer *out);
+void rest_respond_with_rollout(const struct rest_call *call, const struct rollout *r,
+                               const struct rollout_live_status *live_status, const struct kv *kv,
+                               struct arena *arena, struct http_answer *out);
 /* Responds with the list of rollouts that the caller is allowed to see. */
 void rest_respond_rollout_list(const struct rest_call *call, const struct kv *kv,
                                bool in_home_region, struct arena *arena, struct http_answer *out);
-void rest_respond_rollout_clients(const struct rest_call *call, const struct rollout *r,
-                                  const struct rollout_census *census, struct arena *arena,
-                                  struct http_answer *out);
+void rest_respond_with_rollout_clients(const struct rest_call *call, const struct rollout *r,
+                                       const struct rollout_census *census, struct arena *arena,
+                                       struct http_answer *out);
 
 /* ---- subscriptions ---- */
 

@@ -58,7 +58,7 @@ static void values_write(struct jsonw *w, const struct rollout *r, const struct 
     int64_t revision = c->version ? kv_revision_of(kv, c->key, c->version) : 0;
     if (revision && kv_versions(kv, c->key, revision, &v, 1) && rollout_value_checksum(v) == c->crc)
         value_write(w, "from", kv_value(v), v->type);
-    v = kv_get(kv, rollout_staged_value_key(r->id, false, c->key, &key_buffer), 0);
+    v = kv_get(kv, rollout_build_staged_value_key(r->id, false, c->key, &key_buffer), 0);
     if (unstored && !c->deletes)
         value_write(w, "to", unstored->value, unstored->type);
     else if (v && !unstored)
@@ -254,9 +254,9 @@ static void log_write(struct jsonw *w, const struct rest_call *call, const struc
 
 /* Responds with a rollout's details. A caller who may stop the rollout but may not read all of its
  * keys gets only its id and state. */
-void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
-                          const struct rollout_live_status *live, const struct kv *kv,
-                          struct arena *arena, struct http_answer *out)
+void rest_respond_with_rollout(const struct rest_call *call, const struct rollout *r,
+                               const struct rollout_live_status *live, const struct kv *kv,
+                               struct arena *arena, struct http_answer *out)
 {
     struct jsonw *w = http_begin_json_response(arena);
     if (rollout_check_read_permission(r, call->world, arena) != ERR_OK) {
@@ -337,9 +337,9 @@ static const char *client_state(uint32_t flags)
     return flags & ROLLOUT_ACKED ? "running" : "behind";
 }
 
-void rest_respond_rollout_clients(const struct rest_call *call, const struct rollout *r,
-                                  const struct rollout_census *census, struct arena *arena,
-                                  struct http_answer *out)
+void rest_respond_with_rollout_clients(const struct rest_call *call, const struct rollout *r,
+                                       const struct rollout_census *census, struct arena *arena,
+                                       struct http_answer *out)
 {
     const struct rollout_rest_request *request = call->rollout;
     struct jsonw *w = http_begin_json_response(arena);

@@ -54,9 +54,9 @@ struct batch_request {
 };
 /* Responds with a list of batches, or with a single batch if `as_list` is false. next_page_cursor
  * is the cursor of the list's next page, or 0. */
-void rest_respond_batches(const struct batch *items, size_t n, bool as_list,
-                          int64_t next_page_cursor, const struct kv *kv, struct arena *arena,
-                          struct http_answer *out);
+void rest_respond_with_batch_or_batch_list(const struct batch *items, size_t n, bool as_list,
+                                           int64_t next_page_cursor, const struct kv *kv,
+                                           struct arena *arena, struct http_answer *out);
 /* Builds the 202 response for a client that does not wait for its batch to finish. */
 void rest_respond_batch_started(const struct batch *b, const struct change_set *c,
                                 const struct kv *kv, struct arena *arena, struct http_answer *out);

@@ -109,7 +109,7 @@ static void item_answer(const struct rest_call *call, const struct kv *kv,
 {
     struct config_items *x = config_items_alloc(call, 1, arena);
     config_item_load(kv, view, v, environment, &x->items[0]);
-    config_items_respond(call, x, status, arena, out);
+    config_items_build_http_response(call, x, status, arena, out);
     http_answer_add_header(out, "etag", tag);
 }
 
@@ -186,7 +186,7 @@ static void read_answer(const struct rest_call *call, const struct kv *kv,
 static void refused_answer(const struct rest_call *call, const struct kv_range_result *now,
                            struct arena *arena, struct http_answer *out)
 {
-    int64_t version = now->n ? kv_version_counted_across_deletes(now->items[0]) : 0;
+    int64_t version = now->n ? kv_get_cumulative_version_number(now->items[0]) : 0;
     bool conditional = call->has_version || call->must_exist || call->create_only;
     /* If the request has no precondition, the only write that can fail here is the deletion of a
      * missing config. */
@@ -210,7 +210,7 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
         CHECK(t->n_ops >= 2 && t->ops[1].range.n == 1);
         const struct kv_version *v = t->ops[1].range.items[0];
         item_answer(call, kv, NULL, v, SPAN_NONE,
-                    version_tag(kv_version_counted_across_deletes(v), SPAN_NONE, arena),
+                    version_tag(kv_get_cumulative_version_number(v), SPAN_NONE, arena),
                     kv_is_creation(v) ? 201 : 200, arena, out);
         return;
     }

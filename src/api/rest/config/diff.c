@@ -156,7 +156,7 @@ static void version_write(struct writing *g, const char *name, const struct kv_v
     struct span by = kv_author(g->kv, v), why = change_log_get_message_for_key_version(g->kv, v);
     jsonw_put_object(w, name);
     config_write_value_and_type_json(w, kv_value(v), v->type);
-    jsonw_put_number(w, "version", kv_version_counted_across_deletes(v));
+    jsonw_put_number(w, "version", kv_get_cumulative_version_number(v));
     jsonw_put_number(w, "revision", v->mod_revision);
     jsonw_put_time(w, "updated_at", kv_updated_ms(v));
     jsonw_put_text(w, "updated_by", by.len ? by : SPAN("anonymous"));
@@ -222,8 +222,7 @@ static enum err items_write(struct writing *g)
     const struct diff_call *d = g->d;
     const struct kv_version *x, *y;
     if (!d->key)
-        return config_visit_two_key_ranges_paired_by_name(g->kv, &d->from.walk, &d->to.walk,
-                                                          g->arena, item, g);
+        return config_join_key_ranges_by_name(g->kv, &d->from.walk, &d->to.walk, g->arena, item, g);
     enum err e = nearest(g->kv, &d->from.walk, &x);
     if (e == ERR_OK)
         e = nearest(g->kv, &d->to.walk, &y);

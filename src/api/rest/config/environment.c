@@ -37,14 +37,14 @@ enum err rest_parse_environments_request(const struct http_request *http, struct
 {
     struct query q;
     c->filterable = true;
-    return rest_parse_json_route_query(http, arena, c, &q, detail);
+    return rest_parse_query_and_require_json_body(http, arena, c, &q, detail);
 }
 
 enum err rest_parse_environment_request(const struct http_request *http, struct arena *arena,
                                         struct rest_call *c, const char **detail)
 {
     struct query q;
-    enum err e = rest_parse_json_route_query(http, arena, c, &q, detail);
+    enum err e = rest_parse_query_and_require_json_body(http, arena, c, &q, detail);
     if (e == ERR_OK)
         e = rest_decode_path_param(c, arena, &c->key, detail);
     if (e != ERR_OK)
@@ -95,7 +95,7 @@ static void record_write(struct jsonw *w, const struct kv_version *v, struct are
         jsonw_text(w, parent);
     else
         jsonw_raw(w, SPAN("null"));
-    jsonw_put_number(w, "version", kv_version_counted_across_deletes(v));
+    jsonw_put_number(w, "version", kv_get_cumulative_version_number(v));
     jsonw_put_number(w, "revision", v->mod_revision);
     jsonw_object_end(w);
 }
@@ -145,7 +145,7 @@ static bool others_write(struct jsonw *w, const struct rest_call *call, const st
         struct span key = environment_record_key(arena, name);
         if (!environment_name_is_valid(name) || kv_get(kv, key, 0) ||
             (kind == KEYS_FLAG && has_keys(kv, KEYS_CONFIG, name, arena)) ||
-            !rest_list_caller_may_read_key(call, key))
+            !rest_caller_may_read_listed_key(call, key))
             continue;
         write_without_record(w, name);
     }

@@ -580,7 +580,7 @@ enum err rest_export_write_page(struct rest_export *x, const struct kv *kv, stru
     if (e != ERR_OK)
         return e;
     const struct kv_range_result *r =
-        config_list_merge_environments_in_reply(x->call, &reply, arena);
+        config_list_get_merged_configs_from_reply(x->call, &reply, arena);
     size_t done;
     CHECK(!x->encoder);
     buf_span(out, buf_all(&x->encoded));
@@ -621,7 +621,7 @@ bool rest_export_needs_streaming(const struct rest_call *call, const struct repl
                                  struct arena *arena)
 {
     const struct kv_range_result *page =
-        config_list_merge_environments_in_reply(call, reply, arena);
+        config_list_get_merged_configs_from_reply(call, reply, arena);
     size_t bytes = 0;
     for (size_t i = 0; i < page->n; i++)
         bytes += page->items[i]->value_size;

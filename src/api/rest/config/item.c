@@ -204,8 +204,8 @@ void rest_respond_list_page(const struct rest_call *call, struct buf *body, stru
     http_build_error(ERR_ANSWER_TOO_LARGE, NULL, arena, out);
 }
 
-void config_items_respond(const struct rest_call *call, struct config_items *items, int status,
-                          struct arena *arena, struct http_answer *out)
+void config_items_build_http_response(const struct rest_call *call, struct config_items *items,
+                                      int status, struct arena *arena, struct http_answer *out)
 {
     if (deferred_arena(call))
         detach(items, deferred_arena(call));

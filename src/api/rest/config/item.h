@@ -49,11 +49,11 @@ struct config_items {
 };
 
 /* config_items_alloc allocates a response for n configs, which the caller fills in.
- * config_items_respond encodes them, or defers the encoding to a network thread. */
+ * config_items_build_http_response encodes them, or defers the encoding to a network thread. */
 struct config_items *config_items_alloc(const struct rest_call *call, size_t n,
                                         struct arena *arena);
-void config_items_respond(const struct rest_call *call, struct config_items *items, int status,
-                          struct arena *arena, struct http_answer *out);
+void config_items_build_http_response(const struct rest_call *call, struct config_items *items,
+                                      int status, struct arena *arena, struct http_answer *out);
 /* Responds with a list's body, or with an error if it exceeds call->answer_bytes_max. Closes
  * body. */
 void rest_respond_list_page(const struct rest_call *call, struct buf *body, struct arena *arena,

@@ -124,8 +124,8 @@ static void drop_unreadable(const struct rest_call *call, const struct rollout_v
 {
     size_t n = 0;
     for (size_t i = 0; i < r->n; i++)
-        if (rest_list_caller_may_read_key(call,
-                                          rollout_get_served_version_info(view, r->items[i]).key))
+        if (rest_caller_may_read_listed_key(call,
+                                            rollout_get_served_version_info(view, r->items[i]).key))
             r->items[n++] = r->items[i];
     r->n = n;
 }
@@ -141,8 +141,8 @@ struct kv_txn_result configs_apply_rollout_view(const struct rest_call *call,
     out.ops = ARENA_ARRAY(arena, struct kv_op_result, found->n_ops);
     for (size_t i = 0; i < found->n_ops; i++) {
         out.ops[i] = found->ops[i];
-        rollout_apply_client_view_to_range_result(view, &call->request.txn.success[i].range, arena,
-                                                  &out.ops[i].range);
+        rollout_select_versions_in_range_for_client(view, &call->request.txn.success[i].range,
+                                                    arena, &out.ops[i].range);
         if (call->filter)
             drop_unreadable(call, view, &out.ops[i].range);
     }
@@ -150,9 +150,9 @@ struct kv_txn_result configs_apply_rollout_view(const struct rest_call *call,
 }
 
 /* Returns the configs in the reply to a list request, merged across environments. */
-const struct kv_range_result *config_list_merge_environments_in_reply(const struct rest_call *call,
-                                                                      const struct reply *reply,
-                                                                      struct arena *arena)
+const struct kv_range_result *
+config_list_get_merged_configs_from_reply(const struct rest_call *call, const struct reply *reply,
+                                          struct arena *arena)
 {
     if (reply->type != REQUEST_TXN)
         return &reply->range;
@@ -243,7 +243,7 @@ static void respond_page(const struct rest_call *call, const struct kv *kv, stru
     }
     for (size_t i = 0; i < x->n; i++)
         config_item_load_author_and_change_log(kv, &x->items[i]);
-    config_items_respond(call, x, 200, arena, out);
+    config_items_build_http_response(call, x, 200, arena, out);
     if (has_tags(call) && out->status == 200)
         http_answer_add_header(out, "etag", config_list_format_etag(tag, arena));
 }
@@ -264,7 +264,8 @@ void rest_build_configs_response(const struct rest_call *call, const struct kv *
     struct reply served = *reply;
     if (reply->type == REQUEST_TXN)
         served.txn = configs_apply_rollout_view(call, view, &reply->txn, arena);
-    const struct kv_range_result *r = config_list_merge_environments_in_reply(call, &served, arena);
+    const struct kv_range_result *r =
+        config_list_get_merged_configs_from_reply(call, &served, arena);
     struct config_items *x = config_items_alloc(call, r->n, arena);
     struct list_failure failure = { ERR_OK, NULL };
     bool revealed = items_gather(call, kv, view, r, arena, x, &failure);

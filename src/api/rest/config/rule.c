@@ -52,7 +52,7 @@ enum err rest_parse_rules_request(const struct http_request *http, struct arena 
 {
     const struct rule_kind *kind = kind_of(c);
     struct query q;
-    enum err e = rest_parse_json_route_query(http, arena, c, &q, detail);
+    enum err e = rest_parse_query_and_require_json_body(http, arena, c, &q, detail);
     c->filterable = true;
     c->request.type = REQUEST_RANGE;
     c->request.range = (struct kv_range){ .key = keys_prefix(kind->keys),
@@ -66,7 +66,7 @@ enum err rest_parse_rule_request(const struct http_request *http, struct arena *
                                  struct rest_call *c, const char **detail)
 {
     struct query q;
-    enum err e = rest_parse_json_route_query(http, arena, c, &q, detail);
+    enum err e = rest_parse_query_and_require_json_body(http, arena, c, &q, detail);
     if (e == ERR_OK)
         e = read_name(c, arena, detail);
     if (e != ERR_OK)
@@ -106,7 +106,7 @@ static void item(struct jsonw *w, const struct rule_kind *kind, const struct kv 
         arena_close(&arena);
         jsonw_put_raw(w, kind->member, good ? kv_value(v) : SPAN("null"));
     }
-    jsonw_put_number(w, "version", kv_version_counted_across_deletes(v));
+    jsonw_put_number(w, "version", kv_get_cumulative_version_number(v));
     jsonw_put_number(w, "revision", v->mod_revision);
     jsonw_put_time(w, "updated_at", kv_updated_ms(v));
     jsonw_put_text(w, "updated_by", by.len ? by : SPAN("anonymous"));
@@ -123,7 +123,7 @@ void rest_build_rules_response(const struct rest_call *call, const struct kv *kv
         rest_page_key_range_add_key(window, key_of(kind, reply->range.items[i]));
     jsonw_put_array(w, "items");
     for (size_t i = 0; i < reply->range.n; i++) {
-        if (!rest_page_key_range_contains(window, key_of(kind, reply->range.items[i])))
+        if (!rest_key_is_within_current_page(window, key_of(kind, reply->range.items[i])))
             continue;
         item(w, kind, kv, reply->range.items[i], kind->brief);
         jsonw_object_end(w);
@@ -140,7 +140,7 @@ static void one_answer(const struct rest_call *call, const struct kv *kv,
 {
     struct buf b;
     struct jsonw w;
-    struct span tag = version_tag(kv_version_counted_across_deletes(v), SPAN_NONE, arena);
+    struct span tag = version_tag(kv_get_cumulative_version_number(v), SPAN_NONE, arena);
     if (call->has_tag && (span_equal(call->tag, tag) || span_is(call->tag, "*"))) {
         *out = (struct http_answer){ .status = 304 };
         http_answer_add_header(out, "etag", tag);
@@ -162,7 +162,7 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     const struct kv_txn_result *t = &reply->txn;
     if (!t->succeeded) {
         const struct kv_range_result *now = &t->ops[0].range;
-        int64_t version = now->n ? kv_version_counted_across_deletes(now->items[0]) : 0;
+        int64_t version = now->n ? kv_get_cumulative_version_number(now->items[0]) : 0;
         bool asked = call->has_version || call->must_exist || call->create_only;
         if (asked)
             http_build_error_with_resource_version(ERR_PRECONDITION, VERSION_NOW, version, arena,

@@ -704,8 +704,8 @@ static bool add_permitted_flags(struct answering *a, struct buf *out)
                                 .limit = FLAGSET_FLAGS_MAX };
         bool permitted;
         levels[i] = &found[i];
-        enum err e = rest_read_permitted_range(a->call->filter, a->kv, &all, a->arena, &permitted,
-                                               &found[i]);
+        enum err e = rest_read_permitted_keys_in_range(a->call->filter, a->kv, &all, a->arena,
+                                                       &permitted, &found[i]);
         if (e != ERR_OK || found[i].more)
             return false;
     }
@@ -854,7 +854,7 @@ static void overridden(struct answering *a, int64_t revision, struct http_answer
     const struct kv_version *stored = kv_get(a->kv, put->key, 0);
     struct jsonw *w = http_begin_json_response(a->arena);
     jsonw_put_text(w, "name", a->flag->name);
-    jsonw_put_number(w, "version", stored ? kv_version_counted_across_deletes(stored) : 0);
+    jsonw_put_number(w, "version", stored ? kv_get_cumulative_version_number(stored) : 0);
     jsonw_put_number(w, "revision", revision);
     jsonw_name(w, "definition");
     jsonw_raw(w, put->value);
@@ -868,7 +868,7 @@ static void written(struct answering *a, const struct kv_txn_result *t, int64_t 
     if (!t->succeeded) {
         enum err e = a->flag->create_only ? ERR_PRECONDITION : ERR_FLAG_NOT_FOUND;
         int64_t version =
-            t->ops[0].range.n ? kv_version_counted_across_deletes(t->ops[0].range.items[0]) : 0;
+            t->ops[0].range.n ? kv_get_cumulative_version_number(t->ops[0].range.items[0]) : 0;
         if (a->flag->create_only)
             http_build_error_with_resource_version(e, NULL, version, a->arena, out);
         else
@@ -896,7 +896,7 @@ static bool may_read_shared_rules(const struct answering *a)
 {
     for (size_t i = 0; a->call->filter && i < a->flag->n_levels; i++) {
         struct span key = flagset_shared_key(a->arena, a->flag->levels[i]);
-        if (kv_get(a->kv, key, 0) && !rest_list_caller_may_read_key(a->call, key))
+        if (kv_get(a->kv, key, 0) && !rest_caller_may_read_listed_key(a->call, key))
             return false;
     }
     return true;

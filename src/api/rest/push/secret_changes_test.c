@@ -137,8 +137,8 @@ TEST(reference_filter_costs_no_more_than_a_small_search)
     filter_open(&f, &filter, false);
     EXPECT(search(&f, &filter, 1, SPAN("0/"), false) == 1 && !filter.built);
     reference_filter_build(&filter);
-    EXPECT(reference_filter_environments_may_be_affected(&filter, &reader, 1, 10));
-    EXPECT(!reference_filter_environments_may_be_affected(&filter, &reader, 1, 2200));
+    EXPECT(reference_filter_any_config_may_be_affected(&filter, &reader, 1, 10));
+    EXPECT(!reference_filter_any_config_may_be_affected(&filter, &reader, 1, 2200));
     reference_filter_close(&filter);
     fixture_close(&f);
 }
@@ -182,7 +182,7 @@ TEST(reference_filter_does_not_change_results)
         f.change = (struct rollout_change){ .key = random_key(&f, &prng), .deletes = round % 2 };
         f.rollouts.n = round % 3 == 1;
         if (!f.change.deletes)
-            store(&f, rollout_staged_value_key(1, false, f.change.key, &buffer),
+            store(&f, rollout_build_staged_value_key(1, false, f.change.key, &buffer),
                   random_value(&f, &prng));
         filter_open(&f, &built, for_rollout);
         filter_open(&f, &unbuilt, for_rollout);

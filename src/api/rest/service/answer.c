@@ -77,7 +77,7 @@ static bool is_on_page(struct response_writer *t, struct span key)
 {
     if (t->selecting)
         rest_page_key_range_add_key(t->window, key);
-    bool yes = !t->selecting && rest_page_key_range_contains(t->window, key);
+    bool yes = !t->selecting && rest_key_is_within_current_page(t->window, key);
     arena_reset(&t->scratch);
     return yes;
 }
@@ -97,16 +97,17 @@ static void check_size(struct response_writer *t)
 
 /* ---- instances ---- */
 
-const char *service_format_region_prefix_for_ids(struct span region, struct arena *arena)
+const char *service_format_instance_id_prefix_for_region(struct span region, struct arena *arena)
 {
     return region.len ? arena_format(arena, "%.*s:", SPAN_ARG(region)) : "";
 }
 
 static struct span id_of(const struct catalog_instance *i, struct span region, struct arena *arena)
 {
-    return catalog_build_instance_store_key(service_format_region_prefix_for_ids(region, arena),
-                                            catalog_agent_namespace(i->agent), i->service->key,
-                                            i->agent->text, span_of(i->id, i->id_len), arena);
+    return catalog_build_instance_store_key(
+        service_format_instance_id_prefix_for_region(region, arena),
+        catalog_agent_namespace(i->agent), i->service->key, i->agent->text,
+        span_of(i->id, i->id_len), arena);
 }
 
 /* Returns the registered address or, if there is none, the host that registered the instance. */

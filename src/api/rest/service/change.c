@@ -32,7 +32,7 @@ static void save_errors(struct change_set *c, size_t at, const struct config_err
         const char *member = arena_text(arena, span_from(errors->items[i].pointer, 1));
         s->errors[s->n_errors++] =
             (struct change_error){ ERR_BAD_REQUEST,
-                                   change_set_json_pointer_to_change_field(c, at, member, arena),
+                                   change_set_format_json_pointer_to_field(c, at, member, arena),
                                    arena_text(arena, errors->items[i].message), -1 };
     }
 }
@@ -49,7 +49,7 @@ static enum err plan(struct change_set *c, const struct kv *kv, struct arena *ar
     return e;
 }
 
-void service_parse_txn_changes(struct change_set *c, struct arena *arena)
+void service_parse_registry_writes_in_change_set(struct change_set *c, struct arena *arena)
 {
     size_t n = 0;
     for (size_t i = 0; i < c->list->n; i++)
@@ -67,7 +67,7 @@ void service_parse_txn_changes(struct change_set *c, struct arena *arena)
             continue;
         s->items[s->n++] = (struct service_change){
             .ask = service_parse_txn_item(item, verb_of(item), arena, &errors),
-            .pointer = change_set_json_pointer_to_change_field(c, i, NULL, arena)
+            .pointer = change_set_format_json_pointer_to_field(c, i, NULL, arena)
         };
         save_errors(c, i, &errors, arena);
     }

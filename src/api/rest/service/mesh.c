@@ -186,7 +186,8 @@ static enum err plan_role(struct request_parser *r)
     for (size_t i = 0; i < sizeof(registry) / sizeof(*registry); i++)
         grants_add(all, (struct auth_permission){ AUTH_READ, keys_prefix(registry[i]),
                                                   keys_prefix_end(registry[i]) });
-    a->role = (struct auth_goal){ .role = mesh_format_name(MESH_USER, a->name, r->arena),
+    a->role = (struct auth_goal){ .role = mesh_format_namespaced_service_name(MESH_USER, a->name,
+                                                                              r->arena),
                                   .permissions = all->items,
                                   .n_permissions = all->n };
     return ERR_OK;
