@@ -4,9 +4,9 @@
 #include "base/format.h"
 #include "core/coordinate/coordinate_int.h"
 
-/* A Consul lock delay normally still applies after the locked key has been deleted. A delay shorter
- * than this is dropped with the key, because it would be over before another client could lock the
- * key anyway. */
+/* If a locked key is deleted with its session (behavior "delete"), Consul's lock delay normally
+ * still applies. A delay shorter than this is dropped with the key, because it would be over before
+ * another client could lock the key anyway. */
 enum { DELAY_MS_MIN = 100 };
 
 enum {

@@ -492,9 +492,9 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
         return buried;
     struct region_entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
     /* The source region lacks our entry. If the entry is older than the last change to its prefix
-     * rule, the source must have had it once, because every region had it when the rule changed. So
-     * the source has deleted it since. In that case, replace the entry with a tombstone, so that no
-     * conflict is recorded. reshare.c removes the tombstone later. */
+     * rule, all of the prefix's regions had it before the rule changed. So it must have been
+     * deleted since. In that case, replace the entry with a tombstone, so that no conflict is
+     * recorded. reshare.c removes the tombstone later. */
     if (region_entry_predates_prefix_rule_change(*y->state, &here) && c->theirs.n &&
         !region_prefix_data_may_be_from_backup(*y->state,
                                                region_entry_find_prefix_rule(*y->state, &here))) {
