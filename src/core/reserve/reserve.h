@@ -48,7 +48,7 @@ enum log_priority request_get_log_priority_when_disk_is_full(const struct machin
  *   revoke access.
  * - RESERVE_LOGIN, the lowest priority, for other edits of Vault objects, such as policies. These
  *   might revoke access too, but a client can repeat them indefinitely.
- * - RESERVE_NONE otherwise.
+ * - RESERVE_NONE otherwise. That includes puts of AppRole secret IDs, which never revoke access.
  *
  * This is only an estimate. Earlier writes of the key may still be queued, so the value that the
  * put will replace is unknown. */

@@ -253,7 +253,7 @@ static void build_statement(const struct plan *p, const struct feed_change **row
 
 /* Finds the changes in a batch that later changes supersede.
  * - newest[i] is set if change i is the last one for its name.
- * - reused[i] is set if a later change for that name uses the same version number again.
+ * - reused[i] is set if a later change for that name has the same or a lower version number.
  *
  * The caller must skip the changes marked in `reused`, because one INSERT ... ON CONFLICT cannot
  * update a row twice. */
