@@ -168,8 +168,8 @@ struct replica {
     struct raft *raft;
     struct log_memory log_memory;
     struct age age;
-    /* At the first start after a restore, the ID of the cluster that the backup was taken from.
-     * Otherwise 0. */
+    /* At the first start after a restore, the ID of the cluster that the backup was taken from, or
+     * UINT64_MAX if the backup records none. At other starts it is 0. */
     uint64_t backup_cluster;
     /* This node counts down lease TTLs: it is the leader and has applied all entries of earlier
      * terms. */

@@ -152,10 +152,10 @@ static bool may_write_resolved(struct node *n)
            place.may == REGION_WRITABLE;
 }
 
-/* A conflict on `key` is resolved with two writes: one to `key`, and one to `marker`, the store key
- * that marks the conflict as resolved. Returns true if any region that has received the marker is
- * sure to have the other write too. That holds if both keys have been in the same replication group
- * ever since the marker was written. */
+/* `marker` is the store key that marks a conflict on `key` as resolved. Returns true if every
+ * region that has received the marker is sure to also have the value of `key` that resolved the
+ * conflict. That holds if both keys have been in the same replication group ever since the marker
+ * was written. */
 static bool replicates_with_marker(struct node *n, struct span key, struct span marker)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);

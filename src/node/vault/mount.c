@@ -1,8 +1,8 @@
 /* The mount table of secrets engines and auth methods: path lookup, sys/mounts and sys/auth.
  *
  * A mount is stored as the record "confman/mount/PATH/". Some mounts need no record. transit/,
- * auth/approle/ and auth/userpass/ are built in. Any other path, such as shop/, acts as a KV
- * version 2 mount for the namespace of that name.
+ * auth/approle/ and auth/userpass/ are built in. Any other first path segment, such as shop/, acts
+ * as a KV version 2 mount for the namespace of that name.
  *
  * A mount's data is kept under a storage name ("store") that does not change with its path, so a
  * remount rewrites only one record. If a mount uses the storage name of a built-in mount, the
