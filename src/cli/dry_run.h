@@ -51,9 +51,10 @@ int dry_run_print(const char *skipped_checks);
 bool cli_needs_confirmation(const struct options *o);
 int cli_prompt_confirmation(const struct options *o);
 /* Protects an unrelated file at `path` from being overwritten by mistake. `has_expected_content`
- * examines the file's first bytes. If it returns false, the user is asked on the terminal to
- * confirm. `expected_content` describes the right kind of file for that prompt, such as "a backup".
- * Returns EXIT_DONE if the file may be written. The subcommand must set cli_verb.confirms. */
+ * examines the file's first bytes. If it returns false, the user is asked to confirm, but only on a
+ * terminal (see cli_needs_confirmation). `expected_content` describes the right kind of file for
+ * that prompt, such as "a backup". Returns EXIT_DONE if the file may be written. The subcommand
+ * must set cli_verb.confirms. */
 int cli_confirm_file_overwrite(const struct options *o, const char *path,
                                const char *expected_content,
                                bool (*has_expected_content)(struct span start));

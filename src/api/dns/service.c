@@ -22,7 +22,7 @@ struct walk {
     const struct prepared_query
         *query; /* visit only the instances that this prepared query selects; may be NULL */
     struct arena *scratch;                /* for evaluating the prepared query */
-    struct map nodes;                     /* caches, for each node, whether it matches `query` */
+    struct map nodes;                     /* caches whether nodes have the metadata in `query` */
     const struct catalog_tags *last_miss; /* the last tag set that lacked the wanted tag */
 };
 

@@ -191,8 +191,8 @@ void rest_translate_draft_revision_to_local_region(const struct rest_call *c, co
     revision = v && kv_version(v) == edit ? v->mod_revision : 0;
     a->body = replace_number(body, digits, revision, arena);
     /* The field "published_revision" may be missing. A search of the whole body could then find a
-     * field of the same name inside the draft's values. So search only up to "approvals", the first
-     * field with nested content. */
+     * field of the same name inside the draft's values. So search only up to "approvals", which
+     * comes before those values. */
     const struct span nested = SPAN(",\"approvals\":");
     const uint8_t *end = memmem(a->body.data, a->body.len, nested.data, nested.len);
     struct span head = span_of(a->body.data, end ? (size_t)(end - a->body.data) + 1 : 0);

@@ -890,5 +890,6 @@ void catalog_build_txn_to_sync_blocking_query_indexes(struct catalog *c, struct 
  * services. `ns` is escaped. The write wakes no blocking query. */
 void catalog_add_blocking_index_bump_to_txn(struct span ns, struct txn *out);
 /* Queries on a namespace's services and nodes never report a revision below that of the namespace's
- * "/floor" key. Returns that key's revision, or 0 if the key does not exist. */
+ * "/floor" key, except for the list of services. Returns that key's revision, or 0 if the key does
+ * not exist. */
 int64_t catalog_min_blocking_query_revision(const struct catalog *c, struct span ns);
