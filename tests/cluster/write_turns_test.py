@@ -280,6 +280,20 @@ def test_a_turn_ends_if_its_member_is_too_slow(cluster: Cluster) -> None:
         cluster.delay([slow.number], 15)
 
 
+def test_a_member_that_misses_its_turns_gives_up_before_its_last_attempt(cluster: Cluster) -> None:
+    """All 200 attempts would take minutes, and the write could then overwrite a newer value."""
+    leader, slow = cluster.leader(), cluster.followers()[0]
+    before = leader.metrics()["confman_write_turns_expired_total"]
+    cluster.delay([slow.number], 400)
+    try:
+        with writing(secret, leader):
+            status, _ = Request(slow.port, "PUT", "/v1/secrets/s", {"data": {"a": "late"}}).result()
+    finally:
+        cluster.delay([slow.number], 15)
+    assert status in (200, 429)  # It can win if a busy machine pauses the other writer.
+    assert leader.metrics()["confman_write_turns_expired_total"] - before < 20
+
+
 def test_a_follower_that_delays_nobody_needs_no_pause_between_turns(cluster: Cluster) -> None:
     slow, count, round_trips = cluster.followers()[0], 8, 0
     cluster.delay([slow.number], 280)

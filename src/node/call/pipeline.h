@@ -48,15 +48,21 @@ enum {
     CALL_SLOW_LEADER_MS = 3000,
     /* A write fails with ERR_TOO_MANY_REQUESTS after this many conflicts. */
     CALL_ATTEMPTS_MAX = 200,
-    /* A conflicting write gets at least this many attempts. Further attempts are allowed while
-     * attempts * body size <= CALL_RETRY_BYTES_MAX. */
+    /* A conflicting write gets at least this many attempts. Further attempts must be within both of
+     * the next two limits. */
     CALL_ATTEMPTS_MIN = 8,
-    CALL_RETRY_BYTES_MAX = 16 << 20,
+    CALL_RETRY_BYTES_MAX = 16 << 20, /* the limit on attempts * body size */
+    /* The limit on the time since the first conflict. Without it, a write at a slow follower could
+     * commit minutes after its client has given up, and overwrite newer values. */
+    CALL_RETRY_MS = 15000,
 };
 
 /* Prepares the call's next proposal after its write has conflicted `attempts` times. Returns false
  * if the write may not be retried. */
 bool call_begin_retry(struct call *call, unsigned attempts);
+/* Like call_begin_retry, but checks only the limits on attempts and time. It is for a large request
+ * whose retried write is small. */
+bool call_has_attempts_left(struct call *call, unsigned attempts);
 
 /* Called when a wait for the quorum has timed out. Extends the wait by setting `timer` again, and
  * returns true, if both of these hold:

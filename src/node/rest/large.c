@@ -515,7 +515,7 @@ static void on_replied(struct call *call, const struct reply *reply)
          * Check the planned changes again, and retry at once. The leader may have given this member
          * a write turn for the retry, and a turn is short (node/replica/write_turn.h). */
         x->start_proposed = false;
-        if (++x->lost_starts < CALL_ATTEMPTS_MAX)
+        if (call_has_attempts_left(call, ++x->lost_starts))
             (void)store(x);
         else
             refuse(x, ERR_TOO_MANY_REQUESTS, NULL);

@@ -27,8 +27,7 @@
 #define REASON_HEADER "x-confman-reason"
 
 /* The limit on attempts to commit a conflicting write, if the link between the regions is too slow
- * for write turns (write_turn.h). Over such a link, the usual CALL_ATTEMPTS_MAX attempts would take
- * minutes, and the write could commit long after its client has given up. */
+ * for write turns (write_turn.h). Without turns, further attempts are unlikely to succeed. */
 enum { SLOW_ATTEMPTS_MAX = 12 };
 
 struct span routing_encode_write_as_command(struct call *call, const struct request *r)
@@ -50,8 +49,8 @@ static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
     if (c.target != KV_IF_MOD || !c.number)
         return c;
     /* A compare on mod_revision can become a compare on the value only if it has the form "this one
-     * key has mod_revision N", and that is true in this region. Any other compare on mod_revision
-     * is replaced by "mod_revision equals -1", which always fails. */
+     * key has mod_revision N", and that is true in this region. Any other compare with a nonzero
+     * mod_revision is replaced by "mod_revision equals -1", which always fails. */
     if (c.range_end.len || c.result != KV_IF_EQUAL || !v || v->mod_revision != c.number)
         c = (struct kv_compare){ .key = c.key, .target = KV_IF_MOD, .number = -1 };
     else
