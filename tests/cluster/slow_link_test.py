@@ -1,6 +1,7 @@
 """The age of a follower's state includes the delay on the link from its leader."""
 import http.client
 import json
+import re
 import select
 import time
 from collections.abc import Iterator
@@ -14,6 +15,7 @@ from lib.discovery import Request
 from lib.etcd_api import pb
 from lib.mesh_kit import ENDPOINTS, Stream, values
 from lib.node import free_port, wait_until
+from lib.sink_targets import cli
 from lib.web import Answer, curl
 
 
@@ -167,6 +169,23 @@ def test_a_follower_behind_a_slow_link_is_stalled(cluster: Cluster) -> None:
     assert first.result()[0] == 200
     cluster.proxy.tell("delay", leader.number, follower.number, 0)
     wait_until(lambda: get(follower.port, "/health/ready")[0] == 200, 30, "the follower recovers")
+
+
+@pytest.mark.check
+def test_a_new_credential_is_not_called_wrong_behind_a_slow_link(cluster: Cluster) -> None:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    for words in ("user add root:pw", "user grant-role root root", "auth enable"):
+        cli(leader, *words.split())
+    wait_until(lambda: get(follower.port, "/v1/services")[0] == 401, 30, "auth is enabled")
+    for step_ms in range(250, 2501, 250):
+        cluster.proxy.tell("delay", leader.number, follower.number, step_ms)
+        time.sleep(0.3)     # Paces the fault, as in slow_down.
+    as_root = ("--user", "root:pw")
+    cli(leader, "service-account", "set", "ci", "--roles", "root", *as_root)
+    key = re.findall(r"cmk_\S+", cli(leader, "service-account", "key", "add", "ci", *as_root))[0]
+    assert Request(follower.port, "GET", "/v1/services", None, key).result()[0] in (200, 503)
+    cli(leader, "user", "add", "ann:new", *as_root)
+    assert curl(follower.url + "/v1/services", "-u", "ann:new").status in (200, 503)
 
 
 @pytest.mark.check

@@ -67,17 +67,22 @@ static enum err reject_unknown_token(struct call *call, uint64_t index)
 }
 
 /* Reports "unavailable" instead of "invalid" if the credential may be in entries that this member
- * knows it has not applied. The client then tries another member, and keeps its credential. */
+ * has not applied. That is the case if the member knows of such entries, or if the leader's
+ * messages arrive, but too slowly to catch up in time. The client then tries another member, and
+ * keeps its credential. */
 static enum err unavailable_if_behind(const struct call *call, enum err e)
 {
     const struct caller *c = &call->caller;
-    const struct node *n = call->node;
+    struct node *n = call->node;
     if (c->waits || (e != ERR_AUTH_TOKEN && e != ERR_AUTH_FAILED))
         return e;
     bool missed = c->fence ? !read_barrier_has_passed(n, c->fence) : c->index > 0;
     uint64_t lag = replica_count_unapplied_entries(n);
     bool behind = lag && c->index <= n->machine.applied_index + lag;
-    return missed && (behind || replica_is_stalled(n)) ? ERR_UNHEALTHY : e;
+    if (!missed)
+        return e;
+    bool slow_link = c->fence && replica_is_caught_up(n);
+    return behind || slow_link || replica_is_stalled(n) ? ERR_UNHEALTHY : e;
 }
 
 static enum err accept_cached(struct call *call, struct span said, const struct proof *p,
