@@ -355,6 +355,14 @@ class RateTest(DiscoveryTest):
                   {"rate": 1, "burst": 1})
         self.assert_limited("GET", "agent/service/one?ns=team:a")
 
+    def test_lists_of_services_count_against_their_namespace(self):
+        self.must("PUT", "/v1/quotas/prefix/confman/service/default/", {"rate": 1, "burst": 1})
+        for path in ("/v1/services", "/sd/prometheus", "catalog/services", "health/state/any"):
+            self.assert_limited("GET", path)
+            for _ in range(3):
+                self.must("GET", path + "?ns=other")
+        self.assert_limited("GET", "/eureka/apps")
+
     def test_keys_that_the_server_derives_from_a_name(self):
         query = {"Name": "q", "Service": {"Service": "web"}}
         path = "query/" + self.must("POST", "query", query)["ID"]

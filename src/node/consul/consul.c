@@ -538,11 +538,15 @@ static void describe_lookup(struct consul_query *q)
     enum consul_op op = q->call.op;
     bool servers =
         op == CONSUL_AGENT_SELF || op == CONSUL_AGENT_MEMBERS || op == CONSUL_AGENT_VERSION;
-    if (consul_op_looks_up_one_service(op) || op == CONSUL_AGENT_HEALTH_NAME)
+    if (consul_op_looks_up_one_service(op) || op == CONSUL_AGENT_HEALTH_NAME) {
         q->resource = service_key(q, q->call.name);
-    else
+    } else if (op == CONSUL_CATALOG_DATACENTERS) {
+        q->resource = call_acl_resource_for_key(CALL_ANYONE, SPAN(CATALOG_SERVICES));
+    } else {
         q->resource =
-            call_acl_resource_for_key(servers ? CALL_USER : CALL_ANYONE, SPAN(CATALOG_SERVICES));
+            registry_acl_resource_for_lookup(q->call.name_space, SPAN_NONE, &q->owner->arena);
+        q->resource.verb = servers ? CALL_USER : CALL_ANYONE;
+    }
     bool status = op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
     q->request.unmetered = servers || status;
     /* An anonymous client that connected before the mesh CA was loaded must normally reconnect, to

@@ -1,5 +1,6 @@
 /* Builds the key ranges on which the service discovery APIs check permissions. */
 #include "node/registry/registry.h"
+#include "base/format.h"
 #include "node/host/host.h"
 
 struct call_resource registry_service_acl_resource(enum call_verb verb, struct span ns,
@@ -25,10 +26,11 @@ struct call_resource registry_instance_acl_resource(struct span ns, struct span 
 struct call_resource registry_acl_resource_for_lookup(struct span ns, struct span service,
                                                       struct arena *arena)
 {
+    ns = catalog_escape_name(ns, arena);
     if (!service.len)
-        return call_acl_resource_for_key(CALL_USER, SPAN(CATALOG_SERVICES));
-    return registry_service_acl_resource(CALL_READ, catalog_escape_name(ns, arena),
-                                         catalog_escape_name(service, arena), arena);
+        return call_acl_resource_for_key(CALL_USER,
+                                         ARENA_JOIN(arena, SPAN(CATALOG_SERVICES), ns, SPAN("/")));
+    return registry_service_acl_resource(CALL_READ, ns, catalog_escape_name(service, arena), arena);
 }
 
 bool registry_authorize_read(const struct call_request *request, struct span ns,

@@ -60,8 +60,8 @@ struct call_resource registry_instance_acl_resource(struct span ns, struct span 
                                                     struct span agent, struct span id,
                                                     struct arena *arena);
 /* Returns the resource that a lookup needs: read access to the service if one is named, and
- * otherwise just an authenticated user. Lists are filtered with registry_authorize_read. ns and
- * service are passed unescaped. */
+ * otherwise just an authenticated user. Lists are filtered with registry_authorize_read, and count
+ * against the rate limit of their namespace's prefix. ns and service are passed unescaped. */
 struct call_resource registry_acl_resource_for_lookup(struct span ns, struct span service,
                                                       struct arena *arena);
 bool registry_authorize_read(const struct call_request *request, struct span ns,
