@@ -276,7 +276,7 @@ static void store_read(struct call *call, const struct request *r, struct span m
 }
 
 /* Starts a write to the store. A raw write is one through the key-value API. If it is a dry run, or
- * if a guard could cover it, this member checks it before proposing it. That check must see every
+ * if a guard could cover it, this member checks it against its own state. That check must see every
  * guard and reference that was committed before the write arrived, so such a write first waits for
  * a read index. */
 static void store_write(struct call *call, const struct request *r, struct span message)

@@ -192,8 +192,8 @@ static bool scan_step(struct long_range *x, enum err *e)
     CHECK(!x->found && x->at < x->n_parts);
     struct range_part *p = &x->parts[x->at];
     bool more = kv_range_cursor_step(p->work, READING_STEP_KEYS);
-    /* The results still have to be sorted, so do not add up the response's size yet. Only the
-     * sorted order shows which key-value pairs fall within the request's limit. */
+    /* If the results are still being sorted and the request's limit cuts some off, do not add up
+     * the response's size yet. Only the sorted order shows which key-value pairs remain. */
     if (more && p->measured > kv_range_cursor_result(p->work)->n)
         return true;
     more = measure(x, p, e) || more;

@@ -109,8 +109,8 @@ static bool has_chain(struct renewal *r, struct span file)
 }
 
 /* Issues a new certificate for this member. If it `replaces` an existing one, it must first pass a
- * test TLS handshake. Otherwise the existing certificate is kept, so that the member can still
- * restart. */
+ * test TLS handshake. If that test fails, the existing certificate is kept, so that the member can
+ * still restart. */
 static bool renew(struct renewal *r, const char *hosts, bool replaces)
 {
     char why[TLS_WHY_MAX];

@@ -24,8 +24,8 @@ struct rule_state {
     /* The issue time ("iat") of the newest token that contained the claim which this rule tests; 0
      * if no token did. */
     int64_t issued_s;
-    /* The expiry time of the last token that matched the rule. It is reset to 0 if a newer token
-     * has the claim that the rule tests, but does not match the rule. */
+    /* The latest expiry time (plus OIDC_SKEW_S) among the tokens that matched the rule. It is reset
+     * to 0 if a newer token has the claim that the rule tests, but does not match the rule. */
     int64_t until_s;
 };
 

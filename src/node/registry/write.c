@@ -438,8 +438,9 @@ static bool replans_after_race(const struct registry_work *w)
     return w->revise && w->write.op == CATALOG_REGISTER && !w->was_reverted;
 }
 
-/* Saves the keys that `t` changes. If the write turns out to have created a duplicate (two
- * instances on one host with the same ID), resolve_duplicates needs these keys to revert it.
+/* Saves the keys that `t` changes. If the write turns out to have created a duplicate (an instance
+ * ID or check ID that is used twice on one host), resolve_duplicates needs these keys to revert
+ * it.
  *
  * If the duplicate already exists before this write, nothing is saved, and the write cannot be
  * reverted. Reverting would hit every write to either instance, so neither owner could ever update
