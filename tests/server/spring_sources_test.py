@@ -167,7 +167,8 @@ class PermissionTest(SpringCase):
 class ReferencePermissionTest(SpringCase):
     def test_defaults_with_unreadable_references(self):
         self.put("default", {"shared/host": "db", "shop/b": "dev", "shop/url": "x${shared/host}",
-                             "application/url": "overridden", "application/c": "shared"})
+                             "application/url": "overridden", "application/db/host": "overridden"})
+        ask(self.node, "/v1/config/shop/db", {"value": {"host": "${shared/host}"}}, "PUT")
         self.put("prod", {"shop/a": "prod"})
         grants = [("role", "grant-permission", "app", "read", "confman/config/" + prefix,
                    "--prefix") for prefix in ("prod/", "default/shop/", "default/application/")]
@@ -175,9 +176,9 @@ class ReferencePermissionTest(SpringCase):
                       ("user", "add", "app:p"), ("role", "add", "app"),
                       ("user", "grant-role", "app", "app"), *grants, ("auth", "enable")):
             cli(self.node, *words)
-        readable = {"a": "prod", "b": "dev", "c": "shared"}
+        readable = {"a": "prod", "b": "dev"}
         self.assertEqual(json.loads(self.get("shop-prod.json", "-u", "root:r")),
-                         {**readable, "url": "xdb"})
+                         {**readable, "url": "xdb", "db": {"host": "db"}})
         self.assertEqual(json.loads(self.get("shop-prod.json", "-u", "app:p")), readable)
         self.get("shop/prod,default", "-u", "app:p", status=403)
         cli(self.node, "environment", "set", "prod", "--parent", "default", "--user", "root:r")

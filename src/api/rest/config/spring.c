@@ -365,10 +365,10 @@ struct source_reader {
     /* The set of property names that appear in any Spring document with an on-profile condition. A
      * list item such as "x[0]" is recorded as "x". */
     json_t *contested;
-    /* The config keys that were omitted because they refer to something that the caller may not
-     * read. The same keys are then also omitted from the property sources of lower precedence. Keys
-     * are stored without the application's prefix. */
-    json_t *denied;
+    /* The sources from this index on are sent empty. If a config is omitted because the caller may
+     * not read what it refers to, the sources of lower precedence must not supply its
+     * properties. */
+    size_t n_served_sources;
     struct spring_response *response;
     struct buf name; /* name of the current property */
     /* Bytes processed to select configs and resolve references. They count against
@@ -531,9 +531,7 @@ static void read_configs(struct source_reader *x, const struct part *part,
     for (size_t i = 0; i < found->n && may_continue(x); i++) {
         const struct kv_version *v = found->items[i];
         struct span value, full = rollout_get_served_version_info(r->view, v).key;
-        struct span key = relative_key(x, source, v);
-        if (!is_in_part(x, v) || is_left_out(x, source, v) ||
-            (key.len && json_object_getn(x->denied, (const char *)key.data, key.len)))
+        if (!is_in_part(x, v) || is_left_out(x, source, v))
             continue;
         enum err e = resolve(r, full, r->chain[0], kv_value(v), v->type, &value);
         x->work += resolve_reset_limits(r);
@@ -543,7 +541,7 @@ static void read_configs(struct source_reader *x, const struct part *part,
             continue;
         }
         if (e == ERR_PERMISSION_DENIED && source >= x->call->spring->n_required_sources) {
-            json_object_setn_new_nocheck(x->denied, (const char *)key.data, key.len, json_true());
+            x->n_served_sources = source + 1;
             continue;
         }
         /* Fail the whole request if a reference cannot be resolved. The alternatives would give the
@@ -715,7 +713,7 @@ static void open_parts(struct source_reader *x)
     size_t i = 0;
     CHECK(x->found.n_ops <= KV_OPS_MAX);
     x->contested = json_object();
-    x->denied = json_object();
+    x->n_served_sources = x->found.n_ops;
     for (; i < x->found.n_ops && !is_base(x->call->spring, i); i++)
         VEC_PUSH(&x->parts, x->arena->alloc, part_of(x, PART_MAIN, i, 0));
     add_documents(x, i);
@@ -728,7 +726,6 @@ static void close_parts(struct source_reader *x)
     for (size_t i = 0; i < x->found.n_ops; i++)
         json_decref(x->numbers[i]);
     json_decref(x->contested);
-    json_decref(x->denied);
     VEC_CLOSE(&x->parts, x->arena->alloc);
 }
 
@@ -765,8 +762,13 @@ static void read_sources(struct source_reader *x, int64_t revision)
         s->filter = filter_of(x, p);
         json_incref(s->filter.numbers);
         json_incref(s->filter.contested);
-        read_configs(x, p, &s->configs);
+        if (p->source < x->n_served_sources)
+            read_configs(x, p, &s->configs);
     }
+    /* A PART_COPY source is read before the main sources of applications that outrank it. */
+    for (size_t i = 0; i < r->n; i++)
+        if (x->parts.items[i].source >= x->n_served_sources)
+            r->sources[i].configs = NULL;
     r->work = x->work;
 }
 
