@@ -650,6 +650,10 @@ class RefusingProxy(socketserver.BaseRequestHandler):
     def handle(self):
         with socket.create_connection(("127.0.0.1", self.server.member_port)) as member:
             member.sendall(self.read(len(PREFACE)))
+            # Exchange SETTINGS first. A refusal that overtook the member's is a protocol error.
+            head = self.read(9)
+            member.sendall(head + self.read(int.from_bytes(head[:3], "big")))
+            self.request.sendall(member.recv(1 << 20))
             while self.relay(member):
                 pass
 
