@@ -31,6 +31,7 @@ class QuorumTest(unittest.TestCase):
                             body=body)
 
             self.assertEqual(ask("kv/a", "PUT", b"1").status, 200)
+            self.assertEqual(ask("agent/service/deregister/missed", "PUT").status, 404)
             session = ask("session/create", "PUT").json["ID"]
             blocking = "kv/a?index=%d" % ask("kv/a").json[0]["ModifyIndex"]
             self.assertEqual(ask(blocking + "&wait=10ms").status, 200)
@@ -65,6 +66,11 @@ class QuorumTest(unittest.TestCase):
                          "catalog/services", "health/service/consul", "event/list"):
                 self.assertEqual(ask(path).status, 200, path)
             self.assertEqual(ask("kv/configs/default/a?max_stale=1h").status, 404)
+            # This member may have missed a registration, so 404 could be wrong.
+            for kind in ("service", "check"):
+                self.assertEqual(ask("agent/%s/deregister/missed" % kind, "PUT").status, 500)
+            self.assertEqual(curl(alone.url + "/eureka/apps/A/missed", "-X", "DELETE").status, 503)
+            self.assertEqual(curl(alone.url + "/eureka/apps/A/missed", "-X", "PUT").status, 404)
             self.check_that_a_check_cannot_move(ask)
             self.check_that_only_heartbeats_go_to_a_frozen_member(alone)
             self.check_an_agent(cluster, alone, ask)

@@ -72,6 +72,16 @@ void consul_respond_write_error(struct call *call, enum err e)
     }
 }
 
+/* True if a deregistration must not be answered with "unknown ID", which clients accept as success.
+ * Without a read index, this member may have missed the registration. `confman agent` is exempt,
+ * because it learns from CONSUL_QUORUM_HEADER that it must try again. */
+static bool absence_is_unconfirmed(struct call *call)
+{
+    const struct consul_query *q = consul_of(call);
+    return (q->call.op == CONSUL_SERVICE_DEREGISTER || q->call.op == CONSUL_CHECK_DEREGISTER) &&
+           !call->current && !q->agent_node.len;
+}
+
 static void on_written(struct call *call, enum err e)
 {
     const struct consul_call *c = &consul_of(call)->call;
@@ -85,9 +95,15 @@ static void on_written(struct call *call, enum err e)
                 !may_read_target(consul_of(call), id))) {
         /* Answer "unknown ID". A caller who may neither write nor read the instance gets the same
          * answer, so that it cannot tell whether the instance exists. */
-        consul_build_formatted_text_response(&call->arena, rows[row].unknown, &a, "%s%.*s%s",
-                                             rows[row].before, (int)id.len, (const char *)id.data,
-                                             rows[row].behind);
+        if (absence_is_unconfirmed(call)) {
+            consul_build_formatted_text_response(
+                &call->arena, 500, &a, "No cluster leader: " REGISTRY_ABSENCE_UNCONFIRMED);
+            a.problem = ERR_NO_LEADER; /* for the audit log */
+        } else {
+            consul_build_formatted_text_response(&call->arena, rows[row].unknown, &a, "%s%.*s%s",
+                                                 rows[row].before, (int)id.len,
+                                                 (const char *)id.data, rows[row].behind);
+        }
     } else {
         consul_respond_write_error(call, e);
         return;

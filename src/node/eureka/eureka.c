@@ -14,7 +14,13 @@ void eureka_refuse(struct eureka_query *q, enum err e, const char *detail)
 
 void eureka_respond_not_found(struct eureka_query *q)
 {
-    if (call_pass_or_await_read_barrier(&q->request, CALL_AVAILABLE))
+    if (!call_pass_or_await_read_barrier(&q->request, CALL_AVAILABLE))
+        return;
+    /* To a client that deregisters, "not found" means success. Without a read index, this member
+     * may have missed the registration. */
+    if (q->call.op == EUREKA_CANCEL && !q->owner->current)
+        eureka_refuse(q, ERR_NO_LEADER, REGISTRY_ABSENCE_UNCONFIRMED);
+    else
         eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, NULL);
 }
 

@@ -88,6 +88,10 @@ void registry_submit_catalog_write(struct call *call, const struct catalog_write
                                    registry_done *done);
 /* Returns a more specific text for the error of a write, or NULL. */
 const char *registry_explain_write_error(const struct call *call, enum err e);
+/* The error message for deregistering an unknown ID at a member that has no read index. */
+#define REGISTRY_ABSENCE_UNCONFIRMED                                                               \
+    "this member does not know the ID, but may have missed its registration; try again later, "    \
+    "or at another member"
 
 /* A read-modify-write of a service instance. Before each attempt, the `revise` callback builds
  * `write` from `stored`, which is NULL if the instance is not registered. The callback must not
