@@ -107,6 +107,19 @@ def test_many_writers_at_one_member_all_commit(cluster: Cluster, path: str, body
     assert {exchange.read().status for exchange in sent} <= {200, 201}
 
 
+@pytest.mark.soak
+def test_a_slowly_advancing_queue_has_no_time_limit(cluster: Cluster) -> None:
+    """The last writes wait for about a minute, and lose an attempt every 7 s."""
+    slow = cluster.followers()[0]
+    cluster.delay([slow.number], 100)
+    try:
+        sent = [Exchange(slow.port, "PUT", "/v1/config/queued/%d" % i, {"value": "${host}"}, {},
+                         SECONDS) for i in range(300)]
+        assert {exchange.read().status for exchange in sent} == {201}
+    finally:
+        cluster.delay([slow.number], 15)
+
+
 def test_of_many_conditional_writers_one_commits(cluster: Cluster) -> None:
     port = cluster.followers()[0].port
     with writing(reference, cluster.leader()):

@@ -7,6 +7,7 @@
 #include "core/region/era.h"
 #include "node/call/admit.h"
 #include "node/call/call_int.h"
+#include "node/call/retry_queue.h"
 
 static enum err permits(void *context, struct request *r)
 {
@@ -198,6 +199,8 @@ bool call_retry_raw_write(struct call *call, const struct reply *reply)
     if (!w)
         return false;
     if (reply->err != ERR_PRECONDITION) {
+        if (w->retry && reply->err == ERR_OK)
+            retry_queue_record_progress(w->retry);
         if (w->retry)
             call_detach_request_without_response(w->retry);
         w->retry = NULL;

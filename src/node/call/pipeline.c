@@ -492,6 +492,7 @@ static void on_reply(struct call *call, const struct reply *reply)
         call_retry_conflicting_write(request);
     } else {
         call->audited = false;
+        retry_queue_record_progress(request);
         leave_retry_queue(request);
         request->ops->committed(request, reply);
     }

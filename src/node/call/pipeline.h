@@ -53,7 +53,8 @@ enum {
     CALL_ATTEMPTS_MIN = 8,
     CALL_RETRY_BYTES_MAX = 16 << 20, /* the limit on attempts * body size */
     /* The limit on the time since the first conflict. Without it, a write at a slow follower could
-     * commit minutes after its client has given up, and overwrite newer values. */
+     * commit minutes after its client has given up, and overwrite newer values. The time starts
+     * again whenever another write in the same retry queue commits. */
     CALL_RETRY_MS = 15000,
 };
 

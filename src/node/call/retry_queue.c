@@ -22,6 +22,12 @@ bool retry_queue_enqueue_and_check_if_first(struct map *queues, struct call_requ
     return false;
 }
 
+void retry_queue_record_progress(struct call_request *request)
+{
+    for (struct call_request *r = request->queue_next; r && r != request; r = r->queue_next)
+        r->call->first_conflict_ms = 0;
+}
+
 struct call_request *retry_queue_remove_and_get_new_head(struct map *queues,
                                                          struct call_request *request)
 {
