@@ -22,6 +22,7 @@ from lib.protocols import Exchange, add_listeners, b64
 FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
 ROOMY, FULL = "size=600m", "size=135m"  # a log segment and its spare take 128 MiB
 SECONDS = 60
+FILL_SECONDS = 300  # Filling a log segment takes dozens of large requests.
 MISSING = dict(key=b64("x" * 1000000))
 
 
@@ -46,9 +47,9 @@ def spares(member):
     return glob.glob(member.data + "/spare-*")
 
 
-def await_event(condition, what):
+def await_event(condition, what, seconds=SECONDS):
     start = time.monotonic()
-    wait_until(condition, SECONDS, what)
+    wait_until(condition, seconds, what)
     print("%5.1f s until %s" % (time.monotonic() - start, what))
 
 
@@ -295,7 +296,8 @@ class FullDisks(unittest.TestCase):
             resize(m, FULL)
         await_metric([leader], "confman_nospace", 1)
         await_event(lambda: ask(followers[0], "POST", "/v3/kv/deleterange", MISSING).status != 200
-                    and not any(map(spares, followers)), "the followers run short of log")
+                    and not any(map(spares, followers)), "the followers run short of log",
+                    FILL_SECONDS)
         self.switch_off(followers[0], "search")
         await_event(lambda: spares(leader), "the leader has a new spare")
         # A restart must not renew the allowance for deletes.
