@@ -153,7 +153,7 @@ struct call {
     size_t queue_peak_bytes;    /* most bytes in a push stream's queue since it was empty */
     int64_t retry_ms;           /* delay to suggest before a retry; 0 for none */
     int64_t began_ms;           /* start time of a gRPC call, for metrics */
-    int64_t first_conflict_ms;  /* when the limit CALL_RETRY_MS began; 0 until the next conflict */
+    int64_t first_conflict_ms;  /* when the limit CALL_RETRY_MS began; 0 before a conflict */
     struct loop_timer deadline; /* fires at the gRPC client's timeout */
     struct http_header *cors;   /* in the arena; added to every HTTP response */
     size_t n_cors;

@@ -2,6 +2,7 @@
 #include "node/call/retry_queue.h"
 #include "base/check.h"
 #include "node/call/pipeline.h"
+#include "node/host/host.h"
 
 bool retry_queue_enqueue_and_check_if_first(struct map *queues, struct call_request *request)
 {
@@ -24,8 +25,9 @@ bool retry_queue_enqueue_and_check_if_first(struct map *queues, struct call_requ
 
 void retry_queue_record_progress(struct call_request *request)
 {
+    int64_t now_ms = loop_now_ms(request->call->node->loop);
     for (struct call_request *r = request->queue_next; r && r != request; r = r->queue_next)
-        r->call->first_conflict_ms = 0;
+        r->call->first_conflict_ms = now_ms;
 }
 
 struct call_request *retry_queue_remove_and_get_new_head(struct map *queues,
