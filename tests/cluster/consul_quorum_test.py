@@ -67,8 +67,9 @@ class QuorumTest(unittest.TestCase):
                 self.assertEqual(ask(path).status, 200, path)
             self.assertEqual(ask("kv/configs/default/a?max_stale=1h").status, 404)
             # This member may have missed a registration, so 404 could be wrong.
-            for kind in ("service", "check"):
-                self.assertEqual(ask("agent/%s/deregister/missed" % kind, "PUT").status, 500)
+            for path in ("service/deregister/missed", "check/deregister/missed",
+                         "check/deregister/_service_maintenance:missed"):
+                self.assertEqual(ask("agent/" + path, "PUT").status, 500, path)
             self.assertEqual(curl(alone.url + "/eureka/apps/A/missed", "-X", "DELETE").status, 503)
             self.assertEqual(curl(alone.url + "/eureka/apps/A/missed", "-X", "PUT").status, 404)
             self.check_that_a_check_cannot_move(ask)
@@ -116,6 +117,7 @@ class QuorumTest(unittest.TestCase):
             self.assertEqual(ask("catalog/service/web").json, [])
             agent.start()
             passing("a", "b", "c")
+            self.assertEqual(agent.call("PUT", "agent/service/deregister/missed")[0], 500)
             agent.stop(signal.SIGKILL)
             os.remove(os.path.join(agent.definitions, "a.json"))
             agent.start().must("PUT", "agent/check/fail/service:b")

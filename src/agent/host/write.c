@@ -270,6 +270,29 @@ static void note_maintenance(struct client_write *w, const struct upstream_reque
                                             r && r->status == 200, x->abandoned);
 }
 
+/* True if a member has answered a deregistration with "unknown ID", but may have missed the
+ * registration. A member that has no read index reports the revision 0. */
+static bool absence_is_unconfirmed(const struct client_write *w, const struct http1_response *r)
+{
+    struct span history = http1_response_header(r, CONSUL_HISTORY_HEADER);
+    return r->status == 404 && history.len > 2 &&
+           span_is(span_from(history, history.len - 2), "/0") &&
+           (w->call.op == CONSUL_SERVICE_DEREGISTER || w->call.op == CONSUL_CHECK_DEREGISTER);
+}
+
+static void answer_failed_write(const struct client_write *w, const struct upstream_request *x,
+                                const struct http1_response *r)
+{
+    if (!r)
+        agent_respond_unreachable(w->client, x);
+    else if (absence_is_unconfirmed(w, r))
+        agent_respond_text(w->client, 500,
+                           SPAN("No cluster leader: the member does not know the ID, but may have "
+                                "missed its registration; try again later"));
+    else
+        agent_forward_response_to_client(w->client, r);
+}
+
 static void on_response(struct upstream_request *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
@@ -297,10 +320,8 @@ static void on_response(struct upstream_request *x, const struct http1_response 
         record_permission(w, accepted);
     if (accepted || (!r && is_allowed_without_member(w)))
         apply(w, r);
-    else if (w->client && r)
-        agent_forward_response_to_client(w->client, r);
     else if (w->client)
-        agent_respond_unreachable(w->client, x);
+        answer_failed_write(w, x, r);
     drop_first(a);
 }
 

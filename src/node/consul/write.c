@@ -74,12 +74,13 @@ void consul_respond_write_error(struct call *call, enum err e)
 
 /* True if a deregistration must not be answered with "unknown ID", which clients accept as success.
  * Without a read index, this member may have missed the registration. `confman agent` is exempt,
- * because it learns from CONSUL_QUORUM_HEADER that it must try again. */
+ * because it learns that from CONSUL_HISTORY_HEADER, and reports it to its own clients. */
 static bool absence_is_unconfirmed(struct call *call)
 {
     const struct consul_query *q = consul_of(call);
-    return (q->call.op == CONSUL_SERVICE_DEREGISTER || q->call.op == CONSUL_CHECK_DEREGISTER) &&
-           !call->current && !q->agent_node.len;
+    bool deregisters = q->call.op == CONSUL_SERVICE_DEREGISTER ||
+                       q->call.op == CONSUL_CHECK_DEREGISTER || q->call.maintenance_check.len;
+    return deregisters && !call->current && !q->agent_node.len;
 }
 
 static void on_written(struct call *call, enum err e)
