@@ -467,7 +467,9 @@ class FixedLimitTest(DiscoveryTest):
     def test_the_error_does_not_advise_a_parameter(self) -> None:
         for path, body, text in [("/v1/import?format=json", {"a": "x" * (30 << 20)}, "30 MiB"),
                                  ("/v1/txn", {"changes": [0] * 300000}, "values")]:
-            status, problem = self.call("POST", path, body)
+            request = self.send("POST", path, body)
+            request.connection.sock.settimeout(300)  # Under a sanitizer, 30 MiB take long to parse.
+            status, problem = request.result()
             self.assertEqual(status, 413)
             self.assertIn(text, problem["detail"])
             self.assertNotIn("request-bytes-max", problem["detail"])
