@@ -445,11 +445,19 @@ class Routes(RowSender, unittest.TestCase):
         wait_until(lambda: not self.member.metrics()["etcd_server_has_leader"], SECONDS,
                    "the member has lost its leader")
         self.assertEqual(resolve_all(self.member, DNS_OWN), [("NOERROR", 1)] * len(routes.DNS))
-        for one, answer in self.send_all(self.client, prepared):
+        # These rows share one instance, and deregistering an unknown one needs a quorum. So each is
+        # sent alone, after the instance was registered again.
+        removals = [one for one in ROWS if (one.protocol, one.route) in (
+            ("consul", "SERVICE_DEREGISTER"), ("consul", "CHECK_DEREGISTER"), ("eureka", "CANCEL"))]
+        together = [(one, words) for one, words in prepared if one not in removals]
+        for one, answer in self.send_all(self.client, together):
             self.expect(one, (answer.verdict == UNAVAILABLE) != routes.is_available(one),
                         str(answer))
             self.expect(one, answer.status < 400 or "X-Confman-Provisional" not in answer.headers,
                         "a refusal is marked as provisional")
+        for removal in removals:
+            for one, answer in self.send_all(self.client, [(removal, self.prepare(removal))]):
+                self.expect(one, answer.status == 200, str(answer))
         self.report("no quorum")
         strict = [(one, dict(words, consistency=level)) for one, words in prepared
                   for level in ("linearizable", "home") if one in LEVEL_READS]
