@@ -306,6 +306,8 @@ void maintenance_mode_reconcile_with_catalog(struct agent *a,
  * compared its registrations with the catalog. */
 bool agent_detect_cluster_restored_from_backup(const struct agent *a,
                                                const struct http1_response *response);
+/* Both fields are 0 if the response has no CONSUL_HISTORY_HEADER. */
+struct agent_history agent_parse_history_header(const struct http1_response *response);
 /* Handles each service whose maintenance mode is on at the agent but off in the catalog:
  * - If the catalog has the service, the agent treats the maintenance as ended.
  * - If the catalog has lost the service, the agent sends the maintenance mode again.

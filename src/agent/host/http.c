@@ -59,7 +59,7 @@ void agent_forward_response_to_client(struct agent_client *c, const struct http1
     respond(c, r->status, headers, n, r->body);
 }
 
-/* Tells the client that no member has answered. The error normally includes Consul's text "No known
+/* Responds that no member has answered. The error normally includes Consul's text "No known
  * Consul servers", because clients look for it. That text is left out if the request is a write
  * that may have been applied. */
 void agent_respond_unreachable(struct agent_client *c, const struct upstream_request *request)

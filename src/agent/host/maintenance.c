@@ -293,12 +293,16 @@ static struct agent_history parse_history(struct span text)
     return h;
 }
 
+struct agent_history agent_parse_history_header(const struct http1_response *response)
+{
+    return parse_history(http1_response_header(response, CONSUL_HISTORY_HEADER));
+}
+
 bool agent_detect_cluster_restored_from_backup(const struct agent *a,
                                                const struct http1_response *response)
 {
     struct agent_history was = a->sync.history;
-    struct agent_history now =
-        parse_history(http1_response_header(response, CONSUL_HISTORY_HEADER));
+    struct agent_history now = agent_parse_history_header(response);
     return was.cluster_id && now.cluster_id &&
            (now.cluster_id != was.cluster_id || (now.revision && now.revision < was.revision));
 }
@@ -327,7 +331,7 @@ static void load_history(struct agent *a)
  * restarts, the previous values come from disk. */
 static bool advance_history(struct agent *a, const struct http1_response *r)
 {
-    struct agent_history now = parse_history(http1_response_header(r, CONSUL_HISTORY_HEADER));
+    struct agent_history now = agent_parse_history_header(r);
     if (!a->sync.history.cluster_id)
         load_history(a);
     bool restored = agent_detect_cluster_restored_from_backup(a, r);

@@ -274,9 +274,8 @@ static void note_maintenance(struct client_write *w, const struct upstream_reque
  * registration. A member that has no read index reports the revision 0. */
 static bool absence_is_unconfirmed(const struct client_write *w, const struct http1_response *r)
 {
-    struct span history = http1_response_header(r, CONSUL_HISTORY_HEADER);
-    return r->status == 404 && history.len > 2 &&
-           span_is(span_from(history, history.len - 2), "/0") &&
+    struct agent_history history = agent_parse_history_header(r);
+    return r->status == 404 && history.cluster_id && !history.revision &&
            (w->call.op == CONSUL_SERVICE_DEREGISTER || w->call.op == CONSUL_CHECK_DEREGISTER);
 }
 

@@ -46,8 +46,8 @@ static void on_replicated(struct routing_call_state *x)
 
 /* Before a write, read_from_home sends a read to the home region, to get that region's session
  * token. This function handles the response. A 404 counts as success, because only the token
- * matters. If the read fails or times out, the write has not been started, so the client is told
- * that it definitely failed. */
+ * matters. If the read fails or times out, the write has not been started, so the response
+ * reports a definite failure. */
 static void on_home_response(struct routing_call_state *x)
 {
     int64_t wait_ms = routing_catch_up_timeout_ms(x->call->node);
