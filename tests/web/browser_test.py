@@ -33,7 +33,7 @@ def audited():
     return node
 
 
-@pytest.mark.timeout(1800)
+@pytest.mark.timeout(7200)  # page_test.js gives each of its tests a shorter deadline
 def test_web_ui():
     install(HERE, "Playwright and axe")
     environment = dict(os.environ)

@@ -32,6 +32,30 @@ const tests = {
   ...require("./access_test.js"),
 };
 
+// A deadline for each test, because the time of the whole suite depends on the machine's load. It
+// also covers the waits that Playwright does not limit, such as page.evaluate and fetch.
+const TEST_MS = 600000;
+
+async function withinDeadline(work) {
+  let timer;
+  const late = new Promise((_, reject) => {
+    timer = setTimeout(() => reject(new Error(`not finished after ${TEST_MS} ms`)), TEST_MS);
+  });
+  try {
+    await Promise.race([work(), late]);
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+async function closeFailedPages(name) {
+  for (const page of openedSince()) {
+    console.log(page.wrong.join("\n"));
+    if (!page.isClosed()) await picture(page, `failed-${name}`);
+    await page.context().close();
+  }
+}
+
 async function main() {
   await start();
   let passed = 0,
@@ -42,20 +66,16 @@ async function main() {
     openedSince();
     try {
       const began = Date.now();
-      await test();
+      await withinDeadline(test);
       passed++;
       if (process.env.TIMES) console.log(`${name}: ${Date.now() - began} ms`);
     } catch (e) {
       failed++;
       console.log(`FAIL ${name}: ${e.stack}`);
-      for (const page of openedSince()) {
-        console.log(page.wrong.join("\n"));
-        if (!page.isClosed()) await picture(page, `failed-${name}`);
-        await page.context().close();
-      }
+      await withinDeadline(() => closeFailedPages(name));
     }
   }
-  await stop();
+  await withinDeadline(stop);
   console.log(`${passed} passed, ${failed} failed`);
   process.exit(failed ? 1 : 0);
 }
