@@ -234,23 +234,28 @@ static uint64_t prefetch_entries(const struct node *n, uint64_t index, uint64_t 
     return index;
 }
 
+/* Applies committed entries until this iteration's limit on entries or time is reached. The time
+ * limit keeps Raft's heartbeats going while costly entries are applied. It does not cover the
+ * log that was read at startup, so that clients do not see a partly replayed state. */
 static void apply_committed(struct node *n)
 {
+    const struct replica *r = n->state.replica;
     uint64_t index = n->machine.applied_index, prefetched = index;
-    uint64_t commit = n->state.replica->update.commit_index;
+    uint64_t commit = r->update.commit_index;
     CHECK(commit >= index);
-    if (commit - index > APPLY_PER_TURN) {
+    if (commit - index > APPLY_PER_TURN)
         commit = index + APPLY_PER_TURN;
-        node_schedule_immediate_loop_iteration(n);
-    }
+    int64_t ends_us = index >= r->ready_index ? loop_coarse_clock_us() + APPLY_US : INT64_MAX;
     while (index < commit && !machine_is_bulk_delete_running(&n->machine)) {
         struct raft_entry e;
         if (index == prefetched && commit - index > 1)
             prefetched = prefetch_entries(n, index, commit);
         CHECK(raft_entry_at(n->state.replica->raft, ++index, &e));
         apply_entry(n, &e);
+        if (index < commit && loop_coarse_clock_us() > ends_us)
+            break;
     }
-    if (machine_is_bulk_delete_running(&n->machine))
+    if (index < r->update.commit_index || machine_is_bulk_delete_running(&n->machine))
         node_schedule_immediate_loop_iteration(n);
 }
 

@@ -17,6 +17,7 @@ enum {
     EXPIRE_PER_TURN = 1000, /* leases revoked per loop iteration (etcd lease/lessor.go) */
     COMPACT_STEP = 512,     /* history entries compacted per loop iteration */
     APPLY_PER_TURN = 20000, /* entries applied per loop iteration */
+    APPLY_US = 50000,       /* time per loop iteration for applying entries */
     LONG_KEYS = 5000,       /* an entry that deletes this many keys is applied in steps */
     LONG_STEP = 500,        /* keys deleted per step of a large delete */
     LONG_US = 4000,         /* time per loop iteration for applying a large delete */

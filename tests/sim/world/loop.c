@@ -37,7 +37,8 @@ struct loop {
 /* ---- time ---- */
 
 /* Simulated work takes no time, so node/call/share.c would never postpone a call. In every fourth
- * seed, the coarse clock therefore jumps ahead at random, as if a request had been costly. */
+ * seed, the coarse clock therefore jumps ahead at random, as if a request had been costly.
+ * Some jumps are long enough to start a cooldown, or to end a batch of applied entries. */
 static bool has_costly_requests(void)
 {
     return world_seed % 4 == 3;
@@ -45,10 +46,10 @@ static bool has_costly_requests(void)
 
 int64_t loop_coarse_clock_us(void)
 {
-    enum { JUMP_PERCENT = 30, JUMP_US = 11000 };
+    enum { JUMP_PERCENT = 30, JUMP_US = 11000, LONG_PERCENT = 10, LONG_JUMP_US = 60000 };
     CHECK(host_here);
     if (has_costly_requests() && world_chance(JUMP_PERCENT))
-        host_here->coarse_ahead_us += JUMP_US;
+        host_here->coarse_ahead_us += world_chance(LONG_PERCENT) ? LONG_JUMP_US : JUMP_US;
     return loop_clock_us() + host_here->coarse_ahead_us;
 }
 
