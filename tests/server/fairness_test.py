@@ -1,5 +1,6 @@
 """Many costly requests on one connection are spread over event loop iterations, and their output
 is not queued without a bound."""
+import base64
 import collections
 import concurrent.futures
 import contextlib
@@ -103,27 +104,83 @@ def head(path):
     return b"".join(http2.literal(*f) for f in fields), None
 
 
-@confman_only
-@pytest.mark.check
-def test_a_host_with_many_connections_does_not_delay_another():
-    def stream(method, path, **body):
-        fields = ((b":method", method), (b":scheme", b"http"), (b":path", path),
-                  (b":authority", b"localhost"), (b"content-type", b"application/json"))
-        return b"".join(http2.literal(*f) for f in fields), json.dumps(body).encode()
+def json_stream(method, path, **body):
+    fields = ((b":method", method), (b":scheme", b"http"), (b":path", path),
+              (b":authority", b"localhost"), (b"content-type", b"application/json"))
+    return b"".join(http2.literal(*f) for f in fields), json.dumps(body).encode()
 
-    costly = stream(b"POST", b"/v1/schemas/x", schema=dict(pattern="^(x+)+$"), value="x" * 40 + "!")
-    put = stream(b"PUT", b"/v1/config/done", value=1)
-    loads = [("127.0.0.1", 12)] * 8 + [("127.0.0.2", 20)]
-    with Node() as node, contextlib.ExitStack() as stack:
+
+def finishing_order(node, costly, loads):
+    """Each load is a host and a count. Its connection sends the costly request that often, and then
+    a write. All arrive at once. Returns the place of each connection's write, starting at 1."""
+    put = json_stream(b"PUT", b"/v1/config/done", value=1)
+    with contextlib.ExitStack() as stack:
         node.process.send_signal(signal.SIGSTOP)
         clients = [stack.enter_context(contextlib.closing(Connection(node, host)))
                    for host, _ in loads]
         for client, (_, count) in zip(clients, loads):
             client.send_streams([costly] * count + [put])
         node.process.send_signal(signal.SIGCONT)
-        versions = [json.loads(client.bodies(count + 1)[-1])["version"]
-                    for client, (_, count) in zip(clients, loads)]
-    assert versions[-1] < len(loads), "the other host finished last"
+        answers = [[json.loads(body) for body in client.bodies(count + 1)]
+                   for client, (_, count) in zip(clients, loads)]
+    return [next(a["version"] for a in own if "version" in a) for own in answers]
+
+
+def encoded(text):
+    return base64.b64encode(text.encode()).decode()
+
+
+def fill_range(node):
+    """Returns a writing transaction that scans 900,000 keys."""
+    puts = [dict(request_put=dict(key=encoded("k/%d" % i))) for i in range(10000)]
+    answers = pipelined(node, *(("POST", "/v3/kv/txn", dict(success=puts[i:i + 100]))
+                                for i in range(0, len(puts), 100)))
+    assert {status for status, _ in answers} == {200}
+    compare = dict(key=encoded("k/"), range_end=encoded("k0"), target="VERSION", result="GREATER")
+    return dict(compare=[compare] * 90, success=[dict(request_put=dict(key=encoded("z")))])
+
+
+@confman_only
+@pytest.mark.check
+def test_a_host_with_many_connections_does_not_delay_another():
+    costly = json_stream(b"POST", b"/v1/schemas/x", schema=dict(pattern="^(x+)+$"),
+                         value="x" * 40 + "!")
+    loads = [("127.0.0.1", 12)] * 8 + [("127.0.0.2", 20)]
+    with Node() as node:
+        assert finishing_order(node, costly, loads)[-1] < len(loads), "the other host finished last"
+
+
+@confman_only
+@pytest.mark.check
+def test_a_cheap_request_overtakes_the_costly_ones_of_its_own_host():
+    costly = json_stream(b"POST", b"/v1/schemas/x", schema=dict(pattern="[a-z]+[0-9]x"),
+                         value="a" * 10000 + "x")
+    with Node() as node:
+        assert finishing_order(node, costly, [("127.0.0.1", 1)] * 16 + [("127.0.0.1", 0)])[-1] <= 8
+
+
+@confman_only
+@pytest.mark.check
+def test_costly_transactions_do_not_fill_the_log_ahead_of_another_write():
+    with Node() as node:
+        costly = json_stream(b"POST", b"/v3/kv/txn", **fill_range(node))
+        assert finishing_order(node, costly, [("127.0.0.1", 2)] * 16 + [("127.0.0.2", 2)])[-1] <= 8
+
+
+@confman_only
+@pytest.mark.check
+def test_a_backlog_of_costly_entries_is_applied_in_many_iterations():
+    batches, count = "confman_apply_seconds_count", 60
+    with Cluster(3) as cluster:
+        leader, follower = cluster.leader(), cluster.followers()[0]
+        costly = fill_range(leader)
+        cluster.settle()
+        before = follower.metrics()[batches]
+        follower.pause()
+        answers = pipelined(leader, *[("POST", "/v3/kv/txn", costly)] * count)
+        assert {status for status, _ in answers} == {200}
+        cluster.settle()
+        assert follower.metrics()[batches] - before >= 4
 
 
 @confman_only

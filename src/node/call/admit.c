@@ -176,6 +176,8 @@ static bool releases_lock(struct node *n, const struct request *r)
 /* A transaction runs without yielding, and nesting allows tens of thousands of ranges. It may
  * therefore scan the whole store twice, plus this many keys. */
 enum { TXN_VISITS_MAX = 1000000 };
+/* A writing transaction that scans more keys than this is paced; see pace_txn. */
+enum { TXN_PACED_VISITS = 10000 };
 
 struct visits {
     const struct kv *kv;
@@ -238,11 +240,13 @@ static bool visits_too_many(const struct call *call, const struct request *r,
            !chunked_range_request_is_too_large_for_one_step(call, r);
 }
 
-static enum err check_txn_cost(const struct call *call, const struct request *r)
+/* Sets *visits to the estimated number of keys that the transaction scans. */
+static enum err check_txn_cost(const struct call *call, const struct request *r, size_t *visits)
 {
     struct node *n = call->node;
     struct visits v = { .kv = n->machine.kv, .with_deletions = r->plain };
     count_visits(&v, &r->txn);
+    *visits = v.compared + v.read;
     if (visits_too_many(call, r, &v))
         return ERR_TXN_SCANS_TOO_MUCH;
     /* For a write or a costly sort, the check in admit_response comes too late. The prediction
@@ -251,6 +255,17 @@ static enum err check_txn_cost(const struct call *call, const struct request *r)
                    machine_permits(&n->machine, r) == ERR_OK;
     return predict && txn_result_would_be_too_large(v.kv, &r->txn, &n->alloc) ? ERR_ANSWER_TOO_LARGE
                                                                               : ERR_OK;
+}
+
+/* Runs the compares and ranges of a large writing transaction once before it is proposed, and
+ * discards the result. Proposing is cheap, so a caller could otherwise fill the log with seconds of
+ * work for every member, and all other writes would wait behind it. This way the cost falls on the
+ * caller's own turn (share.c), and such transactions enter the log no faster than they are
+ * applied. */
+static void pace_txn(struct node *n, const struct request *r)
+{
+    if (r->plain && request_writes(r) && machine_permits(&n->machine, r) == ERR_OK)
+        txn_rehearse_reads(n->machine.kv, &r->txn, &n->alloc);
 }
 
 static enum err refuse_if_waiting(struct call *call, int64_t wait_ms)
@@ -397,15 +412,21 @@ enum err admit_request(struct call *call, const struct request *r)
         return call_admit_stream(call, r);
     if (!is_rate_limited(r))
         return ERR_OK;
-    enum err e = r->type == REQUEST_TXN ? check_txn_cost(call, r) : ERR_OK;
+    size_t visits = 0;
+    enum err e = r->type == REQUEST_TXN ? check_txn_cost(call, r, &visits) : ERR_OK;
     if (e == ERR_ANSWER_TOO_LARGE)
         admit_count_refusal(call);
     if (e != ERR_OK)
         return e;
-    if (!limit_rates(call->node->machine.limit) || releases_lock(call->node, r))
-        return check_overload(call->node);
-    struct rated_keys keys = keys_to_charge(call, r);
-    return admit_key_access(call, r->author, keys.items, keys.n);
+    if (!limit_rates(call->node->machine.limit) || releases_lock(call->node, r)) {
+        e = check_overload(call->node);
+    } else {
+        struct rated_keys keys = keys_to_charge(call, r);
+        e = admit_key_access(call, r->author, keys.items, keys.n);
+    }
+    if (e == ERR_OK && visits > TXN_PACED_VISITS)
+        pace_txn(call->node, r);
+    return e;
 }
 
 enum err call_rate_limit_keys(struct call *call, const struct request *counted,

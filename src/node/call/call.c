@@ -783,8 +783,10 @@ static void on_read_index(struct waiter *t, enum err e)
     struct call *call = call_of(t);
     if (!is_still_open(call))
         return;
-    if (!call_must_yield_to_event_loop(call)) {
+    int64_t began_us;
+    if (call_try_begin_turn(call, &began_us)) {
         continue_after_read_index(call, e);
+        call_end_turn(call, began_us);
         return;
     }
     /* The wait for the quorum is over, so it must not time out while the call is postponed. */

@@ -55,12 +55,13 @@ static bool buffers_messages(struct call *call)
 }
 
 /* Postpones a call that has a single request, if it must wait for its turn. The messages of the
- * other methods are cheap, because their handlers leave costly work to later steps. */
-static bool postpone_request(struct call *call)
+ * other methods are cheap, because their handlers leave costly work to later steps. Sets *began_us
+ * like call_try_begin_turn. */
+static bool postpone_request(struct call *call, int64_t *began_us)
 {
     enum grpc_kind kind = call->method->kind;
-    if (kind == GRPC_WATCH || kind == GRPC_KEEP_ALIVE || kind == GRPC_REFLECTION ||
-        kind == GRPC_DISCOVERY || call->asked || !call_must_yield_to_event_loop(call))
+    if (call_try_begin_turn(call, began_us) || kind == GRPC_WATCH || kind == GRPC_KEEP_ALIVE ||
+        kind == GRPC_REFLECTION || kind == GRPC_DISCOVERY || call->asked)
         return false;
     /* A postponed message is kept inflated, so a little input could occupy much memory. */
     const struct serve *s = call->node->state.serve;
@@ -76,8 +77,10 @@ void call_on_grpc_message(struct net_stream *s, struct span message, struct requ
     struct call *call = call_of(s);
     if (call->ended)
         return;
-    if (!buffers_messages(call) && !postpone_request(call)) {
+    int64_t began_us;
+    if (!buffers_messages(call) && !postpone_request(call, &began_us)) {
         call_handle_grpc_message(call, message, decoded);
+        call_end_turn(call, began_us);
     } else if (call->body.len + message.len < call->node->state.serve->body_bytes_max) {
         buf_u32(&call->body, (uint32_t)message.len);
         buf_span(&call->body, message);
@@ -138,8 +141,13 @@ static void handle_buffered_messages(struct call *call)
 
 static void on_authenticated(struct call *call)
 {
-    if (!call->body.len || !postpone_request(call))
+    int64_t began_us;
+    if (!call->body.len) {
         handle_buffered_messages(call);
+    } else if (!postpone_request(call, &began_us)) {
+        handle_buffered_messages(call);
+        call_end_turn(call, began_us);
+    }
 }
 
 const struct work_ops call_grpc_ops = { .known = on_authenticated,

@@ -39,16 +39,30 @@ enum { SHARE_QUEUES = 61 };
 
 /* The state for limiting how long one event loop iteration spends on requests (share.c). */
 struct share {
-    int64_t ends_us; /* when the time runs out; 0 before the iteration's first request */
-    bool spent;
+    int64_t ends_us;   /* when the time runs out; 0 before the iteration's first request */
+    bool ran_costly;   /* a costly request has run in this iteration */
     bool timers_began; /* a request's timer has fired in this iteration */
-    unsigned etcd_calls;
     /* Round-robin queues of the connections that have calls postponed to a later event loop
      * iteration. The caller's hash selects the queue. */
     struct share_queue {
         struct conn *first, *last;
     } queues[SHARE_QUEUES];
     size_t n_conns, current_queue;
+    /* The connections whose first postponed call waits for the end of the cooldown. n_conns does
+     * not count them. */
+    struct share_queue cooling;
+    /* The queue that ran the last costly request. After a cooldown, the next queue goes first. */
+    size_t costly_queue;
+};
+
+enum { COOLDOWN_CLASSES = 1021 };
+
+/* The pause for costly requests after one of them has run (cooldown.c). */
+struct cooldown {
+    bool active;
+    struct loop_timer timer; /* ends the cooldown */
+    /* For each class of requests, the time until which it counts as costly. */
+    int64_t costly_until_ms[COOLDOWN_CLASSES];
 };
 
 enum { GATEWAY_CACHE_ITEMS = 4 };
@@ -65,6 +79,7 @@ struct gateway_cache {
 
 struct serve {
     struct share share;
+    struct cooldown cooldown;
     struct tls_context *tls;
     bool has_mesh_ca; /* new TLS handshakes ask for a mesh certificate */
     VEC(struct listener *) listeners;
@@ -209,9 +224,13 @@ void conn_stop_all(struct node *n); /* stops accepting new requests */
 
 /* ---- share.c ---- */
 
-/* True if the call must wait, because this event loop iteration has used up its time for requests,
- * or because earlier calls of the same connection are waiting. */
-bool call_must_yield_to_event_loop(struct call *call);
+/* Returns false if the call must wait: this event loop iteration has used up its time for requests,
+ * earlier calls of the same connection are waiting, or a cooldown applies. Sets *began_us in either
+ * case. After running the call, pass that time to call_end_turn. */
+bool call_try_begin_turn(struct call *call, int64_t *began_us);
+/* Starts a cooldown if the call has run for long. The call may have ended meanwhile. */
+void call_end_turn(struct call *call, int64_t began_us);
+void call_requeue_after_cooldown(struct node *n);
 /* Queues the call behind its connection's other postponed calls. When it is the call's turn, calls
  * resume(call, e), unless the call has ended by then. */
 void call_enqueue_for_fair_scheduling(struct call *call,
@@ -226,6 +245,14 @@ void call_reset_loop_iteration_time_budget(
     struct node *n); /* called at the end of each iteration */
 /* Empties the connection's queue of postponed calls, which must already be disconnected. */
 void conn_drop_postponed_calls(struct conn *c);
+
+/* ---- cooldown.c ---- */
+
+void cooldown_classify_http_request(struct call *call, const struct http_request *r);
+/* True during a cooldown, if the call's class was recently costly. */
+bool cooldown_delays_call(const struct call *call);
+/* Returns true, and starts a cooldown, if ran_us makes the call costly. */
+bool cooldown_start_if_costly(const struct call *call, int64_t ran_us);
 
 /* ---- conn_mesh.c ---- */
 

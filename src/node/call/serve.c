@@ -156,6 +156,7 @@ static bool connections_open(struct node *n)
 static void connections_close(struct node *n)
 {
     struct serve *s = n->state.serve;
+    loop_timer_clear(n->loop, &s->cooldown.timer);
     call_free_ended(n);
     call_gateway_clear_cache(n);
     download_close(n);

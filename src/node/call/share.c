@@ -5,7 +5,10 @@
  *
  * Each connection keeps its postponed calls in order, and the connections take turns, one call at a
  * time. Callers take turns too, so that a caller with hundreds of connections does not delay the
- * others. A caller is a user, or a host if the call is not authenticated yet. */
+ * others. A caller is a user, or a host if the call is not authenticated yet.
+ *
+ * A costly request ends the iteration's time for all requests, and starts a cooldown
+ * (cooldown.c). */
 #include "base/check.h"
 #include "node/call/call_int.h"
 
@@ -13,7 +16,6 @@ enum {
     /* The time that one iteration may spend on requests. It is much longer than an iteration with
      * only cheap requests, and longer than the resolution of the coarse clock. */
     SHARE_US = 10000,
-    ETCD_CALLS_PER_CLOCK_READ = 32,
 };
 
 struct postponed {
@@ -24,65 +26,86 @@ struct postponed {
     /* The queue of the user or host that made this call. While this call is the first postponed
      * call of its connection, the connection waits for its turn in this queue. */
     struct share_queue *queue;
+    bool cooling; /* the connection is in the queue `cooling` instead */
 };
 
 void call_reset_loop_iteration_time_budget(struct node *n)
 {
     n->state.serve->share.ends_us = 0;
     n->state.serve->share.timers_began = false;
-    n->state.serve->share.spent = false;
+    n->state.serve->share.ran_costly = false;
 }
 
-static void begin_share(struct node *n)
+static void begin_share(struct share *s)
 {
-    n->state.serve->share.ends_us = loop_coarse_clock_us() + SHARE_US;
-    n->state.serve->share.spent = false;
+    s->ends_us = loop_coarse_clock_us() + SHARE_US;
+}
+
+static bool is_spent_at(struct share *s, int64_t now_us)
+{
+    if (!s->ends_us)
+        s->ends_us = now_us + SHARE_US;
+    return s->ran_costly || now_us > s->ends_us;
 }
 
 bool call_event_loop_budget_is_spent(struct node *n)
 {
-    struct share *s = &n->state.serve->share;
-    if (!s->ends_us)
-        begin_share(n);
-    else if (!s->spent)
-        s->spent = loop_coarse_clock_us() > s->ends_us;
-    return s->spent;
+    return is_spent_at(&n->state.serve->share, loop_coarse_clock_us());
 }
 
-/* Only every 32nd etcd request reads the clock to check the time budget, and the others reuse the
- * last result. This saves time on the hot path. It is safe because large etcd reads already run in
- * short steps (long_range.c). */
-inline bool call_must_yield_to_event_loop(struct call *call)
+inline bool call_try_begin_turn(struct call *call, int64_t *began_us)
 {
-    struct node *n = call->node;
-    struct share *s = &n->state.serve->share;
+    *began_us = loop_coarse_clock_us();
     if (call->conn->postponed)
-        return true;
-    if (call->method && call->method->api == GRPC_ETCD &&
-        ++s->etcd_calls % ETCD_CALLS_PER_CLOCK_READ)
-        return s->spent && !call->conn->relay;
-    return call_event_loop_budget_is_spent(n) && !call->conn->relay;
+        return false;
+    return !(is_spent_at(&call->node->state.serve->share, *began_us) ||
+             cooldown_delays_call(call)) ||
+           call->conn->relay;
+}
+
+inline void call_end_turn(struct call *call, int64_t began_us)
+{
+    if (cooldown_start_if_costly(call, loop_coarse_clock_us() - began_us))
+        call->node->state.serve->share.ran_costly = true;
+}
+
+static struct share_queue *queue_of(struct share *s, const struct conn *c)
+{
+    return c->postponed->cooling ? &s->cooling : c->postponed->queue;
 }
 
 static void join_turns(struct share *s, struct conn *c)
 {
-    struct share_queue *q = c->postponed->queue;
+    struct share_queue *q = queue_of(s, c);
     c->next_turn = NULL;
     *(q->first ? &q->last->next_turn : &q->first) = c;
     q->last = c;
-    s->n_conns++;
+    s->n_conns += !c->postponed->cooling;
 }
 
 static void leave_turns(struct share *s, struct conn *c)
 {
-    struct share_queue *q = c->postponed->queue;
+    struct share_queue *q = queue_of(s, c);
     struct conn *before = NULL;
     for (struct conn *at = q->first; at != c; at = at->next_turn)
         before = at;
     *(before ? &before->next_turn : &q->first) = c->next_turn;
     if (q->last == c)
         q->last = before;
-    s->n_conns--;
+    s->n_conns -= !c->postponed->cooling;
+}
+
+void call_requeue_after_cooldown(struct node *n)
+{
+    struct share *s = &n->state.serve->share;
+    s->current_queue = s->costly_queue;
+    while (s->cooling.first) {
+        struct conn *c = s->cooling.first;
+        leave_turns(s, c);
+        c->postponed->cooling = false;
+        join_turns(s, c);
+    }
+    node_schedule_immediate_loop_iteration(n);
 }
 
 static struct conn *next_conn(struct share *s)
@@ -118,8 +141,7 @@ bool call_postpone_timer_if_loop_is_busy(struct node *n, struct loop_timer *expi
      * otherwise leave no time for the timers. */
     if (!s->timers_began) {
         s->timers_began = true;
-        begin_share(n);
-        return false;
+        begin_share(s);
     }
     if (!call_event_loop_budget_is_spent(n))
         return false;
@@ -135,24 +157,39 @@ static struct postponed pop_postponed(struct conn *c)
     return p;
 }
 
+/* Resumes the connection's first postponed call, or sets the connection aside until the cooldown is
+ * over. */
+static void take_turn(struct share *s, struct conn *c)
+{
+    leave_turns(s, c);
+    if (cooldown_delays_call(c->postponed->call)) {
+        c->postponed->cooling = true;
+        join_turns(s, c);
+        return;
+    }
+    struct postponed p = pop_postponed(c);
+    if (c->postponed)
+        join_turns(s, c);
+    if (!call_release_hold(p.call))
+        return;
+    int64_t began_us = loop_coarse_clock_us();
+    p.resume(p.call, p.e);
+    call_end_turn(p.call, began_us);
+    if (s->ran_costly)
+        s->costly_queue = s->current_queue;
+    conn_close_if_half_closed_and_waiting(c);
+}
+
 bool call_resume_postponed_calls_step(struct node *n)
 {
     struct share *s = &n->state.serve->share;
-    if (!s->n_conns)
-        return false;
+    if (!s->n_conns || s->ran_costly)
+        return s->n_conns > 0;
     /* Start a new time budget for the postponed calls, so that new requests cannot starve them. */
-    begin_share(n);
-    do {
-        struct conn *c = next_conn(s);
-        leave_turns(s, c);
-        struct postponed p = pop_postponed(c);
-        if (c->postponed)
-            join_turns(s, c);
-        if (!call_release_hold(p.call))
-            continue;
-        p.resume(p.call, p.e);
-        conn_close_if_half_closed_and_waiting(c);
-    } while (s->n_conns && !call_event_loop_budget_is_spent(n));
+    begin_share(s);
+    do
+        take_turn(s, next_conn(s));
+    while (s->n_conns && !call_event_loop_budget_is_spent(n));
     return true; /* The calls may have queued proposals or reads for the next iteration. */
 }
 
@@ -179,8 +216,11 @@ void call_route_or_postpone(struct call *call, const struct http_request *r)
      * may be a liveness probe, which needs no store. A call that does need the store is refused
      * when it is routed, if the checkpoint is still loading. */
     static const struct work_ops unrouted = { .stateless = true };
-    if (!call_must_yield_to_event_loop(call)) {
+    int64_t began_us;
+    cooldown_classify_http_request(call, r);
+    if (call_try_begin_turn(call, &began_us)) {
         call_route_http_request(call, r);
+        call_end_turn(call, began_us);
         return;
     }
     call->http = *r;

@@ -99,3 +99,11 @@ bool txn_result_would_be_too_large(const struct kv *kv, const struct kv_txn *txn
     arena_close(&arena);
     return exceeded;
 }
+
+void txn_rehearse_reads(const struct kv *kv, const struct kv_txn *txn, struct alloc *alloc)
+{
+    struct arena arena;
+    arena_open(&arena, alloc);
+    (void)read_ranges(kv, txn, &arena);
+    arena_close(&arena);
+}

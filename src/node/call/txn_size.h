@@ -18,3 +18,5 @@ bool txn_result_is_too_large(const struct kv *kv, const struct kv_txn_result *re
  * all. */
 bool txn_result_would_be_too_large(const struct kv *kv, const struct kv_txn *txn,
                                    struct alloc *alloc);
+/* Evaluates the transaction's compares and ranges, and discards the results. */
+void txn_rehearse_reads(const struct kv *kv, const struct kv_txn *txn, struct alloc *alloc);

@@ -1,0 +1,82 @@
+/* Lets cheap requests finish between costly ones.
+ *
+ * A request can block the core thread for hundreds of milliseconds and still be within its budget.
+ * Other requests, and Raft's heartbeats, need several event loop iterations each. If every
+ * iteration ran a costly request, they would take seconds and the leader would lose its quorum.
+ *
+ * So each costly request is followed by a short cooldown, during which share.c postpones requests
+ * of every class that was recently costly. A class is one client's requests to one route. */
+#include "base/hash.h"
+#include "node/call/call_int.h"
+
+enum {
+    COSTLY_US = 40000,       /* a request is costly if it runs this long without a pause */
+    COSTLY_CLASS_MS = 10000, /* how long its class then counts as costly */
+    COOLDOWN_DIVISOR = 8,    /* a cooldown lasts this fraction of the request's run time */
+    COOLDOWN_MS_MAX = 100,
+};
+
+/* Returns the first two segments of a path, such as "/v1/config". */
+static struct span route_prefix(struct span path)
+{
+    size_t len = 0;
+    for (int slashes = 0; len < path.len; len++)
+        if (path.data[len] == '/' && ++slashes == 3)
+            break;
+    return span_of(path.data, len);
+}
+
+static bool carries_credential(struct span name)
+{
+    return span_is(name, "authorization") || span_is(name, "cookie") ||
+           span_is(name, "x-consul-token") || span_is(name, "x-vault-token");
+}
+
+/* An HTTP request is classified before it is authenticated, so its unverified credential stands in
+ * for its user. A forged credential only gives the request a class of its own. */
+void cooldown_classify_http_request(struct call *call, const struct http_request *r)
+{
+    uint64_t hash = hash_bytes(r->method, admit_hash_user_or_host(call));
+    hash = hash_bytes(route_prefix(r->path), hash);
+    for (size_t i = 0; i < r->header_count; i++)
+        if (carries_credential(r->headers[i].name))
+            hash = hash_bytes(r->headers[i].value, hash);
+    call->http_class = (uint16_t)(1 + hash % COOLDOWN_CLASSES);
+}
+
+static size_t class_of(const struct call *call)
+{
+    if (call->http_class)
+        return call->http_class - 1U;
+    struct span method = call->method ? span_text(call->method->path) : SPAN_NONE;
+    return hash_bytes(method, admit_hash_user_or_host(call)) % COOLDOWN_CLASSES;
+}
+
+bool cooldown_delays_call(const struct call *call)
+{
+    const struct cooldown *c = &call->node->state.serve->cooldown;
+    return c->active && c->costly_until_ms[class_of(call)] > loop_now_ms(call->node->loop);
+}
+
+static void end_cooldown(void *context)
+{
+    struct node *n = context;
+    n->state.serve->cooldown.active = false;
+    call_requeue_after_cooldown(n);
+}
+
+bool cooldown_start_if_costly(const struct call *call, int64_t ran_us)
+{
+    if (ran_us < COSTLY_US)
+        return false;
+    struct node *n = call->node;
+    struct cooldown *c = &n->state.serve->cooldown;
+    /* The loop's own time is from before the request ran. */
+    int64_t now_ms = loop_clock_us() / 1000, ms = ran_us / 1000 / COOLDOWN_DIVISOR;
+    c->costly_until_ms[class_of(call)] = now_ms + COSTLY_CLASS_MS;
+    c->active = true;
+    c->timer.callback = end_cooldown;
+    c->timer.context = n;
+    loop_timer_set(n->loop, &c->timer, now_ms + (ms < COOLDOWN_MS_MAX ? ms : COOLDOWN_MS_MAX));
+    return true;
+}
