@@ -276,7 +276,7 @@ static bool absence_is_unconfirmed(const struct client_write *w, const struct ht
 {
     struct agent_history history = agent_parse_history_header(r);
     return r->status == 404 && history.cluster_id && !history.revision &&
-           (w->call.op == CONSUL_SERVICE_DEREGISTER || w->call.op == CONSUL_CHECK_DEREGISTER);
+           consul_call_deregisters(&w->call);
 }
 
 static void answer_failed_write(const struct client_write *w, const struct upstream_request *x,

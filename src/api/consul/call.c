@@ -309,6 +309,12 @@ bool consul_parse_maintenance_check_id(struct span id, struct span *service_id)
     return true;
 }
 
+bool consul_call_deregisters(const struct consul_call *call)
+{
+    return call->op == CONSUL_SERVICE_DEREGISTER || call->op == CONSUL_CHECK_DEREGISTER ||
+           call->maintenance_check.len;
+}
+
 /* Reads the ID of a check to deregister. Maintenance is represented as a check, so deregistering
  * that check ends the maintenance. */
 static bool consul_parse_check_id(struct consul_request_parser *r)

@@ -94,6 +94,10 @@ bool consul_is_valid_node_name(struct span name);
  * is empty for the maintenance of a node. */
 bool consul_parse_maintenance_check_id(struct span id, struct span *service_id);
 
+struct consul_call;
+/* True if the request deregisters a service or a check, even a maintenance check. */
+bool consul_call_deregisters(const struct consul_call *call);
+
 /* A parsed request. The spans point into the arena. */
 struct consul_call {
     enum consul_op op;

@@ -78,9 +78,7 @@ void consul_respond_write_error(struct call *call, enum err e)
 static bool absence_is_unconfirmed(struct call *call)
 {
     const struct consul_query *q = consul_of(call);
-    bool deregisters = q->call.op == CONSUL_SERVICE_DEREGISTER ||
-                       q->call.op == CONSUL_CHECK_DEREGISTER || q->call.maintenance_check.len;
-    return deregisters && !call->current && !q->agent_node.len;
+    return consul_call_deregisters(&q->call) && !call->current && !q->agent_node.len;
 }
 
 static void on_written(struct call *call, enum err e)
