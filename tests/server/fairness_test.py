@@ -16,7 +16,7 @@ import urllib.parse
 
 import pytest
 
-from lib import http2
+from lib import grpc_client, http2
 from lib.cluster import Cluster
 from lib.etcd_api import pb
 from lib.libconfman import OK, Driver
@@ -29,6 +29,7 @@ LOOKUP = "/v1/services/large"
 ITERATIONS, ITERATIONS_MIN = "confman_loop_turns_total", 20
 WINDOW = 1 << 30
 INITIAL_WINDOW_SIZE = 4
+SLOW_PATTERN, SLOW_VALUE = "[a-z]+[0-9]x", "a" * 10000 + "x"  # these exhaust a request's budget
 
 
 def register(node, *numbers):
@@ -104,25 +105,25 @@ def head(path):
     return b"".join(http2.literal(*f) for f in fields), None
 
 
-def json_stream(method, path, **body):
+def json_stream(method, path, *headers, **body):
     fields = ((b":method", method), (b":scheme", b"http"), (b":path", path),
-              (b":authority", b"localhost"), (b"content-type", b"application/json"))
+              (b":authority", b"localhost"), (b"content-type", b"application/json"), *headers)
     return b"".join(http2.literal(*f) for f in fields), json.dumps(body).encode()
 
 
-def finishing_order(node, costly, loads):
-    """Each load is a host and a count. Its connection sends the costly request that often, and then
-    a write. All arrive at once. Returns the place of each connection's write, starting at 1."""
-    put = json_stream(b"PUT", b"/v1/config/done", value=1)
+def finishing_order(node, loads, *headers):
+    """Each load is a host and its streams. Its connection sends these, and then a write. All arrive
+    at once. Returns the place of each connection's write, starting at 1."""
+    put = json_stream(b"PUT", b"/v1/config/done", *headers, value=1)
     with contextlib.ExitStack() as stack:
         node.process.send_signal(signal.SIGSTOP)
         clients = [stack.enter_context(contextlib.closing(Connection(node, host)))
                    for host, _ in loads]
-        for client, (_, count) in zip(clients, loads):
-            client.send_streams([costly] * count + [put])
+        for client, (_, streams) in zip(clients, loads):
+            client.send_streams([*streams, put])
         node.process.send_signal(signal.SIGCONT)
-        answers = [[json.loads(body) for body in client.bodies(count + 1)]
-                   for client, (_, count) in zip(clients, loads)]
+        answers = [[json.loads(b) for b in client.bodies(len(streams) + 1) if b.startswith(b"{")]
+                   for client, (_, streams) in zip(clients, loads)]
     return [next(a["version"] for a in own if "version" in a) for own in answers]
 
 
@@ -145,18 +146,40 @@ def fill_range(node):
 def test_a_host_with_many_connections_does_not_delay_another():
     costly = json_stream(b"POST", b"/v1/schemas/x", schema=dict(pattern="^(x+)+$"),
                          value="x" * 40 + "!")
-    loads = [("127.0.0.1", 12)] * 8 + [("127.0.0.2", 20)]
+    loads = [("127.0.0.1", [costly] * 12)] * 8 + [("127.0.0.2", [costly] * 20)]
     with Node() as node:
-        assert finishing_order(node, costly, loads)[-1] < len(loads), "the other host finished last"
+        assert finishing_order(node, loads)[-1] < len(loads), "the other host finished last"
 
 
 @confman_only
 @pytest.mark.check
 def test_a_cheap_request_overtakes_the_costly_ones_of_its_own_host():
-    costly = json_stream(b"POST", b"/v1/schemas/x", schema=dict(pattern="[a-z]+[0-9]x"),
-                         value="a" * 10000 + "x")
+    costly = json_stream(b"POST", b"/v1/schemas/x", schema=dict(pattern=SLOW_PATTERN),
+                         value=SLOW_VALUE)
     with Node() as node:
-        assert finishing_order(node, costly, [("127.0.0.1", 1)] * 16 + [("127.0.0.1", 0)])[-1] <= 8
+        assert finishing_order(node, [("127.0.0.1", [costly])] * 16 + [("127.0.0.1", [])])[-1] <= 8
+
+
+@confman_only
+@pytest.mark.check
+def test_a_cheap_grpc_call_overtakes_the_costly_ones_of_its_own_user():
+    root = dict(name="root", password="a long password")
+    with Node() as node:
+        pipelined(node, ("PUT", "/v1/schemas/slow", dict(pattern=SLOW_PATTERN)))
+        answers = pipelined(node, *(("POST", "/v3/auth/" + path, body) for path, body in (
+            ("user/add", root), ("role/add", dict(name="root")),
+            ("user/grant", dict(user="root", role="root")), ("enable", {}),
+            ("authenticate", root))))
+        token = (b"authorization", answers[-1][1]["token"].encode())
+
+        def stream(path, request):
+            return http2.call_headers(path, token), http2.grpc_message(request.SerializeToString())
+
+        write = grpc_client.pb.SetConfigRequest(key="slow", type="string", value=SLOW_VALUE.encode())
+        costly = stream(b"/confman.v1.Configs/Set", write)
+        cheap = stream(b"/etcdserverpb.KV/Range", pb.RangeRequest(key=b"z"))
+        loads = [("127.0.0.1", [costly])] * 16 + [("127.0.0.1", [cheap])]
+        assert finishing_order(node, loads, token)[-1] <= 8
 
 
 @confman_only
@@ -164,7 +187,8 @@ def test_a_cheap_request_overtakes_the_costly_ones_of_its_own_host():
 def test_costly_transactions_do_not_fill_the_log_ahead_of_another_write():
     with Node() as node:
         costly = json_stream(b"POST", b"/v3/kv/txn", **fill_range(node))
-        assert finishing_order(node, costly, [("127.0.0.1", 2)] * 16 + [("127.0.0.2", 2)])[-1] <= 8
+        loads = [("127.0.0.1", [costly] * 2)] * 16 + [("127.0.0.2", [costly] * 2)]
+        assert finishing_order(node, loads)[-1] <= 8
 
 
 @confman_only

@@ -240,19 +240,19 @@ static bool visits_too_many(const struct call *call, const struct request *r,
            !chunked_range_request_is_too_large_for_one_step(call, r);
 }
 
-/* Sets *visits to the estimated number of keys that the transaction scans. */
-static enum err check_txn_cost(const struct call *call, const struct request *r, size_t *visits)
+/* Sets *unpaced if the transaction scans many keys, and this check has not done all that work. */
+static enum err check_txn_cost(const struct call *call, const struct request *r, bool *unpaced)
 {
     struct node *n = call->node;
     struct visits v = { .kv = n->machine.kv, .with_deletions = r->plain };
     count_visits(&v, &r->txn);
-    *visits = v.compared + v.read;
     if (visits_too_many(call, r, &v))
         return ERR_TXN_SCANS_TOO_MUCH;
     /* For a write or a costly sort, the check in admit_response comes too late. The prediction
      * reveals the result of the compares, so it needs the caller's permission. */
     bool predict = r->plain && v.reads > 2 && (v.value_sorts > 2 || request_writes(r)) &&
                    machine_permits(&n->machine, r) == ERR_OK;
+    *unpaced = v.compared + v.read > TXN_PACED_VISITS && (!predict || v.value_sorts);
     return predict && txn_result_would_be_too_large(v.kv, &r->txn, &n->alloc) ? ERR_ANSWER_TOO_LARGE
                                                                               : ERR_OK;
 }
@@ -260,8 +260,8 @@ static enum err check_txn_cost(const struct call *call, const struct request *r,
 /* Runs the compares and ranges of a large writing transaction once before it is proposed, and
  * discards the result. Proposing is cheap, so a caller could otherwise fill the log with seconds of
  * work for every member, and all other writes would wait behind it. This way the cost falls on the
- * caller's own turn (share.c), and such transactions enter the log no faster than they are
- * applied. */
+ * caller's own turn (share.c), so that each member proposes such transactions at about the
+ * speed at which they are applied. */
 static void pace_txn(struct node *n, const struct request *r)
 {
     if (r->plain && request_writes(r) && machine_permits(&n->machine, r) == ERR_OK)
@@ -412,8 +412,8 @@ enum err admit_request(struct call *call, const struct request *r)
         return call_admit_stream(call, r);
     if (!is_rate_limited(r))
         return ERR_OK;
-    size_t visits = 0;
-    enum err e = r->type == REQUEST_TXN ? check_txn_cost(call, r, &visits) : ERR_OK;
+    bool unpaced = false;
+    enum err e = r->type == REQUEST_TXN ? check_txn_cost(call, r, &unpaced) : ERR_OK;
     if (e == ERR_ANSWER_TOO_LARGE)
         admit_count_refusal(call);
     if (e != ERR_OK)
@@ -424,7 +424,7 @@ enum err admit_request(struct call *call, const struct request *r)
         struct rated_keys keys = keys_to_charge(call, r);
         e = admit_key_access(call, r->author, keys.items, keys.n);
     }
-    if (e == ERR_OK && visits > TXN_PACED_VISITS)
+    if (e == ERR_OK && unpaced)
         pace_txn(call->node, r);
     return e;
 }

@@ -141,7 +141,7 @@ struct call {
      * state is. */
     bool reports_age;
     uint8_t consistency; /* enum consistency, from gRPC metadata */
-    uint16_t http_class; /* 1 + the request's class (cooldown.c); 0 for gRPC */
+    uint16_t cost_class; /* see cooldown.c; 0 until the call is classified */
     bool bounded;        /* the caller accepts state up to staleness_ms old */
     int64_t staleness_ms;
     /* The revision and headers that call_save_revision_and_consistency_headers has saved for a

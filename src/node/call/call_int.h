@@ -40,7 +40,6 @@ enum { SHARE_QUEUES = 61 };
 /* The state for limiting how long one event loop iteration spends on requests (share.c). */
 struct share {
     int64_t ends_us;   /* when the time runs out; 0 before the iteration's first request */
-    bool ran_costly;   /* a costly request has run in this iteration */
     bool timers_began; /* a request's timer has fired in this iteration */
     /* Round-robin queues of the connections that have calls postponed to a later event loop
      * iteration. The caller's hash selects the queue. */
@@ -55,7 +54,7 @@ struct share {
     size_t costly_queue;
 };
 
-enum { COOLDOWN_CLASSES = 1021 };
+enum { COOLDOWN_CLASSES = 1022 };
 
 /* The pause for costly requests after one of them has run (cooldown.c). */
 struct cooldown {
@@ -228,8 +227,8 @@ void conn_stop_all(struct node *n); /* stops accepting new requests */
  * earlier calls of the same connection are waiting, or a cooldown applies. Sets *began_us in either
  * case. After running the call, pass that time to call_end_turn. */
 bool call_try_begin_turn(struct call *call, int64_t *began_us);
-/* Starts a cooldown if the call has run for long. The call may have ended meanwhile. */
-void call_end_turn(struct call *call, int64_t began_us);
+/* Starts a cooldown, and returns true, if the call has run for long. The call may have ended. */
+bool call_end_turn(struct call *call, int64_t began_us);
 void call_requeue_after_cooldown(struct node *n);
 /* Queues the call behind its connection's other postponed calls. When it is the call's turn, calls
  * resume(call, e), unless the call has ended by then. */
@@ -249,6 +248,9 @@ void conn_drop_postponed_calls(struct conn *c);
 /* ---- cooldown.c ---- */
 
 void cooldown_classify_http_request(struct call *call, const struct http_request *r);
+/* Gives the call a class unless it has one. This must precede the call's turn, because an ended
+ * call no longer has a user. */
+void cooldown_classify_call(struct call *call);
 /* True during a cooldown, if the call's class was recently costly. */
 bool cooldown_delays_call(const struct call *call);
 /* Returns true, and starts a cooldown, if ran_us makes the call costly. */

@@ -28,12 +28,18 @@ static struct span route_prefix(struct span path)
 
 static bool carries_credential(struct span name)
 {
-    return span_is(name, "authorization") || span_is(name, "cookie") ||
-           span_is(name, "x-consul-token") || span_is(name, "x-vault-token");
+    return span_is(name, "authorization") || span_is(name, "x-consul-token") ||
+           span_is(name, "x-vault-token");
+}
+
+static uint16_t class_of_hash(uint64_t hash)
+{
+    return (uint16_t)(1 + hash % (COOLDOWN_CLASSES - 1));
 }
 
 /* An HTTP request is classified before it is authenticated, so its unverified credential stands in
- * for its user. A forged credential only gives the request a class of its own. */
+ * for its user. A client that keeps changing these headers escapes the cooldown; only a rate limit
+ * restrains it. */
 void cooldown_classify_http_request(struct call *call, const struct http_request *r)
 {
     uint64_t hash = hash_bytes(r->method, admit_hash_user_or_host(call));
@@ -41,21 +47,21 @@ void cooldown_classify_http_request(struct call *call, const struct http_request
     for (size_t i = 0; i < r->header_count; i++)
         if (carries_credential(r->headers[i].name))
             hash = hash_bytes(r->headers[i].value, hash);
-    call->http_class = (uint16_t)(1 + hash % COOLDOWN_CLASSES);
+    call->cost_class = class_of_hash(hash);
 }
 
-static size_t class_of(const struct call *call)
+inline void cooldown_classify_call(struct call *call)
 {
-    if (call->http_class)
-        return call->http_class - 1U;
-    struct span method = call->method ? span_text(call->method->path) : SPAN_NONE;
-    return hash_bytes(method, admit_hash_user_or_host(call)) % COOLDOWN_CLASSES;
+    if (call->cost_class)
+        return;
+    uint64_t method = call->method ? (uint64_t)call->method->number : 0;
+    call->cost_class = class_of_hash(admit_hash_user_or_host(call) + method);
 }
 
 bool cooldown_delays_call(const struct call *call)
 {
     const struct cooldown *c = &call->node->state.serve->cooldown;
-    return c->active && c->costly_until_ms[class_of(call)] > loop_now_ms(call->node->loop);
+    return c->active && c->costly_until_ms[call->cost_class] > loop_now_ms(call->node->loop);
 }
 
 static void end_cooldown(void *context)
@@ -73,7 +79,7 @@ bool cooldown_start_if_costly(const struct call *call, int64_t ran_us)
     struct cooldown *c = &n->state.serve->cooldown;
     /* The loop's own time is from before the request ran. */
     int64_t now_ms = loop_clock_us() / 1000, ms = ran_us / 1000 / COOLDOWN_DIVISOR;
-    c->costly_until_ms[class_of(call)] = now_ms + COSTLY_CLASS_MS;
+    c->costly_until_ms[call->cost_class] = now_ms + COSTLY_CLASS_MS;
     c->active = true;
     c->timer.callback = end_cooldown;
     c->timer.context = n;

@@ -7,8 +7,7 @@
  * time. Callers take turns too, so that a caller with hundreds of connections does not delay the
  * others. A caller is a user, or a host if the call is not authenticated yet.
  *
- * A costly request ends the iteration's time for all requests, and starts a cooldown
- * (cooldown.c). */
+ * After a costly request, similar requests also wait for the end of a cooldown (cooldown.c). */
 #include "base/check.h"
 #include "node/call/call_int.h"
 
@@ -33,7 +32,6 @@ void call_reset_loop_iteration_time_budget(struct node *n)
 {
     n->state.serve->share.ends_us = 0;
     n->state.serve->share.timers_began = false;
-    n->state.serve->share.ran_costly = false;
 }
 
 static void begin_share(struct share *s)
@@ -45,7 +43,7 @@ static bool is_spent_at(struct share *s, int64_t now_us)
 {
     if (!s->ends_us)
         s->ends_us = now_us + SHARE_US;
-    return s->ran_costly || now_us > s->ends_us;
+    return now_us > s->ends_us;
 }
 
 bool call_event_loop_budget_is_spent(struct node *n)
@@ -56,6 +54,7 @@ bool call_event_loop_budget_is_spent(struct node *n)
 inline bool call_try_begin_turn(struct call *call, int64_t *began_us)
 {
     *began_us = loop_coarse_clock_us();
+    cooldown_classify_call(call);
     if (call->conn->postponed)
         return false;
     return !(is_spent_at(&call->node->state.serve->share, *began_us) ||
@@ -63,10 +62,9 @@ inline bool call_try_begin_turn(struct call *call, int64_t *began_us)
            call->conn->relay;
 }
 
-inline void call_end_turn(struct call *call, int64_t began_us)
+inline bool call_end_turn(struct call *call, int64_t began_us)
 {
-    if (cooldown_start_if_costly(call, loop_coarse_clock_us() - began_us))
-        call->node->state.serve->share.ran_costly = true;
+    return cooldown_start_if_costly(call, loop_coarse_clock_us() - began_us);
 }
 
 static struct share_queue *queue_of(struct share *s, const struct conn *c)
@@ -126,6 +124,7 @@ void call_enqueue_for_fair_scheduling(struct call *call,
     struct postponed *p = mem_alloc(&n->alloc, sizeof(*p));
     *p = (struct postponed){ .call = call, .resume = resume, .e = e };
     p->queue = &s->queues[admit_hash_user_or_host(call) % SHARE_QUEUES];
+    cooldown_classify_call(call);
     call_hold(call);
     *(c->postponed ? &c->last_postponed->next : &c->postponed) = p;
     c->last_postponed = p;
@@ -142,6 +141,7 @@ bool call_postpone_timer_if_loop_is_busy(struct node *n, struct loop_timer *expi
     if (!s->timers_began) {
         s->timers_began = true;
         begin_share(s);
+        return false;
     }
     if (!call_event_loop_budget_is_spent(n))
         return false;
@@ -174,8 +174,7 @@ static void take_turn(struct share *s, struct conn *c)
         return;
     int64_t began_us = loop_coarse_clock_us();
     p.resume(p.call, p.e);
-    call_end_turn(p.call, began_us);
-    if (s->ran_costly)
+    if (call_end_turn(p.call, began_us))
         s->costly_queue = s->current_queue;
     conn_close_if_half_closed_and_waiting(c);
 }
@@ -183,8 +182,8 @@ static void take_turn(struct share *s, struct conn *c)
 bool call_resume_postponed_calls_step(struct node *n)
 {
     struct share *s = &n->state.serve->share;
-    if (!s->n_conns || s->ran_costly)
-        return s->n_conns > 0;
+    if (!s->n_conns)
+        return false;
     /* Start a new time budget for the postponed calls, so that new requests cannot starve them. */
     begin_share(s);
     do

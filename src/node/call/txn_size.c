@@ -61,8 +61,9 @@ bool txn_result_is_too_large(const struct kv *kv, const struct kv_txn_result *re
     return exceeded;
 }
 
-/* Executes the ranges that the transaction would execute, and skips its writes. */
-static struct kv_txn_result *read_ranges(const struct kv *kv, const struct kv_txn *txn,
+/* Executes the ranges that the transaction would execute, and skips its writes. Unless `exact` is
+ * set, a range that is sorted by value instead returns all the values that the sort would read. */
+static struct kv_txn_result *read_ranges(const struct kv *kv, const struct kv_txn *txn, bool exact,
                                          struct arena *arena)
 {
     struct kv_txn_result *out = ARENA_NEW(arena, struct kv_txn_result);
@@ -74,11 +75,11 @@ static struct kv_txn_result *read_ranges(const struct kv *kv, const struct kv_tx
         struct kv_op_result *result = &out->ops[out->n_ops];
         result->type = ops[i].type;
         if (ops[i].type == KV_OP_TXN) {
-            result->txn = read_ranges(kv, ops[i].txn, arena);
+            result->txn = read_ranges(kv, ops[i].txn, exact, arena);
             out->n_ops++;
         } else if (ops[i].type == KV_OP_RANGE) {
             struct kv_range r = ops[i].range;
-            if (r.target == KV_BY_VALUE) {
+            if (r.target == KV_BY_VALUE && !exact) {
                 r.limit = (int64_t)(kv_range_estimate_keys_scanned(kv, &r) & INT64_MAX);
                 r.target = KV_BY_KEY;
                 r.order = KV_ORDER_NONE;
@@ -95,7 +96,7 @@ bool txn_result_would_be_too_large(const struct kv *kv, const struct kv_txn *txn
 {
     struct arena arena;
     arena_open(&arena, alloc);
-    bool exceeded = txn_result_is_too_large(kv, read_ranges(kv, txn, &arena), alloc);
+    bool exceeded = txn_result_is_too_large(kv, read_ranges(kv, txn, false, &arena), alloc);
     arena_close(&arena);
     return exceeded;
 }
@@ -104,6 +105,6 @@ void txn_rehearse_reads(const struct kv *kv, const struct kv_txn *txn, struct al
 {
     struct arena arena;
     arena_open(&arena, alloc);
-    (void)read_ranges(kv, txn, &arena);
+    (void)read_ranges(kv, txn, true, &arena);
     arena_close(&arena);
 }
