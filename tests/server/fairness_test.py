@@ -175,7 +175,7 @@ def test_a_cheap_grpc_call_overtakes_the_costly_ones_of_its_own_user():
         def stream(path, request):
             return http2.call_headers(path, token), http2.grpc_message(request.SerializeToString())
 
-        write = grpc_client.pb.SetConfigRequest(key="slow", type="string", value=SLOW_VALUE.encode())
+        write = grpc_client.pb.SetConfigRequest(key="slow", value=SLOW_VALUE.encode())
         costly = stream(b"/confman.v1.Configs/Set", write)
         cheap = stream(b"/etcdserverpb.KV/Range", pb.RangeRequest(key=b"z"))
         loads = [("127.0.0.1", [costly])] * 16 + [("127.0.0.1", [cheap])]
