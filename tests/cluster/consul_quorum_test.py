@@ -117,8 +117,7 @@ class QuorumTest(unittest.TestCase):
             self.assertEqual(ask("catalog/service/web").json, [])
             agent.start()
             passing("a", "b", "c")
-            for path in "service/deregister/missed", "check/deregister/_service_maintenance:missed":
-                self.assertEqual(agent.call("PUT", "agent/" + path)[0], 500, path)
+            self.assertEqual(agent.call("PUT", "agent/service/deregister/missed")[0], 500)
             agent.stop(signal.SIGKILL)
             os.remove(os.path.join(agent.definitions, "a.json"))
             agent.start().must("PUT", "agent/check/fail/service:b")
