@@ -319,7 +319,7 @@ static void read_large_revision(struct watch_hub *hub, struct run *r, const stru
     hub->keeps = true;
     if (!r->match || r->compact != kv_compact_revision(kv)) {
         reset_run_match(hub, r);
-        r->match = watch_matcher_open(&r->index, &r->arena);
+        r->match = watch_matcher_open(hub, &r->index, &r->arena);
         r->cursor = (struct kv_cursor){ .revision = r->next };
         r->compact = kv_compact_revision(kv);
     }
@@ -342,7 +342,7 @@ static void read_step(struct watch_hub *hub, struct run *r, const struct kv *kv,
 {
     struct kv_cursor cursor = { .revision = r->next };
     const struct kv_version **past = ARENA_ARRAY(arena, const struct kv_version *, r->look + 1);
-    struct watch_matcher *m = watch_matcher_open(&r->index, arena);
+    struct watch_matcher *m = watch_matcher_open(hub, &r->index, arena);
     size_t n = kv_past(kv, &cursor, past, r->look + 1), whole = n;
     int64_t next = kv_revision(kv) + 1;
     if (n > r->look) {

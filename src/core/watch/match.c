@@ -1,5 +1,9 @@
 /* Matches changes to watchers. Changes are looked up by key, and the results are grouped by
- * watcher. */
+ * watcher.
+ *
+ * Each distinct range gets its own list of changes, so thousands of overlapping ranges would
+ * multiply the cost of one large revision. A match therefore defers the ranges that exceed its
+ * limit. Their watchers fall behind, and read the changes from history in later steps. */
 #include "base/check.h"
 #include "core/watch/watch_int.h"
 
@@ -8,6 +12,10 @@ enum {
     /* One binary search in the sorted changes costs as much as this many lookups in the watcher
      * index. */
     SEARCH_COST = 20,
+    /* A match lists at most HITS_PER_CHANGE hits for each change, plus HITS_EXTRA. One range can
+     * never exceed this alone, so every match makes progress. */
+    HITS_PER_CHANGE = 4,
+    HITS_EXTRA = 100000,
 };
 
 bool watch_change_passes_filters(const struct watcher *w, const struct kv_change *c)
@@ -27,11 +35,17 @@ struct touched {
     struct group *group;
     struct hit *first, *last;
     size_t n_hits;
+    size_t next_deferred; /* links the deferred ranges; see watch_matcher.deferred */
     const struct kv_change **changes[FILTERS];
     size_t n_changes[FILTERS];
 };
 
 struct watch_matcher {
+    struct watch_hub *hub; /* NULL if no range may be deferred */
+    size_t n_hits;         /* the total of all keys and ranges that are not deferred */
+    /* 1 + the place in `touched` of the first deferred range that is still in the index, or 0. */
+    size_t deferred;
+    size_t n_deferred_watchers;
     struct index *index;
     struct arena *arena;
     const struct kv_change *changes;
@@ -61,7 +75,7 @@ void *watch_matcher_grow_array(struct arena *arena, void *items, size_t n, size_
     return more;
 }
 
-static void add_hit(struct watch_matcher *m, struct group *g, size_t from, size_t n)
+static void append_hit(struct watch_matcher *m, struct group *g, size_t from, size_t n)
 {
     struct touched *t =
         g->slot < m->n && m->touched[g->slot].group == g ? &m->touched[g->slot] : NULL;
@@ -86,6 +100,50 @@ static void add_hit(struct watch_matcher *m, struct group *g, size_t from, size_
     m->touched[g->slot].n_hits += n;
 }
 
+/* Returns false if the hit exceeds the match's limit, so that its range is deferred. */
+static bool add_hit(struct watch_matcher *m, struct group *g, size_t from, size_t n)
+{
+    append_hit(m, g, from, n);
+    m->n_hits += n;
+    if (!m->hub || g->kind == GROUP_SINGLE ||
+        m->n_hits <= HITS_PER_CHANGE * m->n_changes + HITS_EXTRA)
+        return true;
+    struct touched *t = &m->touched[g->slot];
+    m->n_hits -= t->n_hits;
+    t->next_deferred = m->deferred;
+    m->deferred = g->slot + 1;
+    return false;
+}
+
+static void defer_watcher(struct watch_matcher *m, struct watcher *w)
+{
+    m->n_deferred_watchers++;
+    if (!w->synced) {
+        watch_pause_catch_up(m->hub, w);
+        return;
+    }
+    int64_t revision = m->changes[0].now->mod_revision;
+    bool awaits = w->awaits;
+    watch_mark_unsynced(m->hub, w, w->next_revision > revision ? w->next_revision : revision);
+    w->awaits = awaits;
+}
+
+/* Moves the watchers of deferred ranges out of the index. This must follow each search of the
+ * index, because the index cannot change during a search. */
+static void remove_deferred_ranges(struct watch_matcher *m)
+{
+    while (m->deferred) {
+        struct touched *t = &m->touched[m->deferred - 1];
+        struct group *g = t->group;
+        m->deferred = t->next_deferred;
+        t->group = NULL;
+        for (bool last = false; !last;) { /* the group is freed with its last watcher */
+            last = g->first->after == g->first;
+            defer_watcher(m, &g->first->public);
+        }
+    }
+}
+
 static void on_group_matched(struct group *g, void *context)
 {
     struct watch_matcher *m = context;
@@ -95,7 +153,7 @@ static void on_group_matched(struct group *g, void *context)
         m->past[m->n_changes++] = kv_change_of(m->kv, m->version);
     }
     m->matches++;
-    add_hit(m, g, m->at, 1);
+    (void)add_hit(m, g, m->at, 1);
 }
 
 /* Builds the list of t's changes that pass the watcher's filters. Watchers may share such a list
@@ -185,9 +243,11 @@ static void sort(struct watch_matcher *m)
     m->batches = from;
 }
 
-struct watch_matcher *watch_matcher_open(struct index *x, struct arena *arena)
+struct watch_matcher *watch_matcher_open(struct watch_hub *hub, struct index *x,
+                                         struct arena *arena)
 {
     struct watch_matcher *m = ARENA_NEW(arena, struct watch_matcher);
+    m->hub = x != &hub->index || hub->defers_synced ? hub : NULL;
     m->index = x;
     m->arena = arena;
     return m;
@@ -200,12 +260,15 @@ void watch_matcher_find_watchers_of_past_change(struct watch_matcher *m, const s
     m->kv = kv;
     m->version = v;
     index_find(m->index, kv_key(v), on_group_matched, m);
+    remove_deferred_ranges(m);
 }
 
 void watch_matcher_remove_watcher_group(struct watch_matcher *m, const struct group *g)
 {
-    if (g->slot < m->n && m->touched[g->slot].group == g)
-        m->touched[g->slot].group = NULL;
+    if (g->slot >= m->n || m->touched[g->slot].group != g)
+        return;
+    m->touched[g->slot].group = NULL;
+    m->n_hits -= m->touched[g->slot].n_hits;
 }
 
 void watch_matcher_build_event_batches(struct watch_matcher *m, int64_t revision,
@@ -252,8 +315,8 @@ static void match_group_in_runs(struct group *g, void *context)
             end = find_change(r, from, end, group_range_end(g));
         else if (g->kind == GROUP_SINGLE)
             end = from + (from < end && group_covers(g, kv_key(r->changes[from].now)));
-        if (from < end)
-            add_hit(r->match, g, from, end - from);
+        if (from < end && !add_hit(r->match, g, from, end - from))
+            return;
     }
 }
 
@@ -270,13 +333,14 @@ static void match_next_run(struct watch_matcher *m)
     if (end - m->at < SEARCH_COST)
         return;
     index_each(m->index, match_group_in_runs, &(struct runs){ m, m->changes, end, &m->at, 1 });
+    remove_deferred_ranges(m);
     m->at = end;
 }
 
-void watch_match_changes(struct watch_hub *hub, const struct kv_change *changes, size_t n,
-                         struct arena *arena, struct watch_batch **out, size_t *n_out)
+size_t watch_match_changes(struct watch_hub *hub, const struct kv_change *changes, size_t n,
+                           struct arena *arena, struct watch_batch **out, size_t *n_out)
 {
-    struct watch_matcher *m = watch_matcher_open(&hub->index, arena);
+    struct watch_matcher *m = watch_matcher_open(hub, &hub->index, arena);
     int64_t revision = n ? changes[0].now->mod_revision : 0;
     if (hub->n == hub->n_behind)
         n = 0; /* there are no synced watchers */
@@ -286,25 +350,27 @@ void watch_match_changes(struct watch_hub *hub, const struct kv_change *changes,
     while (m->at < n) {
         CHECK(changes[m->at].now->mod_revision == revision);
         index_find(m->index, kv_key(changes[m->at].now), on_group_matched, m);
+        remove_deferred_ranges(m);
         m->at++;
         if (m->matches > search_cost)
             match_next_run(m);
     }
     watch_matcher_build_event_batches(m, revision, out, n_out);
+    return m->n_deferred_watchers;
 }
 
-void watch_match_sorted_changes(struct watch_hub *hub, const struct kv_change *changes, size_t n,
-                                const size_t *runs, size_t n_runs, struct arena *arena,
-                                struct watch_batch **out, size_t *n_out)
+size_t watch_match_sorted_changes(struct watch_hub *hub, const struct kv_change *changes, size_t n,
+                                  const size_t *runs, size_t n_runs, struct arena *arena,
+                                  struct watch_batch **out, size_t *n_out)
 {
     size_t groups = hub->index.n_singles + (size_t)hub->index.n_ranges;
-    if (!n_runs || n_runs > n / SEARCH_COST / (groups + 1)) {
-        watch_match_changes(hub, changes, n, arena, out, n_out);
-        return;
-    }
-    struct runs r = { watch_matcher_open(&hub->index, arena), changes, n, runs, n_runs };
+    if (!n_runs || n_runs > n / SEARCH_COST / (groups + 1))
+        return watch_match_changes(hub, changes, n, arena, out, n_out);
+    struct runs r = { watch_matcher_open(hub, &hub->index, arena), changes, n, runs, n_runs };
     r.match->changes = changes;
     r.match->n_changes = n;
     index_each(&hub->index, match_group_in_runs, &r);
+    remove_deferred_ranges(r.match);
     watch_matcher_build_event_batches(r.match, changes[0].now->mod_revision, out, n_out);
+    return r.match->n_deferred_watchers;
 }

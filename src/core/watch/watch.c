@@ -15,6 +15,11 @@ struct watch_hub *watch_open(struct alloc *alloc)
     return hub;
 }
 
+void watch_allow_deferral(struct watch_hub *hub)
+{
+    hub->defers_synced = true;
+}
+
 void watch_close(struct watch_hub *hub)
 {
     if (!hub)

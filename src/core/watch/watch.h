@@ -43,6 +43,9 @@ struct watch_spec {
 
 struct watch_hub *watch_open(struct alloc *alloc);
 void watch_close(struct watch_hub *hub); /* with all watchers */
+/* Lets a match mark watchers as unsynced if too many distinct ranges cover the same changes. The
+ * hub's owner must then serve them from history. */
+void watch_allow_deferral(struct watch_hub *hub);
 
 /* revision_now is the store's newest. A start in the past makes it behind, else synced. The key is
  * copied. key >= range_end (empty range) is refused by the caller before. */
@@ -74,15 +77,15 @@ struct watch_batch {
 
 /* For the changes of one revision: a batch for every synced watcher that matches and whose
  * next_revision has come; moves its next_revision on. In the arena. Order of batches: by when the
- * watchers were added. */
-void watch_match_changes(struct watch_hub *hub, const struct kv_change *changes, size_t n,
-                         struct arena *arena, struct watch_batch **out, size_t *n_out);
+ * watchers were added. Returns the number of deferred watchers (watch_allow_deferral). */
+size_t watch_match_changes(struct watch_hub *hub, const struct kv_change *changes, size_t n,
+                           struct arena *arena, struct watch_batch **out, size_t *n_out);
 
 /* The same for very many changes. Their keys rise from each of the runs (places in changes, the
  * first is 0) to the next, so what a watcher is to hear is searched for, when that costs less. */
-void watch_match_sorted_changes(struct watch_hub *hub, const struct kv_change *changes, size_t n,
-                                const size_t *runs, size_t n_runs, struct arena *arena,
-                                struct watch_batch **out, size_t *n_out);
+size_t watch_match_sorted_changes(struct watch_hub *hub, const struct kv_change *changes, size_t n,
+                                  const size_t *runs, size_t n_runs, struct arena *arena,
+                                  struct watch_batch **out, size_t *n_out);
 
 /* The owner has no room: from next_revision on, w has heard nothing, and waits. */
 void watch_mark_unsynced(struct watch_hub *hub, struct watcher *w, int64_t next_revision);

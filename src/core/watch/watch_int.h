@@ -45,7 +45,8 @@ struct watch_hub {
      * how many unsynced watchers are waiting to read history. */
     int64_t n, n_behind, n_waiting;
     uint64_t seq;
-    bool keeps; /* true if an unused element of `runs` may still hold memory to free */
+    bool defers_synced; /* see watch_allow_deferral */
+    bool keeps;         /* true if an unused element of `runs` may still hold memory to free */
 };
 
 /* Converts a watcher to the entry that contains it as its first member. */
@@ -69,7 +70,8 @@ struct watch_matcher;
 /* Makes room for one more item in an arena array, doubling its capacity if needed. */
 void *watch_matcher_grow_array(struct arena *arena, void *items, size_t n, size_t *cap,
                                size_t size);
-struct watch_matcher *watch_matcher_open(struct index *x, struct arena *arena);
+struct watch_matcher *watch_matcher_open(struct watch_hub *hub, struct index *x,
+                                         struct arena *arena);
 void watch_matcher_find_watchers_of_past_change(struct watch_matcher *m, const struct kv *kv,
                                                 const struct kv_version *v);
 /* Call when the last watcher of a key or range has been removed. */

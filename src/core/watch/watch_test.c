@@ -265,6 +265,54 @@ TEST(watch_reads_a_large_revision_in_steps)
     EXPECT(steps > 8 && heard[1] == N + 1 && heard[3] == 2 && bench_close(&b));
 }
 
+/* Adds the batches to heard[], by watcher ID, and returns their number of events. */
+static size_t count_events(const struct watch_batch *batches, size_t n, size_t *heard)
+{
+    size_t total = 0;
+    for (size_t i = 0; i < n; i++) {
+        heard[batches[i].watcher->id] += batches[i].n;
+        total += batches[i].n;
+    }
+    return total;
+}
+
+TEST(watch_defers_overlapping_ranges_and_loses_nothing)
+{
+    enum { N = 3000, RANGES = 300, STEP_EVENTS_MAX = 4 * N + 100000 };
+    static char names[N][8];
+    static struct span keys[N];
+    for (int ascending = 0; ascending < 2; ascending++) {
+        struct bench b;
+        size_t heard[RANGES] = { 0 };
+        bench_open(&b);
+        watch_allow_deferral(b.hub);
+        for (int i = 0; i < N; i++)
+            keys[i] = span_of(names[i], (size_t)snprintf(names[i], sizeof(names[i]), "k%05d",
+                                                         ascending ? i : N - 1 - i));
+        for (int id = 0; id < RANGES; id++) {
+            char range_end[8];
+            snprintf(range_end, sizeof(range_end), "l%d", id / 2); /* two watchers for each range */
+            add(&b, id, "k", span_text(range_end), 0);
+        }
+        struct watcher *future = add(&b, 0, "k", SPAN("m"), 100);
+        EXPECT(put_all(&b, keys, N));
+        EXPECT(count_events(b.batches, b.n_batches, heard) <= 2 * STEP_EVENTS_MAX);
+        EXPECT(put(&b, "k"));
+        count_events(b.batches, b.n_batches, heard);
+        for (int steps = 0; !watch_has_no_catch_up_work(b.hub); steps++) {
+            struct watch_news news;
+            struct watcher *w;
+            for (int i = 0; i <= RANGES && (w = watch_next_unsynced(b.hub)) != NULL; i++)
+                watch_resume_catch_up(b.hub, w);
+            watch_read_history_step(b.hub, b.kv, &b.arena, &news);
+            EXPECT(count_events(news.batches, news.n, heard) <= 2 * STEP_EVENTS_MAX && steps < 200);
+        }
+        for (int id = 0; id < RANGES; id++)
+            EXPECT(heard[id] == N + 1);
+        EXPECT(future->synced && !watch_is_level(future, kv_revision(b.kv)) && bench_close(&b));
+    }
+}
+
 TEST(watch_idle_watchers_are_small)
 {
     struct bench b;

@@ -51,6 +51,7 @@ static bool open(struct node *n)
 {
     struct streams *s = n->state.streams = mem_zero(&n->alloc, sizeof(*s));
     s->hub = watch_open(&n->alloc);
+    watch_allow_deferral(s->hub);
     s->prng.state = loop_random();
     /* Request IDs start at a random value, so that a late reply to a request from before this
      * member's restart matches no new request. */

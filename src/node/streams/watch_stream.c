@@ -294,8 +294,14 @@ void watch_stream_deliver_changes(struct node *n, const struct machine_done *d)
     struct watch_batch *batches;
     size_t n_batches;
     struct etcd_events alike = { .arena = &n->apply };
-    watch_match_sorted_changes(n->state.streams->hub, d->changes, d->n_changes, d->runs, d->n_runs,
-                               &n->apply, &batches, &n_batches);
+    size_t deferred =
+        watch_match_sorted_changes(n->state.streams->hub, d->changes, d->n_changes, d->runs,
+                                   d->n_runs, &n->apply, &batches, &n_batches);
+    if (deferred) {
+        n->metrics.watch_fell_behind += deferred;
+        n->state.streams->behind.idle = 0;
+        node_schedule_immediate_loop_iteration(n);
+    }
     for (size_t i = 0; i < n_batches; i++)
         send_events(batches[i].watcher->owner, &batches[i], &alike);
     clear_rest_event_cache(n);
