@@ -21,16 +21,21 @@ struct encode_job {
     /* True if the job keeps the call allocated, so that it can finish even if the client
      * disconnects. */
     bool holds_call;
+    uint64_t owner; /* the hash of the call's user or host */
+    uint64_t round; /* jobs start in the order of their rounds */
     struct alloc heap;
     struct arena arena;
     struct encoded result;
 };
 
 /* The encoding jobs that wait for a worker thread. They are kept here instead of in the worker's
- * own queue, so that a job can be dropped and freed as soon as its client gives up. */
+ * own queue, so that a job can be dropped and freed as soon as its client gives up.
+ *
+ * Callers take turns: each has at most one waiting job in each round. */
 struct encode_queue {
     struct worker *worker;
     VEC(struct encode_job *) waiting;
+    uint64_t round; /* the round of the job that started last */
 };
 
 static void dequeue(struct encode_queue *q, const struct encode_job *j)
@@ -40,6 +45,14 @@ static void dequeue(struct encode_queue *q, const struct encode_job *j)
         if (q->waiting.items[i] != j)
             q->waiting.items[kept++] = q->waiting.items[i];
     q->waiting.n = kept;
+}
+
+static uint64_t next_round(const struct encode_queue *q, uint64_t owner)
+{
+    for (size_t i = q->waiting.n; i-- > 0;)
+        if (q->waiting.items[i]->owner == owner)
+            return q->waiting.items[i]->round + 1;
+    return q->round + 1;
 }
 
 static void hold_call(struct encode_job *j)
@@ -54,6 +67,10 @@ static void start_next(struct encode_queue *q)
     if (!q->waiting.n || thread_count_jobs(q->worker) >= ENCODE_THREADS)
         return;
     struct encode_job *j = q->waiting.items[0];
+    for (size_t i = 1; i < q->waiting.n; i++)
+        if (q->waiting.items[i]->round < j->round)
+            j = q->waiting.items[i];
+    q->round = j->round;
     dequeue(q, j);
     hold_call(j);
     thread_submit(q->worker, &j->job);
@@ -111,7 +128,9 @@ static void enqueue(struct call *call, struct encoder *encoder, call_store_encod
                               .encoder = encoder,
                               .done = done,
                               .store = store,
-                              .context = context };
+                              .context = context,
+                              .owner = admit_hash_user_or_host(call) };
+    j->round = next_round(q, j->owner);
     alloc_heap(&j->heap);
     j->heap.wipes = n->alloc.wipes;
     arena_open(&j->arena, &j->heap);
