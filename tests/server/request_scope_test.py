@@ -87,7 +87,7 @@ class ScopeTest(unittest.TestCase):
                      ("PUT", "data/v?recover_snapshot_id=a"),
                      ("PUT", "data/v", {"X-Vault-Recover-Snapshot-Id": "a"}),
                      ("DELETE", "data/v?versions=1"), ("DELETE", "data/v?version=1"),
-                     ("DELETE", "metadata/v?versions=1")):
+                     ("DELETE", "metadata/v?versions=1"), ("PUT", "data/v?cas=7")):
             self.assertEqual(status(*case), 400, case)
         self.assertEqual(status("GET", "data/v?version=1&read_snapshot_id="), 200)
         self.assertEqual(status("DELETE", "data/v?versions="), 204)

@@ -139,6 +139,10 @@ static enum err take_query(void *context, struct span name, struct span value)
     if (value.len && r->method == VAULT_DEL && is_one_of(SPAN("version|versions"), name))
         return http_refuse(&q->why, ERR_BAD_REQUEST,
                            "DELETE cannot select versions: POST them to MOUNT/delete/PATH");
+    /* Vault ignores this one too, and so writes although the version differs. */
+    if (value.len && r->method >= VAULT_POST && span_is(name, "cas"))
+        return http_refuse(&q->why, ERR_BAD_REQUEST,
+                           "cas is not a query parameter: put it in the body's \"options\"");
     if (span_is(name, "confirm_deletions") && !number_read(value, &r->confirm_deletions))
         return http_refuse(&q->why, ERR_BAD_REQUEST,
                            "confirm_deletions must be the number of keys that may be deleted");
