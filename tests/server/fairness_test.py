@@ -7,6 +7,7 @@ import contextlib
 import http.client
 import itertools
 import json
+import re
 import signal
 import socket
 import struct
@@ -18,7 +19,7 @@ import pytest
 
 from lib import grpc_client, http2
 from lib.cluster import Cluster
-from lib.etcd_api import pb
+from lib.etcd_api import Api, pb
 from lib.libconfman import OK, Driver
 from lib.node import Node, confman_only, wait_until
 from lib.pipelined import encode, pipelined, read_answer
@@ -205,6 +206,57 @@ def test_a_backlog_of_costly_entries_is_applied_in_many_iterations():
         assert {status for status, _ in answers} == {200}
         cluster.settle()
         assert follower.metrics()[batches] - before >= 4
+
+
+@confman_only
+def test_uncommitted_writes_copy_a_limited_amount_of_stored_values():
+    key = encoded("large")
+    keep = json_stream(b"POST", b"/v3/kv/put", key=key, ignore_value=True)
+    with Node() as node, contextlib.closing(Connection(node)) as client:
+        pipelined(node, ("POST", "/v3/kv/put", dict(key=key, value=encoded("x" * (1 << 20)))))
+        client.send_streams([keep] * 200)
+        codes = collections.Counter(json.loads(body).get("code", 0) for body in client.bodies(200))
+        assert set(codes) == {0, 8} and codes[0] >= 32, codes
+        again = pipelined(node, ("POST", "/v3/kv/put", dict(key=key, ignore_value=True)))
+        assert again[0][0] == 200
+
+
+@confman_only
+@pytest.mark.check
+def test_hosts_take_turns_for_the_worker_threads():
+    """HTTP/1.1 answers in order, so each connection's write follows its document."""
+    requests = (b"HEAD /v1/document?format=properties HTTP/1.1\r\nHost: localhost\r\n\r\n" +
+                encode("PUT", "/v1/config/done", dict(value=1), {"Connection": "close"}))
+    with Node() as node, contextlib.ExitStack() as stack:
+        pipelined(node, ("PUT", "/v1/config/numbers", dict(value=[0] * 150000)))
+        node.process.send_signal(signal.SIGSTOP)
+        clients = [stack.enter_context(contextlib.closing(Connection(node, host)))
+                   for host in ["127.0.0.1"] * 20 + ["127.0.0.2"]]
+        for client in clients:
+            client.socket.sendall(requests)
+        node.process.send_signal(signal.SIGCONT)
+        assert int(re.search(rb'"version":(\d+)', clients[-1].stream.read())[1]) <= 12
+
+
+@confman_only
+@pytest.mark.check
+def test_overlapping_watches_get_a_large_deletion_in_several_steps():
+    count = 40
+    with Cluster(1) as cluster, contextlib.closing(Api(cluster.leader().endpoint)) as api:
+        node = cluster.leader()
+        fill_range(node)
+        watch = api.Watch((pb.WatchRequest(create_request=pb.WatchCreateRequest(
+            key=b"k/", range_end=b"k0%d" % i, filters=[1] * (i < count - 1)))  # 1 is NODELETE
+            for i in range(count)), timeout=300)
+        assert all(next(watch).created for _ in range(count))
+        api.DeleteRange(pb.DeleteRangeRequest(key=b"k/", range_end=b"k0"))
+        api.Put(pb.PutRequest(key=b"k/last"))
+        events = collections.defaultdict(list)
+        while sum(own[-1] == b"k/last" for own in events.values()) < count:
+            response = next(watch)
+            events[response.watch_id] += [e.kv.key for e in response.events]
+        assert [len(events[i]) for i in range(count)] == [1] * (count - 1) + [10001]
+        assert node.metrics()["confman_watch_fell_behind_total"] > 0
 
 
 @confman_only

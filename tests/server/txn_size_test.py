@@ -46,6 +46,16 @@ class RepetitionTest(ServerTest):
             self.assertIn("in pages", self.error([put(b"written")] + reads))
         self.assertFalse(self.exists(b"written"))
 
+    def test_puts_that_keep_their_values(self):
+        keys = [b"kept/%d" % i for i in range(17)]
+        for key in keys:
+            self.api.Put(pb.PutRequest(key=key, value=VALUE))
+        keep = [pb.RequestOp(request_put=pb.PutRequest(key=k, ignore_value=True)) for k in keys]
+        self.assertIn("ignore_value", self.error(keep))
+        self.assertIn("ignore_value", self.error(keep[:9], failure=[nested(keep[9:])]))
+        for _ in range(3):
+            self.assertTrue(self.api.Txn(pb.TxnRequest(success=keep[:16])).succeeded)
+
     def test_json_gateway(self):
         body = json.dumps({"success": [{"request_range": {"key": "Ymln"}}] * 128})
         self.assertEqual(curl(self.node.url + "/v3/kv/txn", body=body.encode()).json["code"], 8)

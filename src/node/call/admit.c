@@ -424,6 +424,8 @@ enum err admit_request(struct call *call, const struct request *r)
         struct rated_keys keys = keys_to_charge(call, r);
         e = admit_key_access(call, r->author, keys.items, keys.n);
     }
+    if (e == ERR_OK && r->plain)
+        e = value_copies_admit(call, r);
     if (e == ERR_OK && unpaced)
         pace_txn(call->node, r);
     return e;

@@ -106,6 +106,7 @@ void call_free_ended(struct node *n)
         struct call *call = n->state.serve->calls_gone;
         n->state.serve->calls_gone = call->next_free;
         __builtin_prefetch(call->next_free);
+        value_copies_release(call);
         call_free(call);
     }
 }
@@ -726,6 +727,7 @@ static void on_replied(struct waiter *t, const struct reply *reply)
     struct call *call = call_of(t);
     struct reply filled;
     bool over = !call->conn || call->ended;
+    value_copies_release(call);
     if (over && call->work->ops->late)
         call->work->ops->late(call, reply);
     if (!is_still_open(call))

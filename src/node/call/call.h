@@ -150,6 +150,7 @@ struct call {
     uint32_t place;             /* index in the node's list of all calls */
     uint32_t standing_place;    /* 1-based index in the list of long-lived calls; 0 if absent */
     size_t answer_bytes;        /* bytes reserved for a large response until it is sent */
+    size_t copied_bytes;        /* bytes of stored values that the pending write copies */
     uint64_t answer_owner;      /* the caller that answer_bytes counts against */
     size_t queue_peak_bytes;    /* most bytes in a push stream's queue since it was empty */
     int64_t retry_ms;           /* delay to suggest before a retry; 0 for none */

@@ -113,6 +113,7 @@ struct serve {
     VEC(struct download *) downloads;
     struct backups *backups;               /* NULL if --backup-dir is not set */
     size_t answer_bytes, answer_bytes_max; /* memory of unsent large responses, and its limit */
+    size_t copied_bytes;                   /* the sum of copied_bytes of all calls */
     /* Set when memory for responses runs out. Until this loop time, a large response is aborted if
      * its client has stopped reading. */
     int64_t evict_until_ms;
@@ -255,6 +256,14 @@ void cooldown_classify_call(struct call *call);
 bool cooldown_delays_call(const struct call *call);
 /* Returns true, and starts a cooldown, if ran_us makes the call costly. */
 bool cooldown_start_if_costly(const struct call *call, int64_t ran_us);
+
+/* ---- value_copies.c ---- */
+
+/* Reserves the bytes that a write copies with ignore_value. Fails with ERR_TXN_COPIES_TOO_MUCH or
+ * ERR_TOO_MANY_REQUESTS. */
+enum err value_copies_admit(struct call *call, const struct request *r) MUST_CHECK;
+/* Ends the reservation, if there is one, when the write has its outcome or the call is freed. */
+void value_copies_release(struct call *call);
 
 /* ---- conn_mesh.c ---- */
 
