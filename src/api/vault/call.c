@@ -119,6 +119,20 @@ static bool is_true(struct span value)
     return http_is_word(value, "true") || http_is_word(value, "t") || span_is(value, "1");
 }
 
+/* Returns the reason to refuse a query parameter that would be unsafe to ignore, or NULL. */
+static const char *why_unsupported(enum vault_method method, struct span name)
+{
+    if (is_one_of(SPAN("read_snapshot_id|recover_snapshot_id"), name))
+        return NO_SNAPSHOTS;
+    /* Vault ignores these parameters, and so deletes versions that the caller meant to keep. */
+    if (method == VAULT_DEL && is_one_of(SPAN("version|versions"), name))
+        return "DELETE cannot select versions: POST them to MOUNT/delete/PATH";
+    /* Vault ignores this one too, and so writes although the version differs. */
+    if (method >= VAULT_POST && span_is(name, "cas"))
+        return "cas is not a query parameter: put it in the body's \"options\"";
+    return NULL;
+}
+
 static enum err take_query(void *context, struct span name, struct span value)
 {
     struct query_parser *q = context;
@@ -133,16 +147,9 @@ static enum err take_query(void *context, struct span name, struct span value)
     if (span_is(name, "max_staleness_ms"))
         return http_refuse(&q->why, ERR_BAD_REQUEST,
                            "max_staleness_ms is not offered by Vault's API: use /v1/secrets");
-    if (value.len && is_one_of(SPAN("read_snapshot_id|recover_snapshot_id"), name))
-        return http_refuse(&q->why, ERR_BAD_REQUEST, NO_SNAPSHOTS);
-    /* Vault ignores these parameters, and so deletes versions that the caller meant to keep. */
-    if (value.len && r->method == VAULT_DEL && is_one_of(SPAN("version|versions"), name))
-        return http_refuse(&q->why, ERR_BAD_REQUEST,
-                           "DELETE cannot select versions: POST them to MOUNT/delete/PATH");
-    /* Vault ignores this one too, and so writes although the version differs. */
-    if (value.len && r->method >= VAULT_POST && span_is(name, "cas"))
-        return http_refuse(&q->why, ERR_BAD_REQUEST,
-                           "cas is not a query parameter: put it in the body's \"options\"");
+    const char *why = value.len ? why_unsupported(r->method, name) : NULL;
+    if (why)
+        return http_refuse(&q->why, ERR_BAD_REQUEST, why);
     if (span_is(name, "confirm_deletions") && !number_read(value, &r->confirm_deletions))
         return http_refuse(&q->why, ERR_BAD_REQUEST,
                            "confirm_deletions must be the number of keys that may be deleted");

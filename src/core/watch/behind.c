@@ -62,11 +62,19 @@ static struct run *run_of(struct watch_hub *hub, const struct entry *e)
     return e->public.run ? &hub->runs[e->public.run - 1] : NULL;
 }
 
+/* Records that a watcher has had all its events before `revision`. */
+static void advance_to(struct watcher *w, int64_t revision)
+{
+    if (w->next_revision >= revision)
+        return;
+    w->next_revision = revision;
+    w->awaits = false;
+}
+
 static void run_leave(struct watch_hub *hub, struct entry *e)
 {
     struct run *r = run_of(hub, e);
-    if (e->public.next_revision < r->next)
-        e->public.next_revision = r->next;
+    advance_to(&e->public, r->next);
     ring_remove(&r->first, e);
     e->public.run = 0;
     if (r->match && e->after == e)
@@ -131,8 +139,7 @@ static void mark_synced(struct watch_hub *hub, struct entry *e, int64_t now)
     e->seq = hub->seq++;
     index_move(r ? &r->index : &hub->waiting, &hub->index, e);
     e->public.synced = true;
-    if (e->public.next_revision <= now)
-        e->public.next_revision = now + 1;
+    advance_to(&e->public, now + 1);
 }
 
 struct watcher *watch_next_unsynced(struct watch_hub *hub)

@@ -125,7 +125,7 @@ static void defer_watcher(struct watch_matcher *m, struct watcher *w)
     int64_t revision = m->changes[0].now->mod_revision;
     bool awaits = w->awaits;
     watch_mark_unsynced(m->hub, w, w->next_revision > revision ? w->next_revision : revision);
-    w->awaits = awaits;
+    w->awaits = awaits && w->next_revision > revision;
 }
 
 /* Moves the watchers of deferred ranges out of the index. This must follow each search of the

@@ -43,8 +43,8 @@ struct watch_spec {
 
 struct watch_hub *watch_open(struct alloc *alloc);
 void watch_close(struct watch_hub *hub); /* with all watchers */
-/* Lets a match mark watchers as unsynced if too many distinct ranges cover the same changes. The
- * hub's owner must then serve them from history. */
+/* Lets a match mark synced watchers as unsynced if too many distinct ranges cover the same changes.
+ * The hub's owner must then serve them from history. Reads of history defer ranges in every hub. */
 void watch_allow_deferral(struct watch_hub *hub);
 
 /* revision_now is the store's newest. A start in the past makes it behind, else synced. The key is

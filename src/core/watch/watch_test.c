@@ -295,6 +295,8 @@ TEST(watch_defers_overlapping_ranges_and_loses_nothing)
             add(&b, id, "k", span_text(range_end), 0);
         }
         struct watcher *future = add(&b, 0, "k", SPAN("m"), 100);
+        struct watcher *filtered = add(&b, 0, "k", SPAN("n"), kv_revision(b.kv) + 1);
+        filtered->no_put = true;
         EXPECT(put_all(&b, keys, N));
         EXPECT(count_events(b.batches, b.n_batches, heard) <= 2 * STEP_EVENTS_MAX);
         EXPECT(put(&b, "k"));
@@ -302,13 +304,14 @@ TEST(watch_defers_overlapping_ranges_and_loses_nothing)
         for (int steps = 0; !watch_has_no_catch_up_work(b.hub); steps++) {
             struct watch_news news;
             struct watcher *w;
-            for (int i = 0; i <= RANGES && (w = watch_next_unsynced(b.hub)) != NULL; i++)
+            for (int i = 0; i < RANGES + 2 && (w = watch_next_unsynced(b.hub)) != NULL; i++)
                 watch_resume_catch_up(b.hub, w);
             watch_read_history_step(b.hub, b.kv, &b.arena, &news);
             EXPECT(count_events(news.batches, news.n, heard) <= 2 * STEP_EVENTS_MAX && steps < 200);
         }
         for (int id = 0; id < RANGES; id++)
             EXPECT(heard[id] == N + 1);
+        EXPECT(watch_is_level(filtered, kv_revision(b.kv)));
         EXPECT(future->synced && !watch_is_level(future, kv_revision(b.kv)) && bench_close(&b));
     }
 }

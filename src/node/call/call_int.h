@@ -254,7 +254,7 @@ void cooldown_classify_http_request(struct call *call, const struct http_request
 void cooldown_classify_call(struct call *call);
 /* True during a cooldown, if the call's class was recently costly. */
 bool cooldown_delays_call(const struct call *call);
-/* Returns true, and starts a cooldown, if ran_us makes the call costly. */
+/* Returns true if ran_us makes the call costly. It then starts a cooldown, unless one is active. */
 bool cooldown_start_if_costly(const struct call *call, int64_t ran_us);
 
 /* ---- value_copies.c ---- */

@@ -80,6 +80,9 @@ bool cooldown_start_if_costly(const struct call *call, int64_t ran_us)
     /* The loop's own time is from before the request ran. */
     int64_t now_ms = loop_clock_us() / 1000, ms = ran_us / 1000 / COOLDOWN_DIVISOR;
     c->costly_until_ms[call->cost_class] = now_ms + COSTLY_CLASS_MS;
+    /* Never extend a cooldown, or requests of ever new classes could starve the waiting ones. */
+    if (c->active)
+        return true;
     c->active = true;
     c->timer.callback = end_cooldown;
     c->timer.context = n;

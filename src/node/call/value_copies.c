@@ -1,6 +1,8 @@
 /* Limits the values that puts with etcd's ignore_value copy. Such a put stores the key's value
  * again, so a request of a few bytes can make every member copy a megabyte. Neither the limit on a
- * request's size nor the speed of the network restrains that. */
+ * request's size nor the speed of the network restrains that.
+ *
+ * The sizes come from the applied state, so a value that is still being written does not count. */
 #include "base/check.h"
 #include "node/call/call_int.h"
 
@@ -45,14 +47,16 @@ enum err value_copies_admit(struct call *call, const struct request *r)
     else if (r->type == REQUEST_TXN)
         count_txn(&c, &r->txn);
     /* A refusal would reveal the size of the values, so it needs the caller's permission. */
-    if (c.bytes < SMALL_COPY_BYTES || machine_permits(&n->machine, r) != ERR_OK)
+    if (c.bytes < SMALL_COPY_BYTES || admit_will_be_denied(n, r))
         return ERR_OK;
     if (c.puts > 1 && c.bytes > COPIED_BYTES_MAX)
         return ERR_TXN_COPIES_TOO_MUCH;
     value_copies_release(call);
     size_t *pending = &n->state.serve->copied_bytes;
-    if (*pending && *pending + c.bytes > PENDING_COPIED_BYTES_MAX)
+    if (*pending && *pending + c.bytes > PENDING_COPIED_BYTES_MAX) {
+        n->metrics.requests_overloaded++;
         return ERR_TOO_MANY_REQUESTS;
+    }
     *pending += c.bytes;
     call->copied_bytes = c.bytes;
     return ERR_OK;
