@@ -56,6 +56,18 @@ class RepetitionTest(ServerTest):
         for _ in range(3):
             self.assertTrue(self.api.Txn(pb.TxnRequest(success=keep[:16])).succeeded)
 
+    def test_long_values_and_range_ends_count_as_more_keys(self):
+        for i in range(20):
+            self.api.Txn(pb.TxnRequest(success=[put(b"c/%d/%d" % (i, j)) for j in range(100)]))
+
+        def compares(end, value):
+            one = pb.Compare(key=b"c/", range_end=end, target=pb.Compare.VALUE, value=value)
+            return [one] * 100
+
+        self.assertTrue(self.api.Txn(pb.TxnRequest(compare=compares(b"c0", b""))).succeeded)
+        for end, value in (b"c0", bytes(10000)), (b"c0" + bytes(10000), b""):
+            self.assertIn("scan too many keys", self.error([], compare=compares(end, value)))
+
     def test_json_gateway(self):
         body = json.dumps({"success": [{"request_range": {"key": "Ymln"}}] * 128})
         self.assertEqual(curl(self.node.url + "/v3/kv/txn", body=body.encode()).json["code"], 8)

@@ -176,6 +176,9 @@ static bool releases_lock(struct node *n, const struct request *r)
 /* A transaction runs without yielding, and nesting allows tens of thousands of ranges. It may
  * therefore scan the whole store twice, plus this many keys. */
 enum { TXN_VISITS_MAX = 1000000 };
+/* A scan compares each key with the range's end, and a compare of values also compares each value.
+ * A key counts as one more visit for every this many bytes that may be compared. */
+enum { COMPARED_BYTES_PER_VISIT = 512 };
 /* A writing transaction that scans more keys than this is paced; see pace_txn. */
 enum { TXN_PACED_VISITS = 10000 };
 
@@ -186,7 +189,7 @@ struct visits {
     bool with_deletions;       /* quotas and guards scan each deleted range, also a repeated one */
 };
 
-static size_t visits_of(struct visits *v, struct kv_range r)
+static size_t keys_scanned(struct visits *v, struct kv_range r)
 {
     if (!r.range_end.len)
         return 0;
@@ -204,21 +207,27 @@ static size_t visits_of(struct visits *v, struct kv_range r)
            (size_t)(stats.versions - stats.keys) / KV_OPS_MAX;
 }
 
+static size_t visits_of(struct visits *v, struct kv_range r, size_t value_bytes)
+{
+    return keys_scanned(v, r) * (1 + (r.range_end.len + value_bytes) / COMPARED_BYTES_PER_VISIT);
+}
+
 static void count_visits(struct visits *v, const struct kv_txn *t)
 {
     for (size_t i = 0; i < t->n_compares; i++) {
         const struct kv_compare *c = &t->compares[i];
-        v->compared += visits_of(v, (struct kv_range){ .key = c->key, .range_end = c->range_end });
+        const struct kv_range compared = { .key = c->key, .range_end = c->range_end };
+        v->compared += visits_of(v, compared, c->target == KV_IF_VALUE ? c->value.len : 0);
     }
     for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
         const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
         if (op->type == KV_OP_RANGE) {
-            v->read += visits_of(v, op->range);
+            v->read += visits_of(v, op->range, 0);
             v->reads++;
             v->value_sorts += op->range.target == KV_BY_VALUE;
         } else if (op->type == KV_OP_DELETE && v->with_deletions) {
             const struct kv_range deleted = { .key = op->del.key, .range_end = op->del.range_end };
-            v->read += visits_of(v, deleted);
+            v->read += visits_of(v, deleted, 0);
         } else if (op->type == KV_OP_TXN) {
             count_visits(v, op->txn);
         }
