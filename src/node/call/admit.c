@@ -176,8 +176,8 @@ static bool releases_lock(struct node *n, const struct request *r)
 /* A transaction runs without yielding, and nesting allows tens of thousands of ranges. It may
  * therefore scan the whole store twice, plus this many keys. */
 enum { TXN_VISITS_MAX = 1000000 };
-/* A scan compares each key with the range's end, and a compare of values also compares each value.
- * A key counts as one more visit for every this many bytes that may be compared. */
+/* A scan compares each key with the range's bounds, and a compare of values also compares each
+ * value. A key counts as one more visit for every this many bytes that may be compared. */
 enum { COMPARED_BYTES_PER_VISIT = 512 };
 /* A writing transaction that scans more keys than this is paced; see pace_txn. */
 enum { TXN_PACED_VISITS = 10000 };
@@ -209,7 +209,8 @@ static size_t keys_scanned(struct visits *v, struct kv_range r)
 
 static size_t visits_of(struct visits *v, struct kv_range r, size_t value_bytes)
 {
-    return keys_scanned(v, r) * (1 + (r.range_end.len + value_bytes) / COMPARED_BYTES_PER_VISIT);
+    size_t compared_bytes = r.key.len + r.range_end.len + value_bytes;
+    return keys_scanned(v, r) * (1 + compared_bytes / COMPARED_BYTES_PER_VISIT);
 }
 
 static void count_visits(struct visits *v, const struct kv_txn *t)

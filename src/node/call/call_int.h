@@ -50,7 +50,7 @@ struct share {
     /* The connections whose first postponed call waits for the end of the cooldown. n_conns does
      * not count them. */
     struct share_queue cooling;
-    /* The queue that ran the last costly request. After a cooldown, the next queue goes first. */
+    /* The last queue whose call started a cooldown. After a cooldown, the next queue goes first. */
     size_t costly_queue;
 };
 
@@ -59,7 +59,8 @@ enum { COOLDOWN_CLASSES = 1022 };
 /* The pause for costly requests after one of them has run (cooldown.c). */
 struct cooldown {
     bool active;
-    struct loop_timer timer; /* ends the cooldown */
+    bool expired; /* its time is over, but it is active until cooldown_end_if_expired */
+    struct loop_timer timer;
     /* For each class of requests, the time until which it counts as costly. */
     int64_t costly_until_ms[COOLDOWN_CLASSES];
 };
@@ -228,9 +229,8 @@ void conn_stop_all(struct node *n); /* stops accepting new requests */
  * earlier calls of the same connection are waiting, or a cooldown applies. Sets *began_us in either
  * case. After running the call, pass that time to call_end_turn. */
 bool call_try_begin_turn(struct call *call, int64_t *began_us);
-/* Starts a cooldown, and returns true, if the call has run for long. The call may have ended. */
+/* Returns true if the call has run for so long that it started a cooldown. It may have ended. */
 bool call_end_turn(struct call *call, int64_t began_us);
-void call_requeue_after_cooldown(struct node *n);
 /* Queues the call behind its connection's other postponed calls. When it is the call's turn, calls
  * resume(call, e), unless the call has ended by then. */
 void call_enqueue_for_fair_scheduling(struct call *call,
@@ -254,8 +254,11 @@ void cooldown_classify_http_request(struct call *call, const struct http_request
 void cooldown_classify_call(struct call *call);
 /* True during a cooldown, if the call's class was recently costly. */
 bool cooldown_delays_call(const struct call *call);
-/* Returns true if ran_us makes the call costly. It then starts a cooldown, unless one is active. */
+/* Marks the call's class if ran_us makes it costly. Returns true if that starts a cooldown. */
 bool cooldown_start_if_costly(const struct call *call, int64_t ran_us);
+/* Returns true if it has ended the cooldown. Call this right before the postponed calls take their
+ * turns, so that no other request can start the next cooldown first. */
+bool cooldown_end_if_expired(struct node *n);
 
 /* ---- value_copies.c ---- */
 

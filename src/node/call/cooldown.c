@@ -4,7 +4,7 @@
  * Other requests, and Raft's heartbeats, need several event loop iterations each. If every
  * iteration ran a costly request, they would take seconds and the leader would lose its quorum.
  *
- * So each costly request is followed by a short cooldown, during which share.c postpones requests
+ * So a costly request is followed by a short cooldown, during which share.c postpones requests
  * of every class that was recently costly. A class is one client's requests to one route. */
 #include "base/hash.h"
 #include "node/call/call_int.h"
@@ -64,11 +64,20 @@ bool cooldown_delays_call(const struct call *call)
     return c->active && c->costly_until_ms[call->cost_class] > loop_now_ms(call->node->loop);
 }
 
-static void end_cooldown(void *context)
+static void on_timer(void *context)
 {
     struct node *n = context;
-    n->state.serve->cooldown.active = false;
-    call_requeue_after_cooldown(n);
+    n->state.serve->cooldown.expired = true;
+    node_schedule_immediate_loop_iteration(n);
+}
+
+bool cooldown_end_if_expired(struct node *n)
+{
+    struct cooldown *c = &n->state.serve->cooldown;
+    if (!c->expired)
+        return false;
+    c->active = c->expired = false;
+    return true;
 }
 
 bool cooldown_start_if_costly(const struct call *call, int64_t ran_us)
@@ -82,9 +91,9 @@ bool cooldown_start_if_costly(const struct call *call, int64_t ran_us)
     c->costly_until_ms[call->cost_class] = now_ms + COSTLY_CLASS_MS;
     /* Never extend a cooldown, or requests of ever new classes could starve the waiting ones. */
     if (c->active)
-        return true;
+        return false;
     c->active = true;
-    c->timer.callback = end_cooldown;
+    c->timer.callback = on_timer;
     c->timer.context = n;
     loop_timer_set(n->loop, &c->timer, now_ms + (ms < COOLDOWN_MS_MAX ? ms : COOLDOWN_MS_MAX));
     return true;

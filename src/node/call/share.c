@@ -93,9 +93,8 @@ static void leave_turns(struct share *s, struct conn *c)
     s->n_conns -= !c->postponed->cooling;
 }
 
-void call_requeue_after_cooldown(struct node *n)
+static void requeue_after_cooldown(struct share *s)
 {
-    struct share *s = &n->state.serve->share;
     s->current_queue = s->costly_queue;
     while (s->cooling.first) {
         struct conn *c = s->cooling.first;
@@ -103,7 +102,6 @@ void call_requeue_after_cooldown(struct node *n)
         c->postponed->cooling = false;
         join_turns(s, c);
     }
-    node_schedule_immediate_loop_iteration(n);
 }
 
 static struct conn *next_conn(struct share *s)
@@ -182,6 +180,8 @@ static void take_turn(struct share *s, struct conn *c)
 bool call_resume_postponed_calls_step(struct node *n)
 {
     struct share *s = &n->state.serve->share;
+    if (cooldown_end_if_expired(n))
+        requeue_after_cooldown(s);
     if (!s->n_conns)
         return false;
     /* Start a new time budget for the postponed calls, so that new requests cannot starve them. */

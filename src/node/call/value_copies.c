@@ -53,10 +53,9 @@ enum err value_copies_admit(struct call *call, const struct request *r)
         return ERR_TXN_COPIES_TOO_MUCH;
     value_copies_release(call);
     size_t *pending = &n->state.serve->copied_bytes;
-    if (*pending && *pending + c.bytes > PENDING_COPIED_BYTES_MAX) {
-        n->metrics.requests_overloaded++;
+    /* This refusal does not count in requests_overloaded, which would rate the region degraded. */
+    if (*pending && *pending + c.bytes > PENDING_COPIED_BYTES_MAX)
         return ERR_TOO_MANY_REQUESTS;
-    }
     *pending += c.bytes;
     call->copied_bytes = c.bytes;
     return ERR_OK;
