@@ -290,7 +290,7 @@ TEST(watch_defers_overlapping_ranges_and_loses_nothing)
             keys[i] = span_of(names[i], (size_t)snprintf(names[i], sizeof(names[i]), "k%05d",
                                                          ascending ? i : N - 1 - i));
         for (int id = 0; id < RANGES; id++) {
-            char range_end[8];
+            char range_end[16];
             snprintf(range_end, sizeof(range_end), "l%d", id / 2); /* two watchers for each range */
             add(&b, id, "k", span_text(range_end), 0);
         }
