@@ -121,14 +121,23 @@ static int load_context(const char *name, struct arena *arena, struct context **
 
 /* Asks the context's cluster whether --endpoint is one of its members. Called if --context is given
  * with an endpoint that the context does not list. */
-static int confirm_member(const struct options *o, struct context *c, struct arena *arena)
+static int confirm_member(const struct options *o, bool typed_password, struct context *c,
+                          struct arena *arena)
 {
     struct options known = *o;
     known.endpoint = known.named_endpoint = c->endpoint;
     apply_context(&known, c);
-    c->members = connection_list_members(&known, arena).addresses;
+    if (typed_password && !known.token) /* it overrides the login, as in finish_resolving */
+        default_to(&known.user, c->user);
+    struct member_list found = connection_list_members(&known, arena);
+    c->members = found.addresses;
     if (covers(c, o->endpoint, arena))
         return EXIT_DONE;
+    if (!found.cluster[0])
+        return cli_error(EXIT_USAGE,
+                         "%s is not a known member of context \"%s\", and %s did not list its "
+                         "members; check that it runs, and that your login is still valid",
+                         o->endpoint, c->name, c->endpoint);
     return cli_error(EXIT_USAGE,
                      "%s is not a known member of context \"%s\" (%s); leave out --context or "
                      "--endpoint",
@@ -147,11 +156,12 @@ static bool variables_apply_to(const struct context *c, struct arena *arena)
 static int resolve_named(struct options *o, struct arena *arena)
 {
     struct context *c;
+    bool typed_password = o->password_file;
     int status = load_context(o->context_name, arena, &c);
     if (status == EXIT_DONE && variables_apply_to(c, arena))
         status = read_credential_variables(o);
     if (status == EXIT_DONE && o->endpoint && !covers(c, o->endpoint, arena))
-        status = confirm_member(o, c, arena);
+        status = confirm_member(o, typed_password, c, arena);
     if (status == EXIT_DONE)
         apply_context(o, c);
     return status;

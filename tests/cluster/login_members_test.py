@@ -22,7 +22,10 @@ def test_a_login_at_another_member() -> None:
         for endpoint in (b.endpoint, b.endpoint.removeprefix("https://")):
             refused = a.run("whoami", "--endpoint", endpoint, status=3)
             assert "context a does not list this endpoint" in refused.stderr
-        a.root("whoami", "--endpoint", b.endpoint, "--context", "a")
+        time.sleep(TTL_S + 1)  # The login expires only while no request uses it.
+        at_b = ("whoami", "--endpoint", b.endpoint, "--context", "a")
+        assert "your login is still valid" in a.run(*at_b, status=2).stderr
+        a.root(*at_b)
 
         # Only a gets requests until the idle time has passed.
         a.root("login")
