@@ -262,6 +262,8 @@ SECTIONS {
     *(.text.call_prepare_rest .text.call_prepare_rest.*)
     *(.text.call_route_http_request .text.call_route_http_request.*)
     *(.text.call_route_or_postpone .text.call_route_or_postpone.*)
+    *(.text.call_try_begin_turn .text.call_try_begin_turn.*)
+    *(.text.call_end_turn .text.call_end_turn.*)
     *(.text.call_send_rest_to_store .text.call_send_rest_to_store.*)
     *(.text.check_http_access .text.check_http_access.*)
     *(.text.cluster_can_serve_reads .text.cluster_can_serve_reads.*)

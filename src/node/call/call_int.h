@@ -39,7 +39,9 @@ enum { SHARE_QUEUES = 61 };
 
 /* The state for limiting how long one event loop iteration spends on requests (share.c). */
 struct share {
-    int64_t ends_us;   /* when the time runs out; 0 before the iteration's first request */
+    int64_t ends_us; /* when the time runs out; 0 before the iteration's first request */
+    bool spent;      /* the time had run out at the last check */
+    unsigned etcd_calls;
     bool timers_began; /* a request's timer has fired in this iteration */
     /* Round-robin queues of the connections that have calls postponed to a later event loop
      * iteration. The caller's hash selects the queue. */

@@ -15,6 +15,7 @@ enum {
     /* The time that one iteration may spend on requests. It is much longer than an iteration with
      * only cheap requests, and longer than the resolution of the coarse clock. */
     SHARE_US = 10000,
+    ETCD_CALLS_PER_CLOCK_READ = 32,
 };
 
 struct postponed {
@@ -32,18 +33,21 @@ void call_reset_loop_iteration_time_budget(struct node *n)
 {
     n->state.serve->share.ends_us = 0;
     n->state.serve->share.timers_began = false;
+    n->state.serve->share.spent = false;
 }
 
 static void begin_share(struct share *s)
 {
     s->ends_us = loop_coarse_clock_us() + SHARE_US;
+    s->spent = false;
 }
 
 static bool is_spent_at(struct share *s, int64_t now_us)
 {
     if (!s->ends_us)
         s->ends_us = now_us + SHARE_US;
-    return now_us > s->ends_us;
+    s->spent = now_us > s->ends_us;
+    return s->spent;
 }
 
 bool call_event_loop_budget_is_spent(struct node *n)
@@ -51,8 +55,23 @@ bool call_event_loop_budget_is_spent(struct node *n)
     return is_spent_at(&n->state.serve->share, loop_coarse_clock_us());
 }
 
+/* While nothing waits, only every 32nd etcd call reads the clock, which saves time on the hot path.
+ * This is safe because large etcd reads run in short steps (long_range.c). Transactions do not, so
+ * they are always timed. */
+static bool may_run_untimed(const struct call *call)
+{
+    struct serve *s = call->node->state.serve;
+    const struct grpc_method *m = call->method;
+    return m && m->api == GRPC_ETCD && !call_gateway(call) && !call->conn->postponed &&
+           !s->share.spent && !s->cooldown.active && strcmp(m->name, "Txn") != 0 &&
+           ++s->share.etcd_calls % ETCD_CALLS_PER_CLOCK_READ;
+}
+
 inline bool call_try_begin_turn(struct call *call, int64_t *began_us)
 {
+    *began_us = 0;
+    if (may_run_untimed(call))
+        return true;
     *began_us = loop_coarse_clock_us();
     cooldown_classify_call(call);
     if (call->conn->postponed)
@@ -64,7 +83,7 @@ inline bool call_try_begin_turn(struct call *call, int64_t *began_us)
 
 inline bool call_end_turn(struct call *call, int64_t began_us)
 {
-    return cooldown_start_if_costly(call, loop_coarse_clock_us() - began_us);
+    return began_us && cooldown_start_if_costly(call, loop_coarse_clock_us() - began_us);
 }
 
 static struct share_queue *queue_of(struct share *s, const struct conn *c)
