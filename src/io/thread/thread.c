@@ -23,6 +23,7 @@ struct worker {
     struct job *waiting, **waiting_end;   /* to run */
     struct job *finished, **finished_end; /* to be called back */
     size_t n_unfinished;                  /* waiting or running */
+    uint64_t round;                       /* of the job that started last */
     bool closing;
 
     pthread_t threads[];
@@ -70,6 +71,7 @@ static void *work(void *context)
             pthread_cond_wait(&w->has_work, &w->lock);
             continue;
         }
+        w->round = job->round;
         pthread_mutex_unlock(&w->lock);
         job->run(job);
         pthread_mutex_lock(&w->lock);
@@ -155,18 +157,75 @@ struct worker *thread_open(struct alloc *alloc, struct loop *loop, const char *n
     return w;
 }
 
-void thread_submit(struct worker *w, struct job *job)
+static void append(struct worker *w, struct job *job)
+{
+    push(&w->waiting_end, job);
+}
+
+/* Keeps the waiting jobs sorted by round. A client has at most one job in each round. */
+static void insert_in_next_round(struct worker *w, struct job *job)
+{
+    struct job **link = &w->waiting;
+    job->round = w->round + 1;
+    for (; *link && (*link)->round <= job->round; link = &(*link)->next)
+        if ((*link)->client == job->client)
+            job->round = (*link)->round + 1;
+    job->next = *link;
+    *link = job;
+    if (!job->next)
+        w->waiting_end = &job->next;
+}
+
+static void submit(struct worker *w, struct job *job,
+                   void (*enqueue)(struct worker *w, struct job *job))
 {
     CHECK(job->run && job->done);
     w->n_jobs++;
     pthread_mutex_lock(&w->lock);
     CHECK(!w->closing);
-    push(&w->waiting_end, job);
+    enqueue(w, job);
     bool all_busy = ++w->n_unfinished > w->n_threads;
     pthread_mutex_unlock(&w->lock);
     pthread_cond_signal(&w->has_work);
     if (all_busy && w->n_threads < w->threads_max)
         add_thread(w);
+}
+
+void thread_submit(struct worker *w, struct job *job)
+{
+    submit(w, job, append);
+}
+
+void thread_submit_for_client(struct worker *w, struct job *job, uint64_t client)
+{
+    job->client = client;
+    submit(w, job, insert_in_next_round);
+}
+
+size_t thread_count_waiting_jobs_of_client(struct worker *w, uint64_t client)
+{
+    size_t n = 0;
+    pthread_mutex_lock(&w->lock);
+    for (const struct job *job = w->waiting; job; job = job->next)
+        n += job->client == client;
+    pthread_mutex_unlock(&w->lock);
+    return n;
+}
+
+bool thread_cancel(struct worker *w, struct job *job)
+{
+    pthread_mutex_lock(&w->lock);
+    struct job **link = &w->waiting;
+    while (*link && *link != job)
+        link = &(*link)->next;
+    bool waiting = *link != NULL;
+    if (waiting) {
+        pop(link, &w->waiting_end);
+        w->n_unfinished--;
+        w->n_jobs--;
+    }
+    pthread_mutex_unlock(&w->lock);
+    return waiting;
 }
 
 size_t thread_count_jobs(const struct worker *w)

@@ -5,6 +5,7 @@
  * functions must be called on the thread of the worker's event loop. */
 #pragma once
 #include <stddef.h>
+#include <stdint.h>
 #include "io/loop/loop.h"
 
 struct worker;
@@ -13,7 +14,8 @@ struct worker;
 struct job {
     void (*run)(struct job *job);
     void (*done)(struct job *job);
-    struct job *next; /* the worker's while it has the job */
+    struct job *next;       /* the worker's while it has the job */
+    uint64_t client, round; /* set by thread_submit_for_client */
 };
 
 /* THREAD_BACKGROUND: processor and disk go first to the others, here and in other processes; as far
@@ -28,6 +30,14 @@ struct worker *thread_open(struct alloc *alloc, struct loop *loop, const char *n
 struct worker *thread_pool_open(struct alloc *alloc, struct loop *loop, const char *name,
                                 enum thread_kind kind, size_t threads_max);
 void thread_submit(struct worker *w, struct job *job);
+/* Like thread_submit, but clients take turns, so that one client's backlog does not delay the
+ * others. Do not use both functions on one worker. */
+void thread_submit_for_client(struct worker *w, struct job *job, uint64_t client);
+/* Counts the jobs of a client that have not started. */
+size_t thread_count_waiting_jobs_of_client(struct worker *w, uint64_t client);
+/* Removes a job that has not started, so that neither `run` nor `done` is called. Returns false if
+ * it has started. */
+bool thread_cancel(struct worker *w, struct job *job);
 /* Counts the jobs that were submitted and whose done callback has not begun. */
 size_t thread_count_jobs(const struct worker *w);
 /* Runs what was submitted, then ends the threads. Jobs that are done are not called back any

@@ -1,6 +1,7 @@
 #include "io/thread/thread.h"
 #include <semaphore.h>
 #include <stdatomic.h>
+#include <string.h>
 #include "base/test.h"
 
 enum { JOBS = 100 };
@@ -41,7 +42,7 @@ static void begin(void)
     ran = done = 0;
     in_order = true;
     for (int i = 0; i < JOBS; i++)
-        jobs[i] = (struct count){ { run_job, job_done, NULL }, i, 0 };
+        jobs[i] = (struct count){ { .run = run_job, .done = job_done }, i, 0 };
 }
 
 static bool until_all_done(void *context)
@@ -216,4 +217,58 @@ TEST(thread_pool_close_runs_the_remaining_jobs_without_calling_back)
     for (int i = 0; i < JOBS; i++)
         EXPECT(jobs[i].runs == 1);
     EXPECT(done == 0 && heap.used == 0);
+}
+
+/* ---- turns ---- */
+
+static char started[JOBS + 1]; /* the clients of the jobs that ran, in order */
+
+static void note_client(struct job *job)
+{
+    started[ran++] = (char)job->client;
+}
+
+/* Opens a worker whose only thread is blocked, and queues one job for each letter in `clients`. */
+static void queue_behind_blocked_job(const char *clients)
+{
+    open_pool();
+    thread_close(worker);
+    worker = thread_open(&heap, loop, "turns", THREAD_NORMAL);
+    ran = 0;
+    memset(started, 0, sizeof(started));
+    jobs[0] = (struct count){ .job = { .run = block, .done = count_done } };
+    thread_submit_for_client(worker, &jobs[0].job, 'a');
+    sem_wait(&entered);
+    for (size_t i = 0; clients[i]; i++) {
+        jobs[i + 1] = (struct count){ .job = { .run = note_client, .done = count_done } };
+        thread_submit_for_client(worker, &jobs[i + 1].job, (uint64_t)clients[i]);
+    }
+}
+
+static void run_queued_jobs(void)
+{
+    sem_post(&may_leave);
+    thread_drain(worker);
+    EXPECT(thread_count_jobs(worker) == 0);
+    close_pool();
+}
+
+TEST(thread_clients_take_turns)
+{
+    queue_behind_blocked_job("aaaabbc");
+    EXPECT(thread_count_waiting_jobs_of_client(worker, 'a') == 4);
+    EXPECT(thread_count_waiting_jobs_of_client(worker, 'd') == 0);
+    run_queued_jobs();
+    EXPECT(strcmp(started, "abcabaa") == 0);
+}
+
+TEST(thread_cancel_removes_only_jobs_that_have_not_started)
+{
+    queue_behind_blocked_job("abcd");
+    EXPECT(!thread_cancel(worker, &jobs[0].job));
+    EXPECT(thread_cancel(worker, &jobs[1].job) && thread_cancel(worker, &jobs[4].job));
+    EXPECT(!thread_cancel(worker, &jobs[4].job));
+    thread_submit_for_client(worker, &jobs[4].job, 'e');
+    run_queued_jobs();
+    EXPECT(strcmp(started, "bce") == 0 && done == 4);
 }

@@ -102,7 +102,7 @@ struct serve {
     VEC(struct long_range *) readings;
     size_t readings_open; /* number of large range reads that have started and not yet finished */
     size_t reading_at;    /* round-robin position among the large range reads */
-    struct encode_queue *encode_queue; /* NULL until the first costly response */
+    struct worker *encode_worker; /* NULL until the first costly response */
     VEC(struct export_stream *) exports;
     size_t export_at; /* round-robin position in `exports` */
     VEC(struct range_stream *) range_streams;

@@ -18,63 +18,10 @@ struct encode_job {
     call_encoded_fn *done;
     call_store_encoded_fn *store; /* NULL unless the result is cached */
     void *context;
-    /* True if the job keeps the call allocated, so that it can finish even if the client
-     * disconnects. */
-    bool holds_call;
-    uint64_t owner; /* the hash of the call's user or host */
-    uint64_t round; /* jobs start in the order of their rounds */
     struct alloc heap;
     struct arena arena;
     struct encoded result;
 };
-
-/* The encoding jobs that wait for a worker thread. They are kept here instead of in the worker's
- * own queue, so that a job can be dropped and freed as soon as its client gives up.
- *
- * Callers take turns: each has at most one waiting job in each round. */
-struct encode_queue {
-    struct worker *worker;
-    VEC(struct encode_job *) waiting;
-    uint64_t round; /* the round of the job that started last */
-};
-
-static void dequeue(struct encode_queue *q, const struct encode_job *j)
-{
-    size_t kept = 0;
-    for (size_t i = 0; i < q->waiting.n; i++)
-        if (q->waiting.items[i] != j)
-            q->waiting.items[kept++] = q->waiting.items[i];
-    q->waiting.n = kept;
-}
-
-static uint64_t next_round(const struct encode_queue *q, uint64_t owner)
-{
-    for (size_t i = q->waiting.n; i-- > 0;)
-        if (q->waiting.items[i]->owner == owner)
-            return q->waiting.items[i]->round + 1;
-    return q->round + 1;
-}
-
-static void hold_call(struct encode_job *j)
-{
-    if (!j->holds_call)
-        call_hold(j->call);
-    j->holds_call = true;
-}
-
-static void start_next(struct encode_queue *q)
-{
-    if (!q->waiting.n || thread_count_jobs(q->worker) >= ENCODE_THREADS)
-        return;
-    struct encode_job *j = q->waiting.items[0];
-    for (size_t i = 1; i < q->waiting.n; i++)
-        if (q->waiting.items[i]->round < j->round)
-            j = q->waiting.items[i];
-    q->round = j->round;
-    dequeue(q, j);
-    hold_call(j);
-    thread_submit(q->worker, &j->job);
-}
 
 static void run_job(struct job *job)
 {
@@ -97,18 +44,18 @@ static void finish_job(struct job *job)
     encoder_close(j->encoder);
     arena_close(&j->arena);
     CHECK(j->heap.used == 0);
-    start_next(n->state.serve->encode_queue);
     node_schedule_immediate_loop_iteration(n);
 }
 
+/* Drops a job that has not started, unless other calls wait for its cached result. */
 static void on_call_ended(struct call *call)
 {
     struct encode_job *j =
         (struct encode_job *)((char *)call->work - offsetof(struct encode_job, work));
-    if (j->holds_call)
+    if (j->store || !thread_cancel(call->node->state.serve->encode_worker, &j->job))
         return;
-    dequeue(call->node->state.serve->encode_queue, j);
     encoder_close(j->encoder);
+    call_release_hold(call);
 }
 
 static void enqueue(struct call *call, struct encoder *encoder, call_store_encoded_fn *store,
@@ -116,30 +63,24 @@ static void enqueue(struct call *call, struct encoder *encoder, call_store_encod
 {
     static const struct work_ops ops = { .gone = on_call_ended };
     struct node *n = call->node;
-    struct encode_queue *q = n->state.serve->encode_queue;
-    if (!q) {
-        q = n->state.serve->encode_queue = mem_zero(&n->alloc, sizeof(*q));
-        q->worker = thread_pool_open(&n->alloc, n->loop, "confman-encode", THREAD_BACKGROUND,
-                                     ENCODE_THREADS);
-    }
+    struct serve *s = n->state.serve;
+    if (!s->encode_worker)
+        s->encode_worker = thread_pool_open(&n->alloc, n->loop, "confman-encode", THREAD_BACKGROUND,
+                                            ENCODE_THREADS);
     struct encode_job *j = ARENA_NEW(&call->arena, struct encode_job);
     *j = (struct encode_job){ .job = { .run = run_job, .done = finish_job },
                               .call = call,
                               .encoder = encoder,
                               .done = done,
                               .store = store,
-                              .context = context,
-                              .owner = admit_hash_user_or_host(call) };
-    j->round = next_round(q, j->owner);
+                              .context = context };
     alloc_heap(&j->heap);
     j->heap.wipes = n->alloc.wipes;
     arena_open(&j->arena, &j->heap);
     call_save_revision_and_consistency_headers(call);
     call_push_work_item(call, &j->work, &ops);
-    if (store)
-        hold_call(j);
-    VEC_PUSH(&q->waiting, &n->alloc, j);
-    start_next(q);
+    call_hold(call);
+    thread_submit_for_client(s->encode_worker, &j->job, admit_hash_user_or_host(call));
 }
 
 void call_run_response_encoder(struct call *call, struct encoder *encoder, call_encoded_fn *done,
@@ -183,13 +124,11 @@ size_t call_rest_body_bytes_max(const struct call *call)
 
 void call_stop_encoder_threads(struct node *n)
 {
-    struct encode_queue *q = n->state.serve->encode_queue;
-    if (!q)
+    struct serve *s = n->state.serve;
+    if (!s->encode_worker)
         return;
-    while (thread_count_jobs(q->worker))
-        thread_drain(q->worker);
-    thread_close(q->worker);
-    VEC_CLOSE(&q->waiting, &n->alloc);
-    mem_free(&n->alloc, q, sizeof(*q));
-    n->state.serve->encode_queue = NULL;
+    while (thread_count_jobs(s->encode_worker))
+        thread_drain(s->encode_worker);
+    thread_close(s->encode_worker);
+    s->encode_worker = NULL;
 }

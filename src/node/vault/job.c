@@ -1,4 +1,5 @@
 /* The worker threads of the Vault API. */
+#include "node/call/admit.h"
 #include "node/vault/vault_int.h"
 
 struct vault_job {
@@ -51,12 +52,22 @@ bool vault_yield_to_event_loop(struct vault_work *w)
     return vault_run_on_worker(w, VAULT_LANE_CRYPTO, do_nothing, NULL);
 }
 
+/* A client may queue at most as many jobs as there is still space for, so it cannot fill the queue
+ * for the others. */
+static bool is_full_for_client(struct worker *pool, uint64_t client)
+{
+    size_t n = thread_count_jobs(pool);
+    return 2 * n >= VAULT_JOBS_MAX &&
+           n + thread_count_waiting_jobs_of_client(pool, client) >= VAULT_JOBS_MAX;
+}
+
 bool vault_run_on_worker(struct vault_work *w, enum vault_lane lane,
                          void (*run)(void *arguments, struct buf *out), void *arguments)
 {
     struct node *n = w->node;
     struct vault_state *s = vault_state(n);
-    if (thread_count_jobs(s->lanes[lane]) >= VAULT_JOBS_MAX) {
+    uint64_t client = admit_hash_user_or_host(w->call);
+    if (is_full_for_client(s->lanes[lane], client)) {
         n->metrics.vault_jobs_full++;
         return vault_check_err(w, ERR_OVERLOADED);
     }
@@ -64,7 +75,6 @@ bool vault_run_on_worker(struct vault_work *w, enum vault_lane lane,
     *j = (struct vault_job){ .job = { .run = run_job, .done = job_done },
                              .work = w,
                              .state = s,
-
                              .run = run,
                              .arguments = arguments };
     alloc_heap(&j->alloc);
@@ -72,6 +82,6 @@ bool vault_run_on_worker(struct vault_work *w, enum vault_lane lane,
     buf_open(&j->out, &j->alloc);
     w->waits = true;
     call_hold(w->call);
-    thread_submit(s->lanes[lane], &j->job);
+    thread_submit_for_client(s->lanes[lane], &j->job, client);
     return false;
 }

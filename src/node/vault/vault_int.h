@@ -33,7 +33,7 @@ enum {
     VAULT_LEVEL = 8,
     VAULT_LIST_MAX = 100000,         /* names in one response */
     VAULT_RECORD_MAX = 256 << 10,    /* bytes of a role, a mount or a config */
-    VAULT_JOBS_MAX = 1000,           /* maximum jobs queued for one thread pool */
+    VAULT_JOBS_MAX = 2000,           /* maximum jobs queued for one thread pool */
     VAULT_SECRET_IDS_MAX = 10000,    /* maximum secret IDs per AppRole */
     VAULT_CREATORS_MAX = 16,         /* creators that one orphan token records */
     VAULT_CACHE_BYTES_MAX = 4 << 20, /* source bytes of the cached parsed records */
@@ -129,10 +129,10 @@ struct vault_work {
         int64_t count;
         bool written;
     } reservation;
-    void *state;            /* handler state that persists across passes */
+    void *state;              /* handler state that persists across passes */
     struct span login_config; /* the auth method's config that a login's `state` belongs to */
-    struct span scan_from;  /* key at which a scan of all tokens resumes */
-    struct span job_result; /* data is NULL until a job is done */
+    struct span scan_from;    /* key at which a scan of all tokens resumes */
+    struct span job_result;   /* data is NULL until a job is done */
 
     /* The remaining fields are reset each time the request's handler runs. */
     struct vault_mount mount;

@@ -448,6 +448,34 @@ void thread_submit(struct worker *w, struct job *job)
     begin_one(w);
 }
 
+/* Simulated clients do not take turns: jobs start in the order of their submission. */
+void thread_submit_for_client(struct worker *w, struct job *job, uint64_t client)
+{
+    job->client = client;
+    thread_submit(w, job);
+}
+
+size_t thread_count_waiting_jobs_of_client(struct worker *w, uint64_t client)
+{
+    size_t n = 0;
+    for (const struct job *job = w->waiting; job; job = job->next)
+        n += job->client == client;
+    return n;
+}
+
+bool thread_cancel(struct worker *w, struct job *job)
+{
+    /* A running job stays at the head of the list until it is over. */
+    struct job **link = w->running ? &w->waiting->next : &w->waiting;
+    while (*link && *link != job)
+        link = &(*link)->next;
+    if (!*link)
+        return false;
+    pop(link, &w->waiting_end);
+    w->n_jobs--;
+    return true;
+}
+
 size_t thread_count_jobs(const struct worker *w)
 {
     return w->n_jobs;
