@@ -437,8 +437,9 @@ class Client:
         # Documented: a session belongs to its creator, and an unknown one needs permission too.
         if path.startswith(("session/destroy", "session/renew")):
             return 0 if NO_SESSION in path else self.owners[int(re.search(r"\d+", path)[0])]
-        # Documented: a transaction that reads a denied key is refused, not filtered.
+        # Documented: only get-tree in a transaction without writes is filtered, not refused.
         filtered = path == "txn" and "'get" in str(body) and any(
+            op["KV"]["Verb"] != "get-tree" for op in body) and any(
             kind.startswith("key") and level == "deny"
             for (kind, _), level in self.rules[token].items())
         # Here Consul 1.7.3 applies the rules to the ID of an instance instead of its name.

@@ -222,6 +222,26 @@ class HiddenItemsCountAgainstNoLimit(unittest.TestCase):
         self.assertEqual([entry["Key"] for entry in entries], [folder + "own"])
         self.ask("consul", "GET", path + "?keys", key=root, status=413)
 
+    def test_get_tree_in_a_consul_transaction(self):
+        def txn(key, *ops, **expected):
+            body = [dict(KV=dict(Verb=verb, Key=name)) for verb, name in ops]
+            answer = self.ask("consul", "PUT", "/v1/txn", body, key=key, **expected)
+            return None if expected else [r["KV"]["Key"] for r in answer.json["Results"] or []]
+
+        names = ["t/a", "t/b1", "t/b2", "t/c", "t/d1", "t/e"]
+        txn(None, *[("set", name) for name in names])
+        root, part = self.enable_auth("confman/kv/t/b", "confman/kv/t/d")
+        self.ask("rest", "POST", "/v3/auth/role/grant", dict(name="part", perm=dict(
+            permType="WRITE", key=b64("confman/kv/t/"), range_end=b64("confman/kv/t0"))), key=root)
+        self.assertEqual(txn(root, ("get-tree", "t/")), names)
+        for prefix in "", "t/":
+            self.assertEqual(txn(part, ("get", "t/b2"), ("get-tree", prefix)),
+                             ["t/b2", "t/b1", "t/b2", "t/d1"])
+        self.assertEqual(txn(part, ("get-tree", "t/c")), [])
+        txn(None, ("get-tree", "t/"), status=403)
+        txn(part, ("get-tree", "t/"), ("delete-tree", "t/"), status=403)
+        self.assertEqual(txn(part, ("get-tree", "t/b1"), ("delete-tree", "t/")), ["t/b1"])
+
     def test_large_configs(self):
         self.ask("rest", "PUT", "/v1/config/own", dict(value=1))
         for i in range(20):

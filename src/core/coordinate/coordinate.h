@@ -151,19 +151,22 @@ struct consul_kv_plan {
 /* Returns an upper estimate of one entry's size in a response. */
 size_t consul_kv_estimate_entry_bytes(struct span key, size_t value_bytes);
 
-/* A memory budget for the results of a transaction. The callback `charge` receives the total size
- * of the results each time it grows. If it returns an error, planning is aborted. */
-struct consul_kv_budget {
+/* Limits the results of a transaction. */
+struct consul_kv_result_limits {
+    /* Receives the total size of the results each time it grows. An error aborts planning. */
     enum err (*charge)(void *context, size_t bytes);
+    /* Narrows the range of store keys [*key, *end) to its first part that get-tree may return.
+     * Returns false if there is none. If NULL, get-tree returns all keys. */
+    bool (*narrow_to_readable)(void *context, struct span *key, struct span *end);
     void *context;
 };
 
 /* Translates Consul operations into the compares and writes of one store transaction, allocated in
- * the arena. now_ms is wall clock time, and budget may be NULL. Returns ERR_TOO_MANY_OPS if the
+ * the arena. now_ms is wall clock time, and limits may be NULL. Returns ERR_TOO_MANY_OPS if the
  * operations would write more keys than one transaction allows. */
 enum err consul_kv_plan_txn(const struct kv *kv, int64_t now_ms, const struct consul_kv_op *ops,
-                            size_t n, const struct consul_kv_budget *budget, struct arena *arena,
-                            struct consul_kv_plan *out) MUST_CHECK;
+                            size_t n, const struct consul_kv_result_limits *limits,
+                            struct arena *arena, struct consul_kv_plan *out) MUST_CHECK;
 
 /* Copies the plan's results out of the store, so that they stay valid after a compaction. Needed
  * only for a read-only plan: consul_kv_plan_txn has already copied the results of a plan that

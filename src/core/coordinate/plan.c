@@ -57,7 +57,7 @@ struct slot {
 struct plan {
     const struct kv *kv;
     int64_t now_ms;
-    const struct consul_kv_budget *budget;
+    const struct consul_kv_result_limits *limits;
     struct arena *arena;
     struct consul_kv_plan *out;
     struct slot *slots[COORDINATE_OPS_MAX + 1];
@@ -105,7 +105,7 @@ static enum err charge(struct plan *p, struct span key, size_t bytes)
     if (p->repeated_bytes > REPEATED_BYTES_MAX)
         return ERR_ANSWER_TOO_LARGE;
     p->out->result_bytes += bytes;
-    return p->budget ? p->budget->charge(p->budget->context, p->out->result_bytes) : ERR_OK;
+    return p->limits ? p->limits->charge(p->limits->context, p->out->result_bytes) : ERR_OK;
 }
 
 static enum err add_result(struct plan *p, const struct coordinate_result *t)
@@ -436,20 +436,50 @@ static void guard_tree(struct plan *p, struct span key, struct span end)
                              .number = kv_revision(p->kv) + 1 };
 }
 
-static enum err get_tree(struct plan *p, struct span prefix)
+static enum err add_stored_range(struct plan *p, struct overlay *o, struct span key,
+                                 struct span end)
 {
-    struct overlay o;
-    struct kv_page page = { .next = consul_kv_build_store_key(prefix, p->arena),
-                            .over = is_in_deleted_tree(p, prefix) };
-    struct span end = kv_prefix_end(page.next, p->arena);
+    struct kv_page page = { .next = key };
     enum err e = ERR_OK;
-    overlay_open(p, prefix, &o);
-    if (!page.over)
-        guard_tree(p, page.next, end);
     while (e == ERR_OK && !page.over) {
         e = kv_page(p->kv, page.next, end, kv_revision(p->kv), TREE_PAGE, p->arena, &page);
         for (size_t i = 0; e == ERR_OK && i < page.n; i++)
-            e = add_stored(p, &o, page.items[i]);
+            e = add_stored(p, o, page.items[i]);
+    }
+    return e;
+}
+
+/* Visits only the readable parts of the range, so hidden keys count against no limit. */
+static enum err add_readable_parts(struct plan *p, struct overlay *o, struct span key,
+                                   struct span end)
+{
+    const struct consul_kv_result_limits *limits = p->limits;
+    if (!limits || !limits->narrow_to_readable)
+        return add_stored_range(p, o, key, end);
+    enum err e = ERR_OK;
+    while (e == ERR_OK && !span_equal(key, end)) {
+        struct span part_end = end;
+        if (!limits->narrow_to_readable(limits->context, &key, &part_end))
+            break;
+        e = add_stored_range(p, o, key, part_end);
+        /* A part takes time even if it is empty. */
+        if (e == ERR_OK && !span_equal(part_end, end))
+            e = charge(p, span_from(key, sizeof(COORDINATE_KEYS) - 1), ENTRY_BYTES);
+        key = part_end;
+    }
+    return e;
+}
+
+static enum err get_tree(struct plan *p, struct span prefix)
+{
+    struct overlay o;
+    enum err e = ERR_OK;
+    overlay_open(p, prefix, &o);
+    if (!is_in_deleted_tree(p, prefix)) {
+        struct span key = consul_kv_build_store_key(prefix, p->arena);
+        struct span end = kv_prefix_end(key, p->arena);
+        guard_tree(p, key, end);
+        e = add_readable_parts(p, &o, key, end);
     }
     while (e == ERR_OK && o.next < o.n)
         e = add_next_slot(p, &o);
@@ -683,13 +713,13 @@ static void keep_only_releases(struct plan *p)
 }
 
 enum err consul_kv_plan_txn(const struct kv *kv, int64_t now_ms, const struct consul_kv_op *ops,
-                            size_t n, const struct consul_kv_budget *budget, struct arena *arena,
-                            struct consul_kv_plan *out)
+                            size_t n, const struct consul_kv_result_limits *limits,
+                            struct arena *arena, struct consul_kv_plan *out)
 {
     struct plan p;
     CHECK(n <= COORDINATE_OPS_MAX);
     plan_open(&p, kv, now_ms, n, arena, out);
-    p.budget = budget;
+    p.limits = limits;
     for (p.op = 0; p.op < n; p.op++) {
         enum err e = run(&p, &ops[p.op]);
         if (e != ERR_OK)

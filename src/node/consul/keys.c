@@ -389,15 +389,30 @@ static void ops_failed(struct consul_query *q, const struct reply *reply)
     respond_with_outcome(q, kv_revision(q->owner->node->machine.kv));
 }
 
+static bool narrow_to_readable(void *context, struct span *key, struct span *end)
+{
+    struct consul_query *q = context;
+    struct node *n = q->owner->node;
+    struct auth_permission part;
+    if (call_may_access_list_item(&q->request, (struct call_resource){ CALL_READ, *key, *end }))
+        return true;
+    if (!auth_first_readable(n->machine.auth, q->request.user, *key, *end, &n->turn, &part))
+        return false;
+    *key = part.key;
+    *end = part.range_end;
+    return true;
+}
+
 static void plan_ops(struct consul_query *q)
 {
     struct call *call = q->owner;
     struct node *n = call->node;
     struct consul_kv_plan *p = &q->plan;
-    const struct consul_kv_budget budget = { .charge = consul_reserve_response_memory,
-                                             .context = q };
+    const struct consul_kv_result_limits limits = { .charge = consul_reserve_response_memory,
+                                                    .narrow_to_readable = narrow_to_readable,
+                                                    .context = q };
     enum err e = consul_kv_plan_txn(n->machine.kv, loop_wall_ms(n->loop), q->call.ops,
-                                    q->call.n_ops, &budget, &call->arena, p);
+                                    q->call.n_ops, &limits, &call->arena, p);
     q->earlier_bytes += p->result_bytes;
     if (n->machine.level < LEVEL_RECREATES)
         drop_deletes_before_puts(p);
@@ -692,16 +707,19 @@ static void describe_ops(struct consul_query *q)
     /* A request that only releases locks is exempt from rate limits. Refusing it would block the
      * other clients that wait for those locks. */
     q->request.unmetered = q->call.n_ops > 0;
+    q->request.writes = consul_kv_request_has_write(&q->call);
     for (size_t i = 0; i < q->call.n_ops; i++) {
         const struct consul_kv_op *op = &q->call.ops[i];
         struct span key = consul_kv_build_store_key(op->key, arena);
-        enum call_verb verb = verb_of(op->verb);
+        /* get-tree is filtered by key, unless the transaction writes. A get-tree followed by a
+         * delete-tree must not delete keys that it left out. */
+        bool filtered = op->verb == COORDINATE_GET_TREE && !q->request.writes;
+        enum call_verb verb = filtered ? CALL_USER : verb_of(op->verb);
         bool tree = op->verb == COORDINATE_DELETE_TREE || op->verb == COORDINATE_GET_TREE;
         all[i] = tree ? call_acl_resource_for_prefix(verb, key, arena)
                       : call_acl_resource_for_key(verb, key);
         q->request.unmetered &= op->verb == COORDINATE_UNLOCK;
     }
-    q->request.writes = consul_kv_request_has_write(&q->call);
     q->request.resources = all;
     q->request.n_resources = q->call.n_ops;
     if (!q->request.writes && q->call.consistency == CONSUL_STALE)
