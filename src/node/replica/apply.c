@@ -245,14 +245,14 @@ static void apply_committed(struct node *n)
     CHECK(commit >= index);
     if (commit - index > APPLY_PER_TURN)
         commit = index + APPLY_PER_TURN;
-    int64_t ends_us = index >= r->ready_index ? loop_coarse_clock_us() + APPLY_US : INT64_MAX;
+    int64_t ends_us = loop_coarse_clock_us() + APPLY_US;
     while (index < commit && !machine_is_bulk_delete_running(&n->machine)) {
         struct raft_entry e;
         if (index == prefetched && commit - index > 1)
             prefetched = prefetch_entries(n, index, commit);
         CHECK(raft_entry_at(n->state.replica->raft, ++index, &e));
         apply_entry(n, &e);
-        if (index < commit && loop_coarse_clock_us() > ends_us)
+        if (index < commit && index >= r->ready_index && loop_coarse_clock_us() > ends_us)
             break;
     }
     if (index < r->update.commit_index || machine_is_bulk_delete_running(&n->machine))
