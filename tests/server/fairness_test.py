@@ -185,6 +185,21 @@ def test_a_cheap_grpc_call_overtakes_the_costly_ones_of_its_own_user():
 
 @confman_only
 @pytest.mark.check
+def test_costly_etcd_ranges_of_few_keys_do_not_delay_another_host():
+    by_value = pb.RangeRequest(key=b"w/", range_end=b"w0", sort_target=4, sort_order=1, limit=1,
+                               keys_only=True)
+    costly = (http2.call_headers(b"/etcdserverpb.KV/Range"),
+              http2.grpc_message(by_value.SerializeToString()))
+    with Node() as node:
+        api = Api(node.endpoint)
+        for i in range(100):
+            api.Put(pb.PutRequest(key=b"w/%d" % i, value=bytes(1 << 20) + b"%d" % (i * 37 % 100)))
+        loads = [("127.0.0.1", [costly] * 3)] * 8 + [("127.0.0.2", [costly] * 3)]
+        assert finishing_order(node, loads)[-1] <= 5
+
+
+@confman_only
+@pytest.mark.check
 def test_costly_transactions_do_not_fill_the_log_ahead_of_another_write():
     with Node() as node:
         costly = json_stream(b"POST", b"/v3/kv/txn", **fill_range(node))

@@ -672,7 +672,7 @@ bool call_lacks_leader(const struct call *call)
     return waiter_must_fail_for_lack_of_leader(call->node, &call->waiter);
 }
 
-void call_read_now(struct call *call, const struct request *r, struct span message)
+static void read_now(struct call *call, const struct request *r, struct span message)
 {
     struct reply reply;
     struct node *n = call->node;
@@ -713,6 +713,18 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
             call->looked_ms >= 0 ? call->looked_ms : reply.look.info.ttl_s * 1000;
     deliver_reply(call, &reply);
     arena_reset(&n->apply);
+}
+
+void call_read_now(struct call *call, const struct request *r, struct span message)
+{
+    /* An etcd call may have begun without reading the clock (share.c). Unless it reads a single
+     * key, count its time, so that the calls after a costly read are postponed. */
+    bool timed = r->type != REQUEST_RANGE || r->range.range_end.len;
+    if (timed)
+        call_event_loop_budget_is_spent(call->node);
+    read_now(call, r, message);
+    if (timed)
+        call_event_loop_budget_is_spent(call->node);
 }
 
 /* ---- callbacks from the replica ---- */

@@ -56,15 +56,15 @@ bool call_event_loop_budget_is_spent(struct node *n)
 }
 
 /* While nothing waits, only every 32nd etcd call reads the clock, which saves time on the hot path.
- * This is safe because large etcd reads run in short steps (long_range.c). Transactions do not, so
- * they are always timed. */
+ * Transactions and deletions can be costly, so they are always timed. So are reads of more than one
+ * key, by call_read_now. */
 static bool may_run_untimed(const struct call *call)
 {
     struct serve *s = call->node->state.serve;
     const struct grpc_method *m = call->method;
     return m && m->api == GRPC_ETCD && !call_gateway(call) && !call->conn->postponed &&
            !s->share.spent && !s->cooldown.active && strcmp(m->name, "Txn") != 0 &&
-           ++s->share.etcd_calls % ETCD_CALLS_PER_CLOCK_READ;
+           strcmp(m->name, "DeleteRange") != 0 && ++s->share.etcd_calls % ETCD_CALLS_PER_CLOCK_READ;
 }
 
 inline bool call_try_begin_turn(struct call *call, int64_t *began_us)
