@@ -256,8 +256,11 @@ static enum err check_txn_cost(const struct call *call, const struct request *r,
     struct node *n = call->node;
     struct visits v = { .kv = n->machine.kv, .with_deletions = r->plain };
     count_visits(&v, &r->txn);
-    if (visits_too_many(call, r, &v))
-        return ERR_TXN_SCANS_TOO_MUCH;
+    if (visits_too_many(call, r, &v)) {
+        /* This refusal reveals the size of the ranges, so it needs the caller's permission. */
+        enum err e = r->plain ? machine_permits(&n->machine, r) : ERR_OK;
+        return e == ERR_OK ? ERR_TXN_SCANS_TOO_MUCH : e;
+    }
     /* For a write or a costly sort, the check in admit_response comes too late. The prediction
      * reveals the result of the compares, so it needs the caller's permission. */
     bool predict = r->plain && v.reads > 2 && (v.value_sorts > 2 || request_writes(r)) &&

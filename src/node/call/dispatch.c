@@ -480,11 +480,11 @@ static void dispatch(struct call *call, struct request *r, struct span message, 
     }
     if (e == ERR_OK) {
         e = store_authorize(call, r);
+        if (e == ERR_OK)
+            e = call->admitted ? admit_more_keys(call, NULL, r) : admit_request(call, r);
         if (is_denial(e) && may_catch_up && retry_after_catching_up(call, r, message))
             return;
     }
-    if (e == ERR_OK)
-        e = call->admitted ? admit_more_keys(call, NULL, r) : admit_request(call, r);
     if (e == ERR_OK)
         store_start(call, r, message, may_catch_up);
     else

@@ -94,9 +94,13 @@ bool chunked_range_request_is_too_large_for_one_step(const struct call *call,
     bool succeeded;
     if (!call->method || call_flagd(call) || call->conn->relay || call->method->kind != GRPC_UNARY)
         return false;
+    /* Clients can observe whether a read runs in steps. So the caller needs permission before that
+     * depends on the size of a range, or on the result of a compare. */
     if (r->type == REQUEST_RANGE)
-        return r->range.range_end.len && is_large(n, kv_range_estimate_keys_scanned(kv, &r->range));
-    if (r->type != REQUEST_TXN)
+        return r->range.range_end.len &&
+               is_large(n, kv_range_estimate_keys_scanned(kv, &r->range)) &&
+               call_reauthorize_kv_request(call, r) == ERR_OK;
+    if (r->type != REQUEST_TXN || call_reauthorize_kv_request(call, r) != ERR_OK)
         return false;
     const struct kv_op *ops = ranges_of(n, &r->txn, &succeeded, &count);
     for (size_t i = 0; ops && i < count; i++) {
@@ -128,12 +132,12 @@ static enum err open_parts(struct long_range *x, const struct request *r)
     enum err e = call_reauthorize_kv_request(x->call, r);
     if (e == ERR_OK)
         e = machine_check_read_is_available(&n->machine, r);
+    if (e != ERR_OK)
+        return e;
     x->txn = r->type == REQUEST_TXN;
     if (x->txn)
         ops = ranges_of(n, &r->txn, &x->succeeded, &count);
-    if (e != ERR_OK || !ops)
-        return e;
-    if (!count)
+    if (!ops || !count)
         return ERR_OK;
     CHECK(!x->parts);
     x->parts = mem_zero(&n->alloc, count * sizeof(*x->parts));

@@ -1,0 +1,61 @@
+"""A denied etcd request reveals neither the result of its compares nor the size of its ranges."""
+import grpc
+import pytest
+
+from lib.cluster import Cluster
+from lib.etcd_api import Api, pb
+from lib.node import confman_only
+from lib.pipelined import pipelined
+
+PASSWORD = "a long password"
+LONG_READS = "confman_long_reads_total"
+PADDING = bytes(200000)  # A long range end makes each scanned key count as 400.
+
+
+def enable_auth(node):
+    """Returns the metadata of root's calls, and of those of a user without roles."""
+    root, nobody = (dict(name=name, password=PASSWORD) for name in ("root", "nobody"))
+    steps = (("user/add", root), ("user/add", nobody), ("role/add", dict(name="root")),
+             ("user/grant", dict(user="root", role="root")), ("enable", {}),
+             ("authenticate", root), ("authenticate", nobody))
+    answers = pipelined(node, *(("POST", "/v3/auth/" + path, body) for path, body in steps))
+    return [[("token", answer["token"])] for _, answer in answers[-2:]]
+
+
+def txn(guess, prefix, padding, *writes):
+    scan = pb.RequestOp(request_range=pb.RangeRequest(key=prefix, range_end=prefix + b"~" + padding,
+                                                      keys_only=True))
+    compare = pb.Compare(key=b"private", target=pb.Compare.VALUE, value=guess)
+    return pb.TxnRequest(compare=[compare], success=[scan] * 3 + list(writes))
+
+
+def error(method, request, metadata):
+    with pytest.raises(grpc.RpcError) as caught:
+        method(request, metadata=metadata)
+    return caught.value.details()
+
+
+@confman_only
+@pytest.mark.parametrize("size", [1, 3])
+def test_errors_and_metrics_do_not_depend_on_unreadable_data(size):
+    write = pb.RequestOp(request_put=pb.PutRequest(key=b"w"))
+    with Cluster(size) as cluster:
+        node = (cluster.followers() or [cluster.leader()])[0]
+        api = Api(node.endpoint)
+        api.Put(pb.PutRequest(key=b"private", value=b"right"))
+        for i in range(20):
+            api.Txn(pb.TxnRequest(success=[
+                pb.RequestOp(request_put=pb.PutRequest(key=b"full/%d/%d" % (i, j)))
+                for j in range(100)]))
+        root, nobody = enable_auth(node)
+        before = node.metrics()[LONG_READS]
+        errors = {error(api.Txn, txn(guess, prefix, padding, *writes), nobody)
+                  for guess in (b"right", b"wrong") for prefix in (b"full/", b"empty/")
+                  for padding in (b"", PADDING) for writes in ([], [write])}
+        errors.add(error(api.Range, pb.RangeRequest(key=b"full/", range_end=b"full0"), nobody))
+        assert errors == {"etcdserver: permission denied"}
+        assert node.metrics()[LONG_READS] == before
+
+        assert "scan too many keys" in error(api.Txn, txn(b"wrong", b"full/", PADDING), root)
+        assert api.Txn(txn(b"right", b"full/", b""), metadata=root).succeeded
+        assert node.metrics()[LONG_READS] == before + 1
