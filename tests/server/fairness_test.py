@@ -187,7 +187,7 @@ def test_a_cheap_grpc_call_overtakes_the_costly_ones_of_its_own_user():
 @pytest.mark.check
 def test_costly_etcd_ranges_of_few_keys_do_not_delay_another_host():
     by_value = pb.RangeRequest(key=b"w/", range_end=b"w0", sort_target=4, sort_order=1, limit=1,
-                               keys_only=True)
+                               keys_only=True, serializable=True)
     costly = (http2.call_headers(b"/etcdserverpb.KV/Range"),
               http2.grpc_message(by_value.SerializeToString()))
     with Node() as node:
