@@ -63,6 +63,12 @@ class AuditTest(DiscoveryTest):
                          [(write[0], "ann", "permission_denied") for write in WRITES + more])
         self.assertEqual(lines[0]["asked"], ["confman/kv/a"])
 
+    def test_a_token_in_the_path_of_a_consul_acl_route_is_not_logged(self):
+        for path in ("acl/destroy/s3cret", "acl/clone/s3cret", "acl/bootstrap"):
+            self.assertEqual(self.call("PUT", path)[0], 501)
+        self.assertEqual([line["path"] for line in self.refusals()],
+                         ["/v1/acl/destroy", "/v1/acl/clone", "/v1/acl/bootstrap"])
+
     def test_a_denied_change_of_several_keys_is_logged_with_them(self):
         self.must("PUT", "/v1/config/app/a", {"value": 0})
         self.enable_auth()

@@ -660,6 +660,16 @@ static void write_unproposed_keys(struct jsonw *w, const struct call *call,
         buf_text(w->out, call->audit_keys);
 }
 
+/* Consul's legacy ACL routes, such as /v1/acl/destroy/TOKEN, end with a token's secret. */
+static struct span without_consul_token(struct span path)
+{
+    const struct span prefix = SPAN("/v1/acl/");
+    if (!span_starts(path, prefix))
+        return path;
+    const uint8_t *slash = memchr(path.data + prefix.len, '/', path.len - prefix.len);
+    return slash ? span_of(path.data, (size_t)(slash - path.data)) : path;
+}
+
 static void log_unproposed(struct call *call, const char *request,
                            const struct call_resource *resources, size_t count, enum err e)
 {
@@ -678,7 +688,7 @@ static void log_unproposed(struct call *call, const char *request,
                  span_starts(path, SPAN("/v1/vault/"));
     if (call->http.path.len && !vault) {
         write_named(&w, "method", call->http.method);
-        write_named(&w, "path", call->http.path);
+        write_named(&w, "path", without_consul_token(path));
     } else if (call->method) {
         jsonw_put_string(&w, "path", call->method->path);
     }
