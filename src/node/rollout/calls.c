@@ -19,8 +19,10 @@ struct request_state {
     struct client_census *census;
     bool admitted; /* the request is listed in rollouts.calls */
     /* The remaining fields are used only to start a rollout. */
-    struct span requested_plan;  /* the requested plan, encoded without key versions */
-    struct rollout_plan settled; /* the plan with its waves expanded for the connected clients */
+    struct span requested_plan; /* the requested plan, encoded without key versions */
+    /* The plan that will be stored: the requested one, with its waves resolved against the clients
+     * that are connected now. */
+    struct rollout_plan resolved_plan;
     struct rollout_gate_query gates[ROLLOUT_GATES_MAX];
     size_t gates_left, attempts;
     bool gates_passed;
@@ -198,7 +200,7 @@ static void count_clients(struct request_state *a)
     client_census_close(&a->census);
     if (++a->attempts > START_ATTEMPTS_MAX)
         reject(a, ERR_TOO_MANY_REQUESTS, "the keys or their guards keep changing: try again");
-    else if (!rollout_plan_decode(text, arena, &a->settled))
+    else if (!rollout_plan_decode(text, arena, &a->resolved_plan))
         reject(a, ERR_ROLLOUT_INVALID, "the plan has more than 64 KiB");
     else
         a->census = client_census_open(a->call->node, 0, text, fix_waves, a);
@@ -218,8 +220,8 @@ static void write_start(struct request_state *a)
         count_clients(a);
         return;
     }
-    a->settled.changes = r->plan.changes;
-    r->plan = a->settled;
+    a->resolved_plan.changes = r->plan.changes;
+    r->plan = a->resolved_plan;
     r->author = a->request.user;
     r->started_ms = loop_wall_ms(n->loop);
     rollout_enter_phase(
@@ -258,7 +260,7 @@ static void pass_gates(struct request_state *a)
 static void on_gate_trial(struct rollout_gate_query *g, struct rollout_gate_result result)
 {
     struct request_state *a = g->context;
-    const struct rollout_gate *gate = &a->settled.gates[g - a->gates];
+    const struct rollout_gate *gate = &a->resolved_plan.gates[g - a->gates];
     bool lenient =
         gate->kind == ROLLOUT_HOOK || rollout_promql_uses_host_list_variables(gate->text);
     if (result.understood && result.verdict == ROLLOUT_BREAKS && !may_use_gate(a, gate))
@@ -305,14 +307,14 @@ static void fix_waves(void *context)
     struct call *call = a->call;
     const char *why;
     enum err e = rollout_plan_build_waves_from_request(
-        &a->settled, client_census_get_clients(a->census),
+        &a->resolved_plan, client_census_get_clients(a->census),
         rollout_list_region_names(call->node, &call->arena), &call->arena, &why);
     if (e != ERR_OK) {
         reject(a, e, why);
         return;
     }
     if (a->req->start.needs_small_first_wave &&
-        rollout_first_wave_exceeds_half_of_clients(&a->settled,
+        rollout_first_wave_exceeds_half_of_clients(&a->resolved_plan,
                                                    client_census_get_clients(a->census))) {
         reject(a, ERR_GUARD_ROLLOUT,
                "a guard requires a rollout in stages, but the first wave's count is over 50% of "
@@ -321,8 +323,8 @@ static void fix_waves(void *context)
         return;
     }
     client_census_close(&a->census);
-    a->census = client_census_open(call->node, 0, rollout_plan_encode(&a->settled, &call->arena),
-                                   try_gates, a);
+    a->census = client_census_open(
+        call->node, 0, rollout_plan_encode(&a->resolved_plan, &call->arena), try_gates, a);
 }
 
 static void start(struct request_state *a)
