@@ -161,8 +161,8 @@ static bool respond_from_cache(struct dns_query *q)
 
 /* ---- forwarding queries to the members ---- */
 
-/* Directs future DNS queries to the member `server_index`, which has reported a quorum in a
- * heartbeat response. (DNS replies do not say whether a member has a quorum.)
+/* Directs future DNS queries to the member `server_index`, which the agent has chosen by its
+ * heartbeat responses. (DNS replies do not say whether a member has a quorum, or how old it is.)
  *
  * The member's DNS address is the one in --dns-servers with the same host as its HTTP address.
  * Several members may share a host, so the address at the same list position is tried first. */

@@ -74,13 +74,29 @@ static void format_server(const struct agent_server *s, char out[TCP_ADDRESS_MAX
 static void attempt(struct upstream_request *x);
 static void on_timeout(void *context);
 
+/* A tie keeps the current member, because only that one shows the agent's provisional writes.
+ * Returns false if no member is known to answer. */
+static bool choose_most_recent_member(struct agent_servers *s)
+{
+    for (size_t i = 0; i < s->n; i++) {
+        const struct agent_server *best = &s->items[s->current], *other = &s->items[i];
+        if (other->answers_without_quorum &&
+            (!best->answers_without_quorum || other->revision > best->revision))
+            s->current = i;
+    }
+    return s->items[s->current].answers_without_quorum;
+}
+
 /* Stops using a member that has failed, and closes the idle connections to it. If a heartbeat
  * detected the failure, the retryable requests in progress at that member are also moved to another
  * member. A blocking query would otherwise keep waiting there, because a failed member looks the
  * same to it as a normal long wait. */
 static void abandon_server(struct agent *a, size_t server, bool by_heartbeat)
 {
+    a->servers.items[server].answers_without_quorum = false;
     agent_fail_over_from_server(&a->servers, server);
+    if (a->no_quorum)
+        (void)choose_most_recent_member(&a->servers);
     for (struct member_connection *c = a->connections, *next; c; c = next) {
         next = c->next;
         if (c->server == server && !c->exchange)
@@ -127,7 +143,7 @@ static void on_timeout(void *context)
     fail(context, "no answer in time", false);
 }
 
-/* ---- preferring a member that has a quorum ---- */
+/* ---- preferring a member that has a quorum, or else the most recent one ---- */
 
 static void move_to_current(void *context)
 {
@@ -137,12 +153,28 @@ static void move_to_current(void *context)
     attempt(x);
 }
 
-/* Moves pending reads and session renewals to the member `server_index`, which has just reported a
- * quorum. From now on the agent sends heartbeats only to this member, so it would not notice if
- * another member lost contact with the cluster. Requests must therefore not stay at another member.
- *
- * Writes other than session renewals are not moved, because resent writes could be applied out of
- * order. */
+/* Moves pending reads, session renewals and future DNS queries to the preferred member. Other
+ * writes are not moved, because resent writes could be applied out of order. */
+static void move_reads_to_current(struct agent *a)
+{
+    for (struct member_connection *c = a->connections; c; c = c->next) {
+        struct upstream_request *x = c->exchange;
+        if (x && c->server != a->servers.current && x->repeatable && x != &a->sync.exchange)
+            agent_set_timer(a, &x->timer, 0, move_to_current, x);
+    }
+    agent_dns_prefer_server(a, a->servers.current);
+}
+
+bool agent_prefer_most_recent_member(struct agent *a)
+{
+    size_t before = a->servers.current;
+    if (choose_most_recent_member(&a->servers))
+        move_reads_to_current(a);
+    return a->servers.current != before;
+}
+
+/* From now on the agent sends heartbeats only to this member, so it would not notice if another
+ * member lost contact with the cluster. Requests must therefore not stay at another member. */
 void agent_move_reads_to_member_with_quorum(struct agent *a, size_t server_index)
 {
     char name[TCP_ADDRESS_MAX];
@@ -152,12 +184,9 @@ void agent_move_reads_to_member_with_quorum(struct agent *a, size_t server_index
     if (a->no_quorum)
         AGENT_LOG("member %s has a quorum, and the agent uses it", name);
     a->no_quorum = false;
-    for (struct member_connection *c = a->connections; c; c = c->next) {
-        struct upstream_request *x = c->exchange;
-        if (x && c->server != server_index && x->repeatable && x != &a->sync.exchange)
-            agent_set_timer(a, &x->timer, 0, move_to_current, x);
-    }
-    agent_dns_prefer_server(a, server_index);
+    for (size_t i = 0; i < a->servers.n; i++)
+        a->servers.items[i].answers_without_quorum = false;
+    move_reads_to_current(a);
 }
 
 void agent_record_that_member_lacks_quorum(struct agent *a, size_t server_index)
@@ -246,10 +275,10 @@ static void deliver(struct member_connection *c, const struct http1_response *r)
     buf_close(&in);
 }
 
-/* True if the response is a gateway error (502, 503 or 504) from a proxy in front of the member. A
- * member also sends 503, to report an unhealthy service instance, but it then adds the header
- * X-Consul-Reason. */
-static bool is_from_proxy(const struct http1_response *r)
+/* True if the response is a gateway error (502, 503 or 504) from a proxy in front of the member, or
+ * the 503 of a member that has no state. A member also sends 503 to report an unhealthy service
+ * instance, but it then adds the header X-Consul-Reason. */
+static bool reports_unavailable_member(const struct http1_response *r)
 {
     return r->status >= 502 && r->status <= 504 && !http1_response_header(r, "x-consul-reason").len;
 }
@@ -306,8 +335,11 @@ static void on_event(void *context, const struct dial_event *event)
         fail(x, "the response is incomplete or not HTTP; is https:// missing?", false);
     else if (c->in.len > AGENT_RESPONSE_BYTES_MAX)
         fail(x, "the response is too large", false);
-    else if (p == HTTP1_COMPLETE && is_from_proxy(&r))
-        fail(x, http_status_text(r.status), false);
+    else if (p == HTTP1_COMPLETE && reports_unavailable_member(&r))
+        fail(x,
+             span_is(r.body, CONSUL_LOADING_TEXT) ? CONSUL_LOADING_TEXT
+                                                  : http_status_text(r.status),
+             false);
     else if (p == HTTP1_COMPLETE && !pause_if_rate_limited(x, &r))
         deliver(c, &r);
 }

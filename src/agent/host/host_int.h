@@ -58,6 +58,10 @@ void agent_conn_close(struct agent_conn *conn);
 struct agent_server {
     struct tcp_address address;
     bool tls;
+    /* True if the member has answered a heartbeat since the quorum was lost, and has not failed
+     * since. `revision` is the revision that it reported then. */
+    bool answers_without_quorum;
+    uint64_t revision;
 };
 struct agent_servers {
     struct agent_server items[AGENT_SERVERS_MAX];
@@ -112,6 +116,10 @@ bool agent_response_reports_provisional_write(const struct http1_response *r);
  * reports no quorum. */
 void agent_move_reads_to_member_with_quorum(struct agent *a, size_t server_index);
 void agent_record_that_member_lacks_quorum(struct agent *a, size_t server_index);
+/* Call while no member has a quorum. Of the members that answer heartbeats, prefers the one with
+ * the highest revision, and moves waiting reads to it. Returns true if the preferred member has
+ * changed. */
+bool agent_prefer_most_recent_member(struct agent *a);
 /* Returns the connect timeout, after which the next member is tried. */
 int64_t agent_connect_timeout_ms(const struct agent *a);
 /* Returns the HTTP header lines with this node's name and the ACL token. `token` may be empty. */
@@ -170,8 +178,7 @@ void agent_respond_unreachable(struct agent_client *c, const struct upstream_req
 void agent_evict_cache_if_token_invalid(struct agent *a, struct span credential,
                                         const struct http1_response *r);
 void agent_dns_on_udp_readable(void *agent, int fd, int events);
-/* Makes the agent prefer the DNS server on the host of the member at `server_index`. Call it for a
- * member that is known to have a quorum. */
+/* Makes the agent prefer the DNS server on the host of the member at `server_index`. */
 void agent_dns_prefer_server(struct agent *a, size_t server_index);
 void agent_dns_close(struct agent *a);
 
@@ -306,7 +313,7 @@ void maintenance_mode_reconcile_with_catalog(struct agent *a,
  * compared its registrations with the catalog. */
 bool agent_detect_cluster_restored_from_backup(const struct agent *a,
                                                const struct http1_response *response);
-/* Both fields are 0 if the response has no CONSUL_HISTORY_HEADER. */
+/* All fields are 0 if the response has no CONSUL_HISTORY_HEADER. */
 struct agent_history agent_parse_history_header(const struct http1_response *response);
 /* Handles each service whose maintenance mode is on at the agent but off in the catalog:
  * - If the catalog has the service, the agent treats the maintenance as ended.
@@ -393,6 +400,7 @@ enum sync_step {
 /* A point in a cluster's history. A field is 0 if it is unknown. */
 struct agent_history {
     uint64_t cluster_id, revision;
+    uint64_t applied_revision; /* the member's own revision, which may be stale */
 };
 
 /* A request to turn maintenance on or off that got no response. The member may still apply it
@@ -402,10 +410,10 @@ struct late_write {
     int64_t until_ms;
     bool on;
     bool reversed; /* A later write through this agent has made the opposite change. */
-    /* True if this record applies only once the service is renamed. It covers this sequence:
-     * 1. Maintenance mode is turned off without a quorum.
-     * 2. The service is renamed before that change commits, which turns maintenance back on.
-     * 3. The agent must turn maintenance off a second time. */
+    /* True if the agent ignores this record until the service is renamed. Such a record is made
+     * when a member without a quorum accepts a request to turn maintenance off. A rename that
+     * commits before that request turns maintenance back on, and the agent then turns it off
+     * again. */
     bool only_if_renamed;
 };
 
@@ -542,7 +550,7 @@ struct agent {
     struct file *folder_lock;
 
     struct agent_servers servers, dns_servers;
-    /* The member that we prefer for DNS queries, because it has a quorum (agent_dns_prefer_server).
+    /* The member that we prefer for DNS queries (agent_dns_prefer_server).
      * This is an index in `servers`. Queries go to the DNS server on that member's host. */
     size_t dns_followed;
     /* After a DNS failover, the earliest time at which queries may return to the preferred

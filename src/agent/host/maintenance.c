@@ -289,7 +289,9 @@ static struct agent_history parse_history(struct span text)
     struct agent_history h = { 0 };
     size_t len = number_digits(text, &h.cluster_id);
     if (len < text.len)
-        (void)number_digits(span_from(text, len + 1), &h.revision);
+        len += 1 + number_digits(span_from(text, len + 1), &h.revision);
+    if (len < text.len && text.data[len] == '/')
+        (void)number_digits(span_from(text, len + 1), &h.applied_revision);
     return h;
 }
 

@@ -180,12 +180,12 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
         agent_record_that_member_lacks_quorum(a, x->server);
     }
     /* While no member is known to have a quorum, send each heartbeat to the next member in turn, to
-     * find one that has. Send all other requests to the member that has just answered, because it
-     * is known to be reachable. */
-    bool follows = a->no_quorum && (r->status == 200 || agent_is_not_found_response(r));
+     * find one that has. */
+    struct agent_server *server = &a->servers.items[x->server];
+    server->answers_without_quorum =
+        a->no_quorum && (r->status == 200 || agent_is_not_found_response(r));
+    server->revision = agent_parse_history_header(r).applied_revision;
     a->sync.next_to_query = (x->server + 1) % a->servers.n;
-    if (follows)
-        a->servers.current = x->server;
     /* Prefer a member with a quorum. A member without one cannot pass heartbeats to the leader, and
      * its state becomes stale. */
     if (r->status == 200 && span_is(quorum, "true")) {
@@ -193,9 +193,14 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
             agent_schedule_anti_entropy(a, 0);
         if (a->no_quorum)
             agent_set_timer(a, &a->sync.after_merge, AFTER_MERGE_MS, compare_after_merge, a);
+        if (a->no_quorum)
+            a->servers.current = x->server;
         agent_move_reads_to_member_with_quorum(a, x->server);
-    } else if (!follows) {
-        agent_fail_over_from_server(&a->servers, x->server);
+    } else {
+        if (!server->answers_without_quorum)
+            agent_fail_over_from_server(&a->servers, x->server);
+        if (a->no_quorum && agent_prefer_most_recent_member(a))
+            agent_schedule_anti_entropy(a, 0);
     }
     a->sync.node_unsent = a->sync.node_unsent || agent_is_not_found_response(r);
     if (r->status != 200 || agent_detect_cluster_restored_from_backup(a, r))
@@ -491,7 +496,8 @@ static void on_step(struct upstream_request *x, const struct http1_response *r)
     const char *why = r && r->status == 200 ? take_step_response(a, r, &next) : reason_of(a, x, r);
     if (why && r && strncmp(why, s->why, sizeof(s->why) - 1) != 0)
         AGENT_LOG("cannot register node \"%.*s\": %s", SPAN_ARG(a->node), why);
-    if (why && r)
+    /* Without a quorum, the heartbeats choose the member, because the next one may be older. */
+    if (why && r && !(a->joined && a->servers.items[x->server].answers_without_quorum))
         agent_fail_over_from_server(&a->servers, x->server);
     s->step = why ? STEP_NONE : next;
     s->node_refused = why && r && r->status < 429;

@@ -76,9 +76,11 @@ struct consul_entry {
  * "false". */
 #define CONSUL_NODE_HEADER "x-confman-node"
 #define CONSUL_QUORUM_HEADER "x-confman-quorum"
-/* A response header for `confman agent`, with the value "CLUSTER_ID/REVISION". The revision is 0 if
- * the member's state may be stale. */
+/* A response header for `confman agent`, with the value "CLUSTER_ID/REVISION/APPLIED". APPLIED is
+ * the member's revision. REVISION is the same, but 0 if the member's state may be stale. */
 #define CONSUL_HISTORY_HEADER "x-confman-history"
+/* The body of the 503 response that `confman agent` gets from a member without the whole state. */
+#define CONSUL_LOADING_TEXT "the member has not loaded the cluster's state"
 /* With this header, `confman agent` asks a member which instances a caller may read.
  * - The request lists percent-encoded SERVICE/ID pairs, such as "web/web-1,db/db-1,". The empty
  *   pair "/," stands for the agent's node.

@@ -14,14 +14,15 @@
 static void add_agent_headers(struct call *call, struct http_answer *a)
 {
     struct node *n = call->node;
+    long long revision = (long long)kv_revision(n->machine.kv);
     http_answer_add_header(a, CONSUL_QUORUM_HEADER,
                            replica_leader_id(n) && !registry_is_accepting_writes_without_quorum(n)
                                ? SPAN("true")
                                : SPAN("false"));
-    http_answer_add_header(
-        a, CONSUL_HISTORY_HEADER,
-        arena_format_span(&call->arena, "%llu/%lld", (unsigned long long)n->header.cluster_id,
-                          call->current ? (long long)kv_revision(n->machine.kv) : 0));
+    http_answer_add_header(a, CONSUL_HISTORY_HEADER,
+                           arena_format_span(&call->arena, "%llu/%lld/%lld",
+                                             (unsigned long long)n->header.cluster_id,
+                                             call->current ? revision : 0, revision));
 }
 
 void consul_respond(struct call *call, const struct http_answer *a)
@@ -693,8 +694,8 @@ static bool adopt_agent_node(struct consul_query *q)
     struct http_answer a;
     if (!http_header_find(&call->http, CONSUL_NODE_HEADER, &q->agent_node))
         return true;
-    if (!c) {
-        consul_build_error_response(ERR_UNHEALTHY, NULL, &call->arena, &a);
+    if (!c || !cluster_can_serve_reads(call->node)) {
+        call->handler.ops->problem(ERR_UNHEALTHY, NULL, &call->arena, &a);
     } else if (call->node->machine.level < AGENTS_LEVEL) {
         consul_build_text_response(500, SPAN("agents need cluster version 14: upgrade all members"),
                                    &a);
@@ -756,6 +757,24 @@ static const struct work_ops protocol = { .protocol = "consul",
                                           .uses_reserved_keys = true,
                                           .problem = consul_build_error_response };
 
+static void build_error_for_agent_while_loading(enum err e, const char *detail, struct arena *arena,
+                                                struct http_answer *out)
+{
+    if (e == ERR_UNHEALTHY)
+        consul_build_text_response(503, SPAN(CONSUL_LOADING_TEXT), out);
+    else
+        consul_build_error_response(e, detail, arena, out);
+}
+
+/* Serves a `confman agent` while this member lacks the cluster's state. The agent relays Consul's
+ * usual 500 to its client, whereas 503 makes it use another member or its cache. */
+static const struct work_ops protocol_for_agent_while_loading = {
+    .protocol = "consul",
+    .decode = decode,
+    .uses_reserved_keys = true,
+    .problem = build_error_for_agent_while_loading
+};
+
 static struct span find_token(struct call *call, const struct http_request *r)
 {
     const struct span scheme = SPAN("bearer ");
@@ -801,6 +820,7 @@ static void consul_open(struct call *call, const struct http_request *r)
 {
     struct consul_query *q = ARENA_NEW(&call->arena, struct consul_query);
     struct http_request http = *r;
+    struct span node;
     call->protocol = q;
     q->owner = call;
     q->zips = http_header_lists(r, "accept-encoding", "gzip");
@@ -808,7 +828,10 @@ static void consul_open(struct call *call, const struct http_request *r)
      * refused before being decoded. */
     call->writes = http_method_in_list("PUT, POST, DELETE", r->method);
     adopt_consul_token(call, &http);
-    call_authenticate_and_decode_http(call, &http, &protocol);
+    bool loading =
+        !cluster_can_serve_reads(call->node) && http_header_find(r, CONSUL_NODE_HEADER, &node);
+    call_authenticate_and_decode_http(call, &http,
+                                      loading ? &protocol_for_agent_while_loading : &protocol);
 }
 
 void consul_run_forwarded_request(struct call *call, const struct http_request *r, enum err refusal)
