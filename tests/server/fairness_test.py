@@ -24,6 +24,7 @@ from lib.libconfman import OK, Driver
 from lib.node import Node, confman_only, wait_until
 from lib.pipelined import encode, pipelined, read_answer
 from lib.protocols import add_listeners
+from lib.vault_servers import Confman
 
 INSTANCES, REQUESTS = 1000, 256
 LOOKUP = "/v1/services/large"
@@ -251,6 +252,28 @@ def test_hosts_take_turns_for_the_worker_threads():
             client.socket.sendall(requests)
         node.process.send_signal(signal.SIGCONT)
         assert int(re.search(rb'"version":(\d+)', clients[-1].stream.read())[1]) <= 12
+
+
+@confman_only
+@pytest.mark.check
+def test_a_users_vault_tokens_share_one_turn_whatever_their_names():
+    with contextlib.closing(Confman()) as root, contextlib.ExitStack() as stack:
+        root.write("sys/mounts/transit", type="transit")
+        root.write("sys/policy/all", policy='path "*" { capabilities = ["create", "update"] }')
+        ann, bob = (root.login("approle/login", **root.approle(name, policies="all"))
+                    for name in ("ann", "bob"))
+        users = [ann.login("token/create", policies=["all"], display_name="n%d" % i)
+                 for i in range(20)] + [bob]
+        root.node.process.send_signal(signal.SIGSTOP)
+        for i, user in enumerate(users):
+            client = stack.enter_context(socket.create_connection(("127.0.0.1", root.port), 300))
+            headers = {"X-Vault-Token": user.token}
+            client.sendall(
+                encode("POST", "/v1/transit/keys/k%d" % i, dict(type="rsa-2048"), headers) +
+                encode("POST", "/v1/secret/data/done", dict(data={}),
+                       headers | {"Connection": "close"}))
+        root.node.process.send_signal(signal.SIGCONT)
+        assert int(re.findall(rb'"version":(\d+)', client.makefile("rb").read())[-1]) <= 14
 
 
 @confman_only

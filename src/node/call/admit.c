@@ -548,8 +548,11 @@ void admit_count_refusal(struct call *call)
     call->answer_refused = true;
 }
 
+/* A Vault token counts as its owner, because a client can give its tokens any name. */
 static struct span user_of(const struct call *call)
 {
+    if (call->token_owner)
+        return *call->token_owner;
     return call->caller.who || !call->from ? principal_name(call->caller.who)
                                            : login_connection_user(call);
 }
