@@ -1,4 +1,7 @@
-"""A denied etcd request reveals neither the result of its compares nor the size of its ranges."""
+"""A denied request reveals nothing about the data that it would have read or changed."""
+import base64
+import json
+
 import grpc
 import pytest
 
@@ -6,6 +9,7 @@ from lib.cluster import Cluster
 from lib.etcd_api import Api, pb
 from lib.node import confman_only
 from lib.pipelined import pipelined
+from lib.web import curl
 
 PASSWORD = "a long password"
 LONG_READS = "confman_long_reads_total"
@@ -59,3 +63,55 @@ def test_errors_and_metrics_do_not_depend_on_unreadable_data(size):
         assert "scan too many keys" in error(api.Txn, txn(b"wrong", b"full/", PADDING), root)
         assert api.Txn(txn(b"right", b"full/", b""), metadata=root).succeeded
         assert node.metrics()[LONG_READS] == before + 1
+
+
+@confman_only
+def test_a_denied_write_never_reaches_the_log():
+    """Validation depends on stored data, so the Raft index would otherwise reveal that data."""
+    with Cluster(3) as cluster:
+        leader, follower = cluster.leader(), cluster.followers()[0]
+        pipelined(leader, ("PUT", "/v1/config/base", dict(value=7)),
+                  ("PUT", "/v1/config/user", dict(value="${base}")))
+        root, nobody = enable_auth(leader)
+        bearer = "Authorization: Bearer " + nobody[0][1]
+        put = pb.RequestOp(request_put=pb.PutRequest(key=b"w"))
+        before = Api(leader.endpoint).Status(pb.StatusRequest(), metadata=root).raftIndex
+        for node in (leader, follower):
+            api = Api(node.endpoint)
+            for method, request in ((api.Put, put.request_put),
+                                    (api.DeleteRange, pb.DeleteRangeRequest(key=b"w")),
+                                    (api.Txn, txn(b"guess", b"empty/", b"", put))):
+                assert error(method, request, nobody) == "etcdserver: permission denied"
+            for method, path in (("PUT", "config/base"), ("DELETE", "config/base"),
+                                 ("DELETE", "config/user"), ("PUT", "keys/w")):
+                answer = curl(node.url + "/v1/" + path, "-X", method, "-H", bearer,
+                              body=b'{"value": "7"}' if method == "PUT" else None)
+                assert answer.status == 403, (method, path)
+        assert Api(leader.endpoint).Status(pb.StatusRequest(), metadata=root).raftIndex == before
+
+
+@confman_only
+def test_a_lagging_follower_accepts_a_write_that_was_just_permitted():
+    with Cluster(3, proxied=True) as cluster:
+        leader, follower = cluster.leader(), cluster.followers()[0]
+        root, nobody = enable_auth(leader)
+        api = Api(follower.endpoint)
+
+        def administer(path, **body):
+            assert curl(leader.url + "/v3/auth/" + path, "-H", "Authorization: " + root[0][1],
+                        body=json.dumps(body).encode()).status == 200
+
+        administer("role/add", name="writer")
+        administer("user/grant", user="nobody", role="writer")
+        assert error(api.Put, pb.PutRequest(key=b"a"), nobody) == "etcdserver: permission denied"
+        cluster.delay([follower.number], 200)
+
+        def grant(key):
+            administer("role/grant", name="writer",
+                       perm=dict(permType="READWRITE", key=base64.b64encode(key).decode()))
+
+        grant(b"a")
+        api.Put(pb.PutRequest(key=b"a"), metadata=nobody)
+        grant(b"b")
+        assert curl(follower.url + "/v1/keys/b", "-X", "PUT", "-H",
+                    "Authorization: Bearer " + nobody[0][1], body=b'{"value": "7"}').status < 300

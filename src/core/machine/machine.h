@@ -275,7 +275,8 @@ struct request_fence {
 struct request {
     enum request_type type;
     bool serializable; /* reads: the node's own state will do, no read index */
-    /* A client wrote it as it is, no door made it: see machine_trusts_door. */
+    /* True if a client wrote this request itself. Such a request is allowed less than one that the
+     * server has planned. The log omits this field, so it is authorized before it is proposed. */
     bool plain;
     struct request_reserve reserve;
     struct span author; /* who asks; "" unknown */
@@ -404,9 +405,6 @@ bool machine_key_is_multi_writer(const struct machine *m, struct span key);
 bool machine_publishes(const struct request *r);
 /* True if the last operation of the transaction puts the fence key (core/config/fence.c). */
 bool machine_puts_fence(const struct request *r);
-/* Whether more is permitted of it when a door made it than when a client wrote it (plain). The log
- * does not tell the two apart, so a client's is judged before it goes there. */
-bool machine_trusts_door(const struct request *r);
 
 /* What etcd's quota counts for it (storage/quota.go): a put's bytes and something for each put and
  * grant; 0: it makes nothing larger. */

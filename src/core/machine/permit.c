@@ -44,18 +44,6 @@ static bool of_seal(const struct kv_compare *c)
     return span_starts(c->key, keys_prefix(KEYS_SEAL));
 }
 
-static bool asks_of_seal(const struct kv_txn *t)
-{
-    bool asks = false;
-    for (size_t i = 0; i < t->n_compares && !asks; i++)
-        asks = of_seal(&t->compares[i]);
-    for (size_t i = 0; i < t->n_success + t->n_failure && !asks; i++) {
-        const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
-        asks = op->type == KV_OP_TXN && asks_of_seal(op->txn);
-    }
-    return asks;
-}
-
 /* The fence key (core/config/fence.c) is always empty, so any user can compare its revision,
  * and the server can put it for any user. */
 static bool is_fence_put(const struct kv_put *p)
@@ -78,12 +66,6 @@ static bool is_fence_compare(const struct request *r, const struct kv_compare *c
         return true;
     return !r->plain && machine_puts_fence(r) &&
            keys_access_rule_applies_to_key(c->key, KEYS_WHO_VERBS, UINT32_MAX);
-}
-
-bool machine_trusts_door(const struct request *r)
-{
-    return machine_puts_fence(r) || machine_publishes(r) ||
-           (r->type == REQUEST_TXN && asks_of_seal(&r->txn));
 }
 
 /* The verbs put and delete include propose, but their grants hold no permission on the keys of

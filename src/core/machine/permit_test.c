@@ -265,12 +265,13 @@ TEST(permit_compares_of_the_seal)
     struct kv_compare same = { .key = SPAN("confman/seal/secret"), .target = KV_IF_MOD };
     struct kv_op put = { .type = KV_OP_PUT, .put = { .key = SPAN("w1") } };
     struct request txn = { .type = REQUEST_TXN, .txn = { &same, &put, NULL, 1, 1, 0, NULL } };
-    EXPECT(permits(&b, &txn, "alice") == ERR_OK && machine_trusts_door(&txn));
+    EXPECT(permits(&b, &txn, "alice") == ERR_OK);
     txn.plain = true; /* a client's own question tells it which namespaces there are */
     EXPECT(permits(&b, &txn, "alice") == DENIED && permits(&b, &txn, "root") == ERR_OK);
     struct kv_op inner = { .type = KV_OP_TXN, .txn = &txn.txn };
     struct request outer = { .type = REQUEST_TXN, .txn = { .failure = &inner, .n_failure = 1 } };
-    EXPECT(machine_trusts_door(&outer));
+    outer.plain = true;
+    EXPECT(permits(&b, &outer, "alice") == DENIED);
     txn.plain = false;
     same.target = KV_IF_VALUE;
     EXPECT(permits(&b, &txn, "alice") == DENIED);

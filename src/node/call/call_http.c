@@ -510,7 +510,7 @@ static bool wants_latest_local_view(const struct call *call)
            rest->request.type == REQUEST_STATUS;
 }
 
-static void plan_rest_caught_up(struct call *call)
+void call_plan_rest_after_catching_up(struct call *call)
 {
     call_prepare_rest(call);
     plan_rest(call);
@@ -519,9 +519,9 @@ static void plan_rest_caught_up(struct call *call)
 static void rest_parsed(struct call *call)
 {
     if (validates_on_old_state(call))
-        call_await_read_index(call, CALL_STRICT, plan_rest_caught_up);
+        call_await_read_index(call, CALL_STRICT, call_plan_rest_after_catching_up);
     else if (wants_latest_local_view(call))
-        call_await_read_index_unauthenticated(call, plan_rest_caught_up);
+        call_await_read_index_unauthenticated(call, call_plan_rest_after_catching_up);
     else
         plan_rest(call);
 }

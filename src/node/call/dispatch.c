@@ -136,14 +136,20 @@ static void run_denied_messages(struct call_request *request)
  * the leader and then dispatches the message again. Without a quorum, it decides on the state that
  * it has. Returns false if the denial is already final.
  *
- * Only etcd's API uses this. REST writes catch up earlier, in call_http.c. */
+ * Of the REST API, only writes of plain keys need this. Its other writes have caught up already. */
 static bool retry_after_catching_up(struct call *call, const struct request *r, struct span message)
 {
     static const struct call_ops ops = { .run = run_denied_messages, .gone = free_held_messages };
     struct node *n = call->node;
-    if (call->rest || call_flagd(call) || !r->auth_revision || replica_members(n)->alone ||
+    if (call_flagd(call) || !r->auth_revision || replica_members(n)->alone ||
         read_barrier_is_unnecessary(n))
         return false;
+    if (call->rest) {
+        bool retries = request_writes(r) && rest_is_raw_kv_request(call->rest) && !call->current;
+        if (retries)
+            call_await_read_index(call, CALL_STRICT, call_plan_rest_after_catching_up);
+        return retries;
+    }
     struct held_messages *held = find_held_messages(call, &ops);
     if (held) {
         hold_next_message(held, message);
@@ -227,19 +233,18 @@ static enum err store_check_stalled(struct call *call, const struct request *r)
     return local || r->type == REQUEST_WATCH_ADD ? ERR_UNHEALTHY : ERR_OK;
 }
 
-/* Validates a request to the store, and in some cases authorizes it. Usually the state machine
- * checks permissions later, when it serves the read or applies the write. Anonymous requests, and
- * writes in a single-server cluster, are always authorized here.
+/* Validates a request to the store, and in some cases authorizes it. The state machine checks
+ * permissions later, when it serves the read or applies the write. Anonymous requests, writes of
+ * keys, and all writes in a single-server cluster are authorized here too. Admission and validation
+ * read stored data, so whether a write of keys reaches the log would otherwise reveal that data.
  *
  * Errors are reported in etcd's order: invalid keys, then permissions, then all others. */
 static enum err store_authorize(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
-    bool later = request_writes(r)
-                     ? !replica_members(n)->alone && !(r->plain && machine_trusts_door(r))
-                     : reads_state(r);
     bool keys = r->type == REQUEST_RANGE || r->type == REQUEST_PUT || r->type == REQUEST_DELETE ||
                 r->type == REQUEST_TXN;
+    bool later = request_writes(r) ? !keys && !replica_members(n)->alone : reads_state(r);
     enum err e = keys ? request_check(r, &n->turn) : ERR_OK;
     if (e == ERR_OK && call->rest)
         e = rest_validate_author(call->rest, r->author);
