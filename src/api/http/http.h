@@ -92,7 +92,7 @@ bool http_method_in_list(const char *methods, struct span method);
 bool http_body_is_json(const struct http_request *r);
 /* True if the body has the Content-Type of an HTML form, or none at all. Any web page could send
  * such a body without a CORS preflight (HTML 4.10.21, Fetch 2.2.2). */
-bool http_body_is_form(const struct http_request *r);
+bool http_body_needs_no_cors_preflight(const struct http_request *r);
 
 /* Encodes an error in the format of one API, as http_build_error does for REST. */
 typedef void http_error_encoder(enum err e, const char *detail, struct arena *arena,

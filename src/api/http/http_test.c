@@ -49,13 +49,13 @@ TEST(http_types_of_bodies)
 {
     struct http_header type;
     struct http_request r = put_of(&type, "Application/JSON; charset=utf-8");
-    EXPECT(http_body_is_json(&r) && !http_body_is_form(&r));
+    EXPECT(http_body_is_json(&r) && !http_body_needs_no_cors_preflight(&r));
     r = put_of(&type, "application/x-www-form-urlencoded");
-    EXPECT(http_body_is_json(&r) && http_body_is_form(&r));
+    EXPECT(http_body_is_json(&r) && http_body_needs_no_cors_preflight(&r));
     r.method = SPAN("POST");
     EXPECT(!http_body_is_json(&r));
     r.header_count = 0;
-    EXPECT(http_body_is_json(&r) && http_body_is_form(&r));
+    EXPECT(http_body_is_json(&r) && http_body_needs_no_cors_preflight(&r));
 }
 
 static bool ends_with(struct span s, const char *end)

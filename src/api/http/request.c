@@ -54,7 +54,7 @@ bool http_body_is_json(const struct http_request *r)
            (span_is(r->method, "PUT") && is_type(type, "application/x-www-form-urlencoded"));
 }
 
-bool http_body_is_form(const struct http_request *r)
+bool http_body_needs_no_cors_preflight(const struct http_request *r)
 {
     struct span type;
     if (!http_header_find(r, "content-type", &type) || !type.len)

@@ -275,7 +275,8 @@ static void drop_unchanged(struct change_set *c, const struct kv *kv, enum rewri
     c->n = c->n_faults ? c->n : kept;
 }
 
-void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct arena *arena)
+void change_set_check_versions_and_drop_noops(struct change_set *c, const struct kv *kv,
+                                              struct arena *arena)
 {
     drop_unchanged(c, kv, REWRITE_NEVER, arena);
 }

@@ -400,7 +400,7 @@ struct change_set {
     const struct config_callbacks *world;
     struct config_write_options *consent;
     int64_t now_ms;       /* Unix time */
-    struct change *items; /* sorted by key after change_set_drop_noops */
+    struct change *items; /* sorted by key after change_set_check_versions_and_drop_noops */
     size_t n, cap;
     size_t unchanged; /* requested changes that would have no effect */
     /* The request may set a key to the value that it already has, which needs no write. If such a
@@ -499,7 +499,8 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv,
                                   struct arena *arena) MUST_CHECK;
 /* Looks up the current versions, drops changes that have no effect, and sorts by key. Records an
  * error for a version mismatch and for a duplicate key. */
-void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct arena *arena);
+void change_set_check_versions_and_drop_noops(struct change_set *c, const struct kv *kv,
+                                              struct arena *arena);
 /* A request can name keys that it ends up not changing, for example because they already have the
  * requested value. Returns the ID of an active rollout on one of those keys, or 0. Call this after
  * the commit, because the commit may end the rollout. */

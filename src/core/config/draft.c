@@ -391,7 +391,7 @@ static struct change_set *copy_changed_items(const struct change_set *c, const s
     *copy = *c;
     copy->items = ARENA_ARRAY(arena, struct change, c->n + 1);
     memcpy(copy->items, c->items, c->n * sizeof(*c->items));
-    change_set_drop_noops(copy, kv, arena);
+    change_set_check_versions_and_drop_noops(copy, kv, arena);
     return copy;
 }
 

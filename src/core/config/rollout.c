@@ -254,7 +254,7 @@ static bool read_items(struct rollout_start *s, const struct kv *kv, struct aren
         return refuse(out, e, NULL);
     if (awaits_previous_rollout(s))
         return refuse(out, ERR_DRAFT_STATE, "its previous rollout is still ending: try again");
-    change_set_drop_noops(c, kv, arena);
+    change_set_check_versions_and_drop_noops(c, kv, arena);
     if (!c->n && !c->n_faults)
         return refuse(out, ERR_ROLLOUT_INVALID, "it would change nothing");
     change_set_build_txn(c, arena, out);
@@ -681,7 +681,7 @@ static const char *build_final_txn(const struct rollout *r, struct change_set *c
     struct change_outcome out;
     struct kv_txn guards;
     c->log = r->plan.change_log;
-    change_set_drop_noops(c, kv, arena);
+    change_set_check_versions_and_drop_noops(c, kv, arena);
     change_set_build_txn(c, arena, &out);
     if (out.kind != OUTCOME_WRITES)
         return "it cannot be written as one transaction";

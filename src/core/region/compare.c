@@ -496,8 +496,8 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
      * deleted since. In that case, replace the entry with a tombstone, so that no conflict is
      * recorded. reshare.c removes the tombstone later. */
     if (region_entry_predates_prefix_rule_change(*y->state, &here) && c->theirs.n &&
-        !region_prefix_data_may_be_from_backup(*y->state,
-                                               region_entry_find_prefix_rule(*y->state, &here))) {
+        !region_resent_prefix_keys_may_be_outdated(
+            *y->state, region_entry_find_prefix_rule(*y->state, &here))) {
         next.there = THERE_DELETED;
         next.hlc = here.hlc;
         next.origin = c->theirs.items[0].origin;

@@ -132,7 +132,7 @@ bool region_continue_rereplicating_entries(struct region_sync *sync)
     uint32_t group = rule->group;
     if (move.kind == REGION_MOVE_OPEN &&
         sync->status.doubtful_copy_epoch != state_table(s)->epoch &&
-        region_prefix_data_may_be_from_backup(s, rule)) {
+        region_resent_prefix_keys_may_be_outdated(s, rule)) {
         sync->status.doubtful_copy_epoch = state_table(s)->epoch;
         /* The keys may come from an outdated backup. Do not send them until the next call, so that
          * the node can first report the possible data loss. */

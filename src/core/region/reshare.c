@@ -134,8 +134,8 @@ bool region_key_is_awaiting_resent_entry(const struct region_state *s, struct sp
     return find_copier(r, rule) != 0;
 }
 
-bool region_prefix_data_may_be_from_backup(const struct region_state *s,
-                                           const struct region_prefix_rule *rule)
+bool region_resent_prefix_keys_may_be_outdated(const struct region_state *s,
+                                               const struct region_prefix_rule *rule)
 {
     const struct region_table *t = state_table(s);
     uint64_t copier = find_copier(s->table, rule);
@@ -184,7 +184,7 @@ static bool founder_has_newer_keys(const struct region_state *s,
     const struct region_table *t = state_table(s);
     if (!region_has_copy_recovery(s) ||
         !region_is_in_replication_group(t, rule->founder, rule->group) ||
-        region_prefix_data_may_be_from_backup(s, rule))
+        region_resent_prefix_keys_may_be_outdated(s, rule))
         return false;
     for (size_t i = t->n_ended; i-- > 0 && !span_equal(t->ended[i].name, rule->founder);)
         if (span_equal(t->ended[i].name, regions_local_name(s->table)))

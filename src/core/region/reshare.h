@@ -45,8 +45,8 @@ bool region_resent_entry_is_older_than_local(const struct region_state *s,
  * - The original sender failed, and a fallback region took over.
  * - The fallback region has ever been restored, rolled back or removed. It does not matter when,
  *   because the region table does not say whether that was before or after the rule change. */
-bool region_prefix_data_may_be_from_backup(const struct region_state *s,
-                                           const struct region_prefix_rule *rule);
+bool region_resent_prefix_keys_may_be_outdated(const struct region_state *s,
+                                               const struct region_prefix_rule *rule);
 /* Returns the timestamp of the last prefix rule change that this region has acknowledged. (Every
  * region must acknowledge such a change.) Returns UINT64_MAX if this region is not in the region
  * table. */

@@ -57,7 +57,7 @@ bool tls_key_types_are_widely_supported(struct span certificates);
  * another thread than the mesh's state: the caller must judge what tls_peer_mesh gives before it
  * reads a request. */
 #define TLS_MESH_ORGANIZATION "confman mesh"
-void tls_context_set_mesh_roots(struct tls_context *c, struct span roots);
+void tls_context_request_mesh_client_certs(struct tls_context *c, struct span roots);
 /* Appends the peer's certificate as PEM if it claims to be of the mesh. */
 bool tls_peer_mesh(const struct tls *t, struct buf *out);
 /* Appends the peer's certificate and its intermediate CAs as DER, if it has shown one. */

@@ -61,7 +61,7 @@ void tls_request_mesh_client_cert(struct tls_context *c, SSL *ssl)
     CHECK(SSL_set_session_id_context(ssl, context, sizeof(context)) == 1);
 }
 
-void tls_context_set_mesh_roots(struct tls_context *c, struct span roots)
+void tls_context_request_mesh_client_certs(struct tls_context *c, struct span roots)
 {
     sk_X509_NAME_pop_free(c->mesh_roots, X509_NAME_free);
     c->mesh_roots = NULL;

@@ -27,7 +27,7 @@ void listen_set_mesh_ca_roots(struct node *n, struct span roots)
     bool is_first = roots.len && !n->state.serve->has_mesh_ca;
     n->state.serve->has_mesh_ca = roots.len > 0;
     if (n->state.serve->tls)
-        tls_context_set_mesh_roots(n->state.serve->tls, roots);
+        tls_context_request_mesh_client_certs(n->state.serve->tls, roots);
     /* Schedule each connection's mesh certificate to be verified against the new roots. The
      * connections are spaced 10 ms apart, because verifying a signature is slow. */
     int64_t at_ms = loop_wall_ms(n->loop);

@@ -51,7 +51,7 @@ static void respond(struct consul_query *q, struct span body, bool zipped, bool 
     if (zipped)
         http_answer_add_header(&a, "content-encoding", SPAN("gzip"));
     if (q->call.kind == CONSUL_LOCAL)
-        consul_add_readable_instances_header(q, &a);
+        consul_tell_agent_which_instances_caller_may_read(q, &a);
     else
         consul_add_meta_headers(q, consul_keep_index_monotonic(index, q->call.index), &a);
     consul_respond(q->owner, &a);

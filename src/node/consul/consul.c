@@ -273,7 +273,8 @@ static struct span select_readable(struct consul_query *q, struct span list)
     return arena_take(arena, &b);
 }
 
-void consul_add_readable_instances_header(struct consul_query *q, struct http_answer *a)
+void consul_tell_agent_which_instances_caller_may_read(struct consul_query *q,
+                                                       struct http_answer *a)
 {
     struct span list;
     if (q->agent_node.len && http_header_find(&q->owner->http, CONSUL_READABLE_HEADER, &list))
@@ -286,7 +287,7 @@ static void read_agent(struct consul_query *q, const struct catalog *c)
     struct buf body;
     buf_open(&body, &q->owner->node->alloc);
     consul_encode_catalog_response(q, c, &body, &a);
-    consul_add_readable_instances_header(q, &a);
+    consul_tell_agent_which_instances_caller_may_read(q, &a);
     struct span hash = header_of(&a, "x-consul-contenthash");
     if (hash.len && span_equal(hash, q->call.hash) && !q->request.timed_out)
         wait_for_change(q, consul_remaining_blocking_wait_ms(q));

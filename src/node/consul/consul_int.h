@@ -202,7 +202,8 @@ void consul_cache_invalidate(struct node *n);
 /* Tells `confman agent` which of its instances the caller may read. The agent lists the instances
  * in the request's CONSUL_READABLE_HEADER, and the same header in the response lists the readable
  * ones. */
-void consul_add_readable_instances_header(struct consul_query *q, struct http_answer *a);
+void consul_tell_agent_which_instances_caller_may_read(struct consul_query *q,
+                                                       struct http_answer *a);
 /* Responds with an error and returns true if the request's region or this one has been removed. */
 bool consul_refuse_if_datacenter_was_removed(struct consul_query *q) MUST_CHECK;
 struct consul_sessions {

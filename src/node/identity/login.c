@@ -308,7 +308,7 @@ static bool find_cookie(const struct call *call, const struct http_request *head
 {
     struct span cookie;
     if (call->method || !login_find_cookie(head, REST_SESSION_COOKIE "=", &cookie) ||
-        !gateway_same_place(head, call->from->tls) || http_body_is_form(head))
+        !gateway_same_place(head, call->from->tls) || http_body_needs_no_cors_preflight(head))
         return false;
     *said = cookie;
     return true;

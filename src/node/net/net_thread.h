@@ -240,7 +240,7 @@ void net_thread_join(
     struct net_thread *t); /* call after net_thread_abort_all_conns for all threads */
 void net_thread_free(struct net_thread *t);
 void net_thread_release_conn(struct net_conn *c);
-void net_thread_close_stream_early_if_small(
+void net_core_release_stream_if_response_is_small(
     struct net_stream *s); /* called when the response is complete */
 
 static inline struct record *net_thread_add_command(struct net_conn *c, enum order_kind kind)
