@@ -69,13 +69,12 @@ void *run_alloc(struct run *r, size_t size); /* NULL: the scratch is full, the e
 bool run_fail(struct run *r, const char *type);
 
 /* Scanning STEP_BYTES of text costs one step; an item of a list counts as STEP_ITEM_BYTES. */
-enum { STEP_BYTES = 256, STEP_ITEM_BYTES = 4, STEP_LOOKUPS = 4 };
+enum { STEP_BYTES = 256, STEP_ITEM_BYTES = 4, STEP_LOOKUPS = 4, STEP_PARSE_COST = 16 };
 bool run_charge(struct run *r, size_t bytes); /* Returns false if no steps are left. */
 /* Like run_charge, for text that is parsed byte by byte, which is much slower than comparing it. */
 static inline bool run_charge_parsing(struct run *r, size_t bytes)
 {
-    enum { PARSE_COST = 16 };
-    return bytes < STEP_BYTES || run_charge(r, bytes * PARSE_COST);
+    return bytes < STEP_BYTES || run_charge(r, bytes * STEP_PARSE_COST);
 }
 /* Whether values that do not fit an operation are errors. In a flag's rule they are not, as with
  * flagd: what cannot be compared differs, and what is no list is empty. */

@@ -347,6 +347,7 @@ TEST(flag_steps_count_the_parsing_of_long_text)
     enum { TEXT_BYTES = 3200, STEPS = 10000 };
     static const char *const rules[][2] = {
         { "\"substr\":[", ",-1" },
+        { "\"in\":[\"010\",", "" },
         { "\"sem_ver\":[", ",\">\",\"1.0.0\"" },
         { "\"version\":[\"launchdarkly\",", ",\">\",\"1.0.0\"" },
     };

@@ -277,7 +277,8 @@ EAGER(in)
     /* run_text converts null, lists and objects to "", which every string contains. */
     if (n > 1 && a[1].type == FVAL_TEXT && a[0].type != FVAL_NULL && a[0].type <= FVAL_TEXT) {
         struct span s = run_text(r, &a[0]);
-        if (!s.data)
+        /* In repetitive text, memmem compares the substring at almost every position. */
+        if (!s.data || !run_charge(r, (size_t)a[1].n * STEP_PARSE_COST))
             return false;
         found = memmem(a[1].text, a[1].n, s.data, s.len) != NULL;
     }
