@@ -303,8 +303,8 @@ void change_set_record_unchanged_key(struct change_set *c, struct span key);
 struct change_set *draft_find_flags_due_to_be_enabled_or_deleted(const struct kv *kv,
                                                                  struct arena *arena);
 /* Removes the changes that would only write a key's current value again, like
- * change_set_check_versions_and_drop_noops. It keeps such a change if writing it would end a running rollout of the
- * key (see change_would_end_active_rollout). */
+ * change_set_check_versions_and_drop_noops. It keeps such a change if writing it would end a
+ * running rollout of the key (see change_would_end_active_rollout). */
 void change_set_drop_noops_unless_they_end_rollout(struct change_set *c, const struct kv *kv,
                                                    struct arena *arena);
 /* Builds the transaction, unless the set has errors, is empty or is too large.

@@ -557,7 +557,7 @@ static struct span user_of(const struct call *call)
                                            : login_connection_user(call);
 }
 
-uint64_t admit_hash_user_or_host(const struct call *call)
+uint64_t call_hash_user_or_host(const struct call *call)
 {
     struct span user = user_of(call);
     const char *peer = call->from ? call->from->peer : "", *port = strrchr(peer, ':');
@@ -631,7 +631,7 @@ enum err admit_reserve_memory(struct call *call, size_t bytes)
         return ERR_ANSWER_TOO_LARGE;
     }
     if (!call->answer_bytes)
-        call->answer_owner = admit_hash_user_or_host(call);
+        call->answer_owner = call_hash_user_or_host(call);
     if (s->answer_bytes + bytes > s->answer_bytes_max || exceeds_share(call, bytes)) {
         admit_count_refusal(call);
         begin_eviction(call);

@@ -82,6 +82,3 @@ bool admit_has_space_for_new_stream(const struct node *n);
 void admit_record_stream_send_queue_size(struct call *call);
 /* Called every second. Measures the queues, and aborts unread streams if they hold too much. */
 void admit_abort_slow_streams_if_over_memory_limit(struct node *n);
-
-/* Identifies the call's user or, if there is none, its host. The lowest bit is always set. */
-uint64_t admit_hash_user_or_host(const struct call *call);

@@ -299,6 +299,8 @@ size_t call_queued_bytes(const struct call *call); /* bytes queued but not yet s
 /* Marks a connection as carrying secrets. Shared buffers are wiped at the end of the iteration, and
  * from now on the connection's own buffers are wiped when freed. */
 void conn_mark_sensitive(struct conn *c);
+/* Identifies the call's user or, if there is none, its host. The lowest bit is always set. */
+uint64_t call_hash_user_or_host(const struct call *call);
 
 /* ---- the REST API; node/server/routes.c lists its handlers ---- */
 

@@ -42,7 +42,7 @@ static uint16_t class_of_hash(uint64_t hash)
  * restrains it. */
 void cooldown_classify_http_request(struct call *call, const struct http_request *r)
 {
-    uint64_t hash = hash_bytes(r->method, admit_hash_user_or_host(call));
+    uint64_t hash = hash_bytes(r->method, call_hash_user_or_host(call));
     hash = hash_bytes(route_prefix(r->path), hash);
     for (size_t i = 0; i < r->header_count; i++)
         if (carries_credential(r->headers[i].name))
@@ -55,7 +55,7 @@ inline void cooldown_classify_call(struct call *call)
     if (call->cost_class)
         return;
     uint64_t method = call->method ? (uint64_t)call->method->number : 0;
-    call->cost_class = class_of_hash(admit_hash_user_or_host(call) + method);
+    call->cost_class = class_of_hash(call_hash_user_or_host(call) + method);
 }
 
 bool cooldown_delays_call(const struct call *call)

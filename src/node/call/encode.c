@@ -80,7 +80,7 @@ static void enqueue(struct call *call, struct encoder *encoder, call_store_encod
     call_save_revision_and_consistency_headers(call);
     call_push_work_item(call, &j->work, &ops);
     call_hold(call);
-    thread_submit_for_client(s->encode_worker, &j->job, admit_hash_user_or_host(call));
+    thread_submit_for_client(s->encode_worker, &j->job, call_hash_user_or_host(call));
 }
 
 void call_run_response_encoder(struct call *call, struct encoder *encoder, call_encoded_fn *done,

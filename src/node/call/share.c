@@ -140,7 +140,7 @@ void call_enqueue_for_fair_scheduling(struct call *call,
     struct share *s = &n->state.serve->share;
     struct postponed *p = mem_alloc(&n->alloc, sizeof(*p));
     *p = (struct postponed){ .call = call, .resume = resume, .e = e };
-    p->queue = &s->queues[admit_hash_user_or_host(call) % SHARE_QUEUES];
+    p->queue = &s->queues[call_hash_user_or_host(call) % SHARE_QUEUES];
     cooldown_classify_call(call);
     call_hold(call);
     *(c->postponed ? &c->last_postponed->next : &c->postponed) = p;

@@ -1,5 +1,4 @@
 /* The worker threads of the Vault API. */
-#include "node/call/admit.h"
 #include "node/vault/vault_int.h"
 
 struct vault_job {
@@ -66,7 +65,7 @@ bool vault_run_on_worker(struct vault_work *w, enum vault_lane lane,
 {
     struct node *n = w->node;
     struct vault_state *s = vault_state(n);
-    uint64_t client = admit_hash_user_or_host(w->call);
+    uint64_t client = call_hash_user_or_host(w->call);
     if (is_full_for_client(s->lanes[lane], client)) {
         n->metrics.vault_jobs_full++;
         return vault_check_err(w, ERR_OVERLOADED);
