@@ -346,6 +346,21 @@ TEST(schema_skips_patterns_that_cannot_change_the_result)
     EXPECT(all_back());
 }
 
+TEST(schema_steps_count_the_text_that_a_format_checks)
+{
+    static const struct schema_options formats = { .draft = DRAFT_2020_12, .formats = true };
+    const struct span schema = SPAN("{\"format\":\"uri-reference\"}");
+    struct schema *s;
+    open_arena();
+    report = (struct schema_report){ .arena = &arena };
+    EXPECT(schema_compile(schema, &formats, &heap, &s, &report) == ERR_OK);
+    struct jdoc v = { .type = JDOC_STRING, .text = span_text(repeat("a", 16000)) };
+    report.steps = 0;
+    EXPECT(schema_validate(s, &v, &report) == ERR_OK && report.steps > 1000);
+    schema_free(s);
+    EXPECT(all_back());
+}
+
 TEST(schema_steps_count_skipping_evaluated_children)
 {
     open_arena();

@@ -8,7 +8,12 @@ enum { SEEN_NONE = -1 };
 /* One step pays for skipping this many items or fields that are already evaluated. */
 enum { SEEN_STEP_BITS = 64 };
 /* The bytes that one step pays for, by how fast they are read. */
-enum { NUMBER_STEP_BYTES = 16, TEXT_STEP_BYTES = 64, NAME_STEP_BYTES = 1024 };
+enum {
+    NUMBER_STEP_BYTES = 16,
+    FORMAT_STEP_BYTES = 16,
+    TEXT_STEP_BYTES = 64,
+    NAME_STEP_BYTES = 1024
+};
 
 /* Which resources we are in, innermost first: what $dynamicRef looks through from the far end. */
 struct scope {
@@ -388,8 +393,8 @@ static void check_pattern(struct asking *a, struct frame *f, const struct rule *
 
 static void check_format(struct asking *a, struct frame *f, const struct rule *rule)
 {
-    if (rule->format && f->value->type == JDOC_STRING && scan(a, f->value->text, TEXT_STEP_BYTES) &&
-        !rule->format(f->value->text))
+    if (rule->format && f->value->type == JDOC_STRING &&
+        scan(a, f->value->text, FORMAT_STEP_BYTES) && !rule->format(f->value->text))
         wrong(a, f, f->value, rule->value, "it is not of the format %.*s",
               SHOWN(rule->value->text));
 }
