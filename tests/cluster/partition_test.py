@@ -218,8 +218,10 @@ class PartitionTest(unittest.TestCase):
             self.put(a, "service/register", Name="web", ID=id,
                      Check={"CheckID": id, "TTL": "1h", "Status": status})
         # {ID: (first initial status, the minority's update, second initial status)}
-        cases = {"fails": ("passing", "fail", "critical"), "warns": ("passing", "fail", "warning"),
-                 "passes": ("critical", "pass", "passing"), "new": ("warning", "fail", "passing")}
+        # Only "new" depends on the order of the two sides' writes. It comes first, because the
+        # minority holds its first write for a second, which makes that order unambiguous.
+        cases = {"new": ("warning", "fail", "passing"), "fails": ("passing", "fail", "critical"),
+                 "warns": ("passing", "fail", "warning"), "passes": ("critical", "pass", "passing")}
         for id, (first, _, _) in cases.items():
             register(id, first)
         self.wait_for_merges(self.members)
