@@ -91,7 +91,7 @@ def test_a_denied_write_never_reaches_the_log():
 
 
 @confman_only
-def test_a_lagging_follower_accepts_a_write_that_was_just_permitted():
+def test_a_lagging_follower_does_not_deny_a_write_that_was_just_permitted():
     with Cluster(3, proxied=True) as cluster:
         leader, follower = cluster.leader(), cluster.followers()[0]
         root, nobody = enable_auth(leader)
@@ -115,3 +115,7 @@ def test_a_lagging_follower_accepts_a_write_that_was_just_permitted():
         grant(b"b")
         assert curl(follower.url + "/v1/keys/b", "-X", "PUT", "-H",
                     "Authorization: Bearer " + nobody[0][1], body=b'{"value": "7"}').status < 300
+
+        cluster.separate([follower.number], [n for n in cluster.members if n != follower.number])
+        grant(b"c")
+        assert "permission" not in error(api.Put, pb.PutRequest(key=b"c"), nobody)

@@ -118,7 +118,8 @@ bool call_buffer_message_until_read_index(struct call *call, struct span message
 static void run_denied_messages(struct call_request *request)
 {
     struct call *call = request->call;
-    if (!call_pass_or_await_read_barrier(request, CALL_AVAILABLE))
+    bool needs_quorum = call->writes || call->waiter.dry_run;
+    if (!call_pass_or_await_read_barrier(request, needs_quorum ? CALL_STRICT : CALL_AVAILABLE))
         return;
     struct span message, rest = take_held_messages(request);
     uint32_t len;
@@ -133,8 +134,9 @@ static void run_denied_messages(struct call_request *request)
 
 /* Handles a request that this member's current permissions deny. The caller may have been granted
  * the permission by a commit that this member has not applied yet. So the member catches up with
- * the leader and then dispatches the message again. Without a quorum, it decides on the state that
- * it has. Returns false if the denial is already final.
+ * the leader and then dispatches the message again. Without a quorum, a write fails with an
+ * error that clients retry, and any other request is decided on the state that the member has.
+ * Returns false if the denial is already final.
  *
  * Of the REST API, only writes of plain keys need this. Its other writes have caught up already. */
 static bool retry_after_catching_up(struct call *call, const struct request *r, struct span message)
