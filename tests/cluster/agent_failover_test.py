@@ -1,4 +1,4 @@
-"""`confman agent` does not move to a member that knows less than the agent has already served."""
+"""`confman agent` uses a member with a quorum, or else the most recent one that has a state."""
 import contextlib
 import subprocess
 import unittest
@@ -56,6 +56,23 @@ class FailoverTest(unittest.TestCase):
                     self.assertEqual(agent.must("GET", "kv/db?stale&raw"), "new")
                     self.assertEqual(addresses(ask(port, "db.service.consul")), ["192.0.2.1"])
                     await_heartbeats(agent, 1)
+
+    def test_the_agent_moves_to_a_quorum_that_does_not_know_its_host(self):
+        with cluster_with_consul(proxied=True) as cluster:
+            alone, *others = members = list(cluster.members.values())
+            cluster.settle()
+            for member in others:
+                member.kill()
+            cluster.separate([alone.number], [m.number for m in others])
+            with agent_of(members, free_both()) as agent:
+                agent.start().must("PUT", "agent/service/register", WEB)
+                agent.wait_for_log("has no quorum")
+                for member in others:
+                    member.start()
+                agent.wait_for_log("has a quorum")
+                wait_until(lambda: b'"web"' in curl("http://127.0.0.1:%d/v1/catalog/services"
+                                                    % others[0].consul_port).body,
+                           SECONDS, "the majority has the service")
 
     def test_a_member_with_an_empty_disk_counts_as_unreachable(self):
         port = free_both()

@@ -95,8 +95,6 @@ static void abandon_server(struct agent *a, size_t server, bool by_heartbeat)
 {
     a->servers.items[server].answers_without_quorum = false;
     agent_fail_over_from_server(&a->servers, server);
-    if (a->no_quorum)
-        (void)choose_most_recent_member(&a->servers);
     for (struct member_connection *c = a->connections, *next; c; c = next) {
         next = c->next;
         if (c->server == server && !c->exchange)
@@ -104,6 +102,7 @@ static void abandon_server(struct agent *a, size_t server, bool by_heartbeat)
         else if (c->server == server && by_heartbeat && c->exchange->repeatable)
             agent_set_timer(a, &c->exchange->timer, 0, on_timeout, c->exchange);
     }
+    agent_prefer_most_recent_member(a);
 }
 
 /* Handles a failed attempt to send a request, and retries at the next member if that is safe.
@@ -123,7 +122,9 @@ static void fail(struct upstream_request *x, const char *why, bool stale)
     if (!stale) {
         x->abandoned = x->sent;
         abandon_server(a, x->server, x == &a->sync.heartbeat);
-        x->server = (x->server + 1) % a->servers.n;
+        bool chosen = a->servers.items[a->servers.current].answers_without_quorum;
+        x->server =
+            chosen && x != &a->sync.heartbeat ? a->servers.current : (x->server + 1) % a->servers.n;
         x->tried++;
     }
     if (x->tried < a->servers.n && (x->repeatable || !x->sent)) {
@@ -159,18 +160,22 @@ static void move_reads_to_current(struct agent *a)
 {
     for (struct member_connection *c = a->connections; c; c = c->next) {
         struct upstream_request *x = c->exchange;
-        if (x && c->server != a->servers.current && x->repeatable && x != &a->sync.exchange)
+        if (x && c->server != a->servers.current && x->repeatable && x != &a->sync.exchange &&
+            x != &a->sync.heartbeat)
             agent_set_timer(a, &x->timer, 0, move_to_current, x);
     }
     agent_dns_prefer_server(a, a->servers.current);
 }
 
-bool agent_prefer_most_recent_member(struct agent *a)
+void agent_prefer_most_recent_member(struct agent *a)
 {
-    size_t before = a->servers.current;
-    if (choose_most_recent_member(&a->servers))
-        move_reads_to_current(a);
-    return a->servers.current != before;
+    if (!choose_most_recent_member(&a->servers))
+        return;
+    move_reads_to_current(a);
+    /* Another member may lack the agent's provisional writes. */
+    if (a->servers.last_chosen != a->servers.current)
+        agent_schedule_anti_entropy(a, 0);
+    a->servers.last_chosen = a->servers.current;
 }
 
 /* From now on the agent sends heartbeats only to this member, so it would not notice if another
@@ -184,6 +189,7 @@ void agent_move_reads_to_member_with_quorum(struct agent *a, size_t server_index
     if (a->no_quorum)
         AGENT_LOG("member %s has a quorum, and the agent uses it", name);
     a->no_quorum = false;
+    a->servers.last_chosen = server_index;
     for (size_t i = 0; i < a->servers.n; i++)
         a->servers.items[i].answers_without_quorum = false;
     move_reads_to_current(a);

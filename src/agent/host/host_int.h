@@ -66,6 +66,7 @@ struct agent_server {
 struct agent_servers {
     struct agent_server items[AGENT_SERVERS_MAX];
     size_t n, current;
+    size_t last_chosen; /* the member that the heartbeats last led the agent to use */
 };
 /* If `server_index` is the preferred member, makes the next member in the list the preferred
  * one. */
@@ -116,10 +117,9 @@ bool agent_response_reports_provisional_write(const struct http1_response *r);
  * reports no quorum. */
 void agent_move_reads_to_member_with_quorum(struct agent *a, size_t server_index);
 void agent_record_that_member_lacks_quorum(struct agent *a, size_t server_index);
-/* Call while no member has a quorum. Of the members that answer heartbeats, prefers the one with
- * the highest revision, and moves waiting reads to it. Returns true if the preferred member has
- * changed. */
-bool agent_prefer_most_recent_member(struct agent *a);
+/* Of the members that answer heartbeats without a quorum, prefers the one with the highest
+ * revision, and moves waiting reads to it. Does nothing if there are no such members. */
+void agent_prefer_most_recent_member(struct agent *a);
 /* Returns the connect timeout, after which the next member is tried. */
 int64_t agent_connect_timeout_ms(const struct agent *a);
 /* Returns the HTTP header lines with this node's name and the ACL token. `token` may be empty. */

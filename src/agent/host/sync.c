@@ -187,8 +187,8 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
     server->revision = agent_parse_history_header(r).applied_revision;
     a->sync.next_to_query = (x->server + 1) % a->servers.n;
     /* Prefer a member with a quorum. A member without one cannot pass heartbeats to the leader, and
-     * its state becomes stale. */
-    if (r->status == 200 && span_is(quorum, "true")) {
+     * its state becomes stale. The member that has a quorum may not know this host yet. */
+    if (span_is(quorum, "true") && (r->status == 200 || server->answers_without_quorum)) {
         if (a->no_quorum || a->sync.record_unsent || a->sync.unconfirmed)
             agent_schedule_anti_entropy(a, 0);
         if (a->no_quorum)
@@ -199,8 +199,7 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
     } else {
         if (!server->answers_without_quorum)
             agent_fail_over_from_server(&a->servers, x->server);
-        if (a->no_quorum && agent_prefer_most_recent_member(a))
-            agent_schedule_anti_entropy(a, 0);
+        agent_prefer_most_recent_member(a);
     }
     a->sync.node_unsent = a->sync.node_unsent || agent_is_not_found_response(r);
     if (r->status != 200 || agent_detect_cluster_restored_from_backup(a, r))
