@@ -60,6 +60,22 @@ class RolesCase(unittest.TestCase):
 class StalledMemberTest(RolesCase):
     members = 3
 
+    def test_a_token_first_used_at_a_lagging_follower_gets_its_roles(self) -> None:
+        member, now = self.follower, int(time.time())
+        first, second, newest = (self.issuer.token(groups=groups, iat=now - age)
+                                 for groups, age in (([], 600), (["dev"], 300), ([], 0)))
+        self.assertEqual(roles(member, first), [])
+        with hung_disk(member):
+            self.assertEqual(roles(self.leader, second), ["dev"])
+            ask(member, "GET", "services", token=newest, status=200)
+        ask(member, "PUT", "config/caught-up", {"value": 1}, status=201,
+            args=("-u", "root:" + PASSWORD))
+        wait_until(lambda: roles(member, newest) == [], 30, "the newest token revokes the role")
+        # The second token is still cached, so the newest one did not have to wait for its expiry.
+        verified = self.leader.metrics()["confman_oidc_tokens_total"]
+        self.assertEqual(roles(self.leader, second), [])
+        self.assertEqual(self.leader.metrics()["confman_oidc_tokens_total"], verified)
+
     def test_a_grant_is_postponed(self) -> None:
         member = self.follower
         known, more = (self.issuer.token(groups=g) for g in (["admin"], ["admin", "dev"]))

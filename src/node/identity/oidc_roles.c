@@ -18,6 +18,9 @@
  * refreshed at most once per this interval. Otherwise each of a client's many tokens would cause a
  * write. */
 enum { REFRESH_S = OIDC_SKEW_S };
+/* A follower may have judged a token by an outdated record, and its update of the record then
+ * fails. So after proposing an update, it verifies the token again after this time. */
+enum { REVERIFY_MS = 1000 };
 
 struct rule_state {
     int64_t id;
@@ -215,7 +218,8 @@ int64_t oidc_compute_role_changes_from_claims(struct call *call, const struct oi
     load_record(o, goal->user, &r);
     /* First store which role mapping rules the token matched, and only then change the roles. Any
      * member that sees the new roles then also sees the matches. */
-    if (merge_token(o, &r, c, call->caller.by_login) && records)
+    bool proposes = merge_token(o, &r, c, call->caller.by_login) && records;
+    if (proposes)
         propose_record(o, &r);
     for (size_t i = 0; i < o->n_rules; i++) {
         struct span role = o->rules[i].role;
@@ -230,5 +234,8 @@ int64_t oidc_compute_role_changes_from_claims(struct call *call, const struct oi
         else if (until_s < valid_until_s)
             valid_until_s = until_s;
     }
-    return valid_until_s * 1000;
+    /* Named issuers are exempt, because their tokens would keep overriding each other. */
+    int64_t reverify_ms = loop_wall_ms(n->loop) + REVERIFY_MS;
+    bool tentative = proposes && !replica_is_leader(n) && !o->is.name[0];
+    return tentative && reverify_ms < valid_until_s * 1000 ? reverify_ms : valid_until_s * 1000;
 }
