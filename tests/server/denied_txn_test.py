@@ -1,5 +1,6 @@
 """A denied request reveals nothing about the data that it would have read or changed."""
 import base64
+import concurrent.futures
 import json
 
 import grpc
@@ -119,3 +120,16 @@ def test_a_lagging_follower_does_not_deny_a_write_that_was_just_permitted():
         cluster.separate([follower.number], [n for n in cluster.members if n != follower.number])
         grant(b"c")
         assert "permission" not in error(api.Put, pb.PutRequest(key=b"c"), nobody)
+
+
+@confman_only
+def test_a_leader_that_is_cut_off_does_not_deny_a_write():
+    """Its successor may have granted the permission."""
+    with Cluster(3, proxied=True) as cluster, concurrent.futures.ThreadPoolExecutor() as pool:
+        leader, others = cluster.leader(), cluster.followers()
+        _, nobody = enable_auth(leader)
+        cluster.separate([leader.number], [m.number for m in others])
+        rest = pool.submit(curl, leader.url + "/v1/config/a", "-X", "PUT", "-H",
+                           "Authorization: Bearer " + nobody[0][1], body=b'{"value": 1}')
+        assert "permission" not in error(Api(leader.endpoint).Put, pb.PutRequest(key=b"a"), nobody)
+        assert rest.result().status in (503, 504)

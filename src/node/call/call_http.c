@@ -510,18 +510,26 @@ static bool wants_latest_local_view(const struct call *call)
            rest->request.type == REQUEST_STATUS;
 }
 
-void call_plan_rest_after_catching_up(struct call *call)
+static void plan_rest_caught_up(struct call *call)
 {
     call_prepare_rest(call);
     plan_rest(call);
 }
 
+bool call_retry_rest_after_catching_up(struct call *call)
+{
+    if (call->current || !handler_of(call)->catches_up)
+        return false;
+    call_await_read_index(call, CALL_STRICT, plan_rest_caught_up);
+    return true;
+}
+
 static void rest_parsed(struct call *call)
 {
     if (validates_on_old_state(call))
-        call_await_read_index(call, CALL_STRICT, call_plan_rest_after_catching_up);
+        call_await_read_index(call, CALL_STRICT, plan_rest_caught_up);
     else if (wants_latest_local_view(call))
-        call_await_read_index_unauthenticated(call, call_plan_rest_after_catching_up);
+        call_await_read_index_unauthenticated(call, plan_rest_caught_up);
     else
         plan_rest(call);
 }

@@ -136,22 +136,18 @@ static void run_denied_messages(struct call_request *request)
  * the permission by a commit that this member has not applied yet. So the member catches up with
  * the leader and then dispatches the message again. Without a quorum, a write fails with an
  * error that clients retry, and any other request is decided on the state that the member has.
- * Returns false if the denial is already final.
- *
- * Of the REST API, only writes of plain keys need this. Its other writes have caught up already. */
+ * Returns false if the denial is already final. */
 static bool retry_after_catching_up(struct call *call, const struct request *r, struct span message)
 {
     static const struct call_ops ops = { .run = run_denied_messages, .gone = free_held_messages };
     struct node *n = call->node;
-    if (call_flagd(call) || !r->auth_revision || replica_members(n)->alone ||
-        read_barrier_is_unnecessary(n))
+    if (call_flagd(call) || !r->auth_revision || replica_members(n)->alone)
         return false;
-    if (call->rest) {
-        bool retries = request_writes(r) && rest_is_raw_kv_request(call->rest) && !call->current;
-        if (retries)
-            call_await_read_index(call, CALL_STRICT, call_plan_rest_after_catching_up);
-        return retries;
-    }
+    /* A leader that is cut off may have been replaced, so it confirms the denial of a write too. */
+    if (!request_writes(r) && (call->rest || read_barrier_is_unnecessary(n)))
+        return false;
+    if (call->rest)
+        return call_retry_rest_after_catching_up(call);
     struct held_messages *held = find_held_messages(call, &ops);
     if (held) {
         hold_next_message(held, message);
