@@ -74,6 +74,15 @@ class FailoverTest(unittest.TestCase):
                                                     % others[0].consul_port).body,
                            SECONDS, "the majority has the service")
 
+    def test_a_former_leader_that_cannot_send_reports_no_quorum(self):
+        with cluster_with_consul(proxied=True) as cluster:
+            muted, others = cluster.leader(), cluster.followers()
+            cluster.cut([muted.number], [m.number for m in others])
+            wait_until(lambda: muted.metrics()["confman_stalled"], SECONDS, "it is stalled")
+            answer = curl("http://127.0.0.1:%d/v1/agent/self" % muted.consul_port,
+                          "-H", "X-Confman-Node: host-a")
+            self.assertEqual(answer.headers["x-confman-quorum"], "false")
+
     def test_a_member_with_an_empty_disk_counts_as_unreachable(self):
         port = free_both()
         with cluster_with_consul() as cluster:

@@ -15,10 +15,10 @@ static void add_agent_headers(struct call *call, struct http_answer *a)
 {
     struct node *n = call->node;
     long long revision = (long long)kv_revision(n->machine.kv);
-    http_answer_add_header(a, CONSUL_QUORUM_HEADER,
-                           replica_leader_id(n) && !registry_is_accepting_writes_without_quorum(n)
-                               ? SPAN("true")
-                               : SPAN("false"));
+    /* A stalled member may still know a leader, for example if it can receive but not send. */
+    bool has_quorum = replica_leader_id(n) && !registry_is_accepting_writes_without_quorum(n) &&
+                      !replica_is_stalled(n);
+    http_answer_add_header(a, CONSUL_QUORUM_HEADER, has_quorum ? SPAN("true") : SPAN("false"));
     http_answer_add_header(a, CONSUL_HISTORY_HEADER,
                            arena_format_span(&call->arena, "%llu/%lld/%lld",
                                              (unsigned long long)n->header.cluster_id,
