@@ -882,6 +882,31 @@ class ProxyTest(AgentTest):
         self.assertEqual(addresses(ask(port, "web.service.consul")), ["127.0.0.1"])
         agent.wait_for_log("member 127.0.0.1:%d has no quorum" % old.server_port)
 
+    def test_a_ttl_check_outlasts_a_slow_write_ahead_of_its_update(self):
+        arrived, released = threading.Event(), threading.Event()
+
+        class Holds(Forwarder):
+            def do_PUT(self):
+                if self.path.endswith("/deregister/slow"):
+                    arrived.set()
+                    released.wait(SECONDS)
+                super().do_PUT()
+
+        member = self.serve(Holds)
+        member.member_port = self.node.consul_port
+        agent = self.agent(args=["--servers", "127.0.0.1:%d" % member.server_port])
+        for name in ("updated", "silent"):  # They expire in this order.
+            agent.must("PUT", "agent/check/register",
+                       {"Name": name, "TTL": "5s", "Status": "passing"})
+        slow = agent.send("PUT", "agent/service/deregister/slow")
+        self.assertTrue(arrived.wait(SECONDS))
+        update = agent.send("PUT", "agent/check/pass/updated")
+        wait_until(lambda: agent.must("GET", "agent/checks")["silent"]["Status"] == "critical",
+                   SECONDS, "the silent check expires")
+        self.assertEqual(agent.must("GET", "agent/checks")["updated"]["Status"], "passing")
+        released.set()
+        self.assertEqual((slow.result()[0], update.result()[0]), (404, 200))
+
     def test_a_blocking_query_outlasts_a_failure_of_each_member(self):
         held = []
 

@@ -105,6 +105,23 @@ static void abandon_server(struct agent *a, size_t server, bool by_heartbeat)
     agent_prefer_most_recent_member(a);
 }
 
+/* Sets x->server to a member at which the request has not failed yet. Returns false if there is
+ * none. Without a quorum, the most recent member comes first, except for a heartbeat. */
+static bool choose_next_server(struct upstream_request *x)
+{
+    const struct agent_servers *s = &x->agent->servers;
+    bool chosen = s->items[s->current].answers_without_quorum && x != &x->agent->sync.heartbeat;
+    _Static_assert(AGENT_SERVERS_MAX <= 32, "failed_servers has one bit for each member");
+    for (size_t i = 0; i < s->n; i++) {
+        size_t next = ((chosen ? s->current : x->server) + i) % s->n;
+        if (!(x->failed_servers >> next & 1)) {
+            x->server = next;
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Handles a failed attempt to send a request, and retries at the next member if that is safe.
  * `stale` means that the attempt used a kept-alive connection which the member may already have
  * closed. The retry then goes to the same member. */
@@ -122,12 +139,9 @@ static void fail(struct upstream_request *x, const char *why, bool stale)
     if (!stale) {
         x->abandoned = x->sent;
         abandon_server(a, x->server, x == &a->sync.heartbeat);
-        bool chosen = a->servers.items[a->servers.current].answers_without_quorum;
-        x->server =
-            chosen && x != &a->sync.heartbeat ? a->servers.current : (x->server + 1) % a->servers.n;
-        x->tried++;
+        x->failed_servers |= UINT32_C(1) << x->server;
     }
-    if (x->tried < a->servers.n && (x->repeatable || !x->sent)) {
+    if ((x->repeatable || !x->sent) && (stale || choose_next_server(x))) {
         attempt(x);
         return;
     }
@@ -235,14 +249,14 @@ static size_t count_idle(const struct agent *a)
     return n;
 }
 
-/* Resets the failure count of each waiting blocking query, because the cluster still answers
+/* Forgets the failures of each waiting blocking query, because the cluster still answers
  * heartbeats. A query gives up once it has failed at every member. It can wait for minutes, so
  * without this reset, unrelated failures could add up and end it. */
 static void forget_failures(struct agent *a)
 {
     for (struct member_connection *c = a->connections; c; c = c->next)
         if (c->exchange && c->exchange->wait_end_ms > loop_now_ms(a->loop))
-            c->exchange->tried = 0;
+            c->exchange->failed_servers = 0;
 }
 
 bool agent_response_reports_provisional_write(const struct http1_response *r)
@@ -399,7 +413,7 @@ void agent_upstream_send_request(struct agent *a, struct upstream_request *reque
     request->agent = a;
     request->server =
         request == &a->sync.heartbeat && a->no_quorum ? a->sync.next_to_query : a->servers.current;
-    request->tried = 0;
+    request->failed_servers = 0;
     request->sent = request->abandoned = request->was_rate_limited = false;
     buf_open(&request->request, &cli_heap);
     buf_format(&request->request, "%.*s %.*s HTTP/1.1\r\n%.*scontent-length: %zu\r\n\r\n",

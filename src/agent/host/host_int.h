@@ -95,7 +95,7 @@ struct upstream_request {
 
     struct agent *agent; /* NULL unless the exchange is running */
     struct buf request;
-    size_t tried;
+    uint32_t failed_servers; /* one bit for each member at which the request has failed */
     bool was_rate_limited;
     struct member_connection *connection; /* NULL during the pause after a rate limit */
     struct loop_timer timer;
@@ -528,6 +528,8 @@ bool agent_is_not_found_response(const struct http1_response *r);
 /* Records that the cluster has refused this ACL token, so that the agent also refuses the token's
  * writes while no member is reachable. */
 void agent_deny_offline_writes_for_token(struct agent *a, struct span token);
+/* True if an update of the TTL check `e`, with a trusted ACL token, is waiting to be applied. */
+bool agent_has_queued_update_by_owner(const struct agent_registration *e);
 void agent_free_queued_client_writes(struct agent *a);
 
 /* ---- agent.c ---- */

@@ -442,6 +442,30 @@ void agent_process_next_client_write(struct agent *a)
     drop_first(a);
 }
 
+/* Returns the first queued update of the check `e`, or NULL. */
+static const struct client_write *find_queued_update(const struct agent_registration *e)
+{
+    const struct client_write *w = e->agent->writes;
+    while (w && !(is_update(w->call.op) && span_equal(w->call.name, e->is.id)))
+        w = w->next;
+    return w;
+}
+
+bool agent_has_queued_update_by_owner(const struct agent_registration *e)
+{
+    const struct client_write *w = find_queued_update(e);
+    return w && is_allowed_without_member(w);
+}
+
+/* True if `w` is a check update that needs no member, and so need not wait behind other writes,
+ * each of which tries every member. */
+static bool skips_queue(struct client_write *w)
+{
+    struct span why;
+    return !w->agent->reachable && is_update(w->call.op) && !refusal_of(w, &why) &&
+           is_allowed_without_member(w) && !find_queued_update(target_of(w));
+}
+
 /* ---- requests ---- */
 
 static bool read_registration(struct client_write *w, struct span body, struct http_answer *refusal)
@@ -506,6 +530,11 @@ void agent_queue_client_write(struct agent_client *c, const struct http_request 
     struct http_request copy = http_request_copy(http, &w->arena, &bytes);
     if (!read_write(w, &copy, &refusal)) {
         agent_respond_text(c, refusal.status, refusal.body);
+        free_write(w);
+        return;
+    }
+    if (skips_queue(w)) {
+        apply(w, NULL);
         free_write(w);
         return;
     }
