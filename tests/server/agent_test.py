@@ -895,17 +895,19 @@ class ProxyTest(AgentTest):
         member = self.serve(Holds)
         member.member_port = self.node.consul_port
         agent = self.agent(args=["--servers", "127.0.0.1:%d" % member.server_port])
-        for name in ("updated", "silent"):  # They expire in this order.
+        for name in ("updated", "failed", "silent"):  # They expire in this order.
             agent.must("PUT", "agent/check/register",
                        {"Name": name, "TTL": "5s", "Status": "passing"})
         slow = agent.send("PUT", "agent/service/deregister/slow")
         self.assertTrue(arrived.wait(SECONDS))
-        update = agent.send("PUT", "agent/check/pass/updated")
+        updates = [agent.send("PUT", "agent/check/" + p) for p in ("pass/updated", "fail/failed")]
         wait_until(lambda: agent.must("GET", "agent/checks")["silent"]["Status"] == "critical",
                    SECONDS, "the silent check expires")
-        self.assertEqual(agent.must("GET", "agent/checks")["updated"]["Status"], "passing")
+        checks = agent.must("GET", "agent/checks")
+        self.assertEqual([checks[name]["Status"] for name in ("updated", "failed")],
+                         ["passing", "critical"])
         released.set()
-        self.assertEqual((slow.result()[0], update.result()[0]), (404, 200))
+        self.assertEqual([write.result()[0] for write in (slow, *updates)], [404, 200, 200])
 
     def test_a_blocking_query_outlasts_a_failure_of_each_member(self):
         held = []

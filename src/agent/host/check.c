@@ -401,7 +401,7 @@ static void on_ttl_expired(void *context)
     struct agent_registration *e = context;
     struct buf b;
     /* The update arrived in time, and is only waiting for a member or behind other writes. */
-    if (agent_has_queued_update_by_owner(e)) {
+    if (agent_has_queued_healthy_update(e)) {
         agent_set_timer(e->agent, &e->timer, AGENT_RETRY_MS, on_ttl_expired, e);
         return;
     }

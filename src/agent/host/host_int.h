@@ -528,8 +528,9 @@ bool agent_is_not_found_response(const struct http1_response *r);
 /* Records that the cluster has refused this ACL token, so that the agent also refuses the token's
  * writes while no member is reachable. */
 void agent_deny_offline_writes_for_token(struct agent *a, struct span token);
-/* True if an update of the TTL check `e`, with a trusted ACL token, is waiting to be applied. */
-bool agent_has_queued_update_by_owner(const struct agent_registration *e);
+/* True if an update of the TTL check `e` with a trusted ACL token is waiting to be applied, and
+ * does not report a failure. */
+bool agent_has_queued_healthy_update(const struct agent_registration *e);
 void agent_free_queued_client_writes(struct agent *a);
 
 /* ---- agent.c ---- */

@@ -442,19 +442,21 @@ void agent_process_next_client_write(struct agent *a)
     drop_first(a);
 }
 
-/* Returns the first queued update of the check `e`, or NULL. */
+/* Returns the last queued update of the check `e` that has a trusted ACL token, or NULL. */
 static const struct client_write *find_queued_update(const struct agent_registration *e)
 {
-    const struct client_write *w = e->agent->writes;
-    while (w && !(is_update(w->call.op) && span_equal(w->call.name, e->is.id)))
-        w = w->next;
-    return w;
+    const struct client_write *last = NULL;
+    for (const struct client_write *w = e->agent->writes; w; w = w->next)
+        if (is_update(w->call.op) && span_equal(w->call.name, e->is.id) &&
+            is_allowed_without_member(w))
+            last = w;
+    return last;
 }
 
-bool agent_has_queued_update_by_owner(const struct agent_registration *e)
+bool agent_has_queued_healthy_update(const struct agent_registration *e)
 {
     const struct client_write *w = find_queued_update(e);
-    return w && is_allowed_without_member(w);
+    return w && w->status != CATALOG_CRITICAL;
 }
 
 /* True if `w` is a check update that needs no member, and so need not wait behind other writes,
