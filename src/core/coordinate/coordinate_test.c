@@ -172,11 +172,9 @@ TEST(coordinate_lock_delay_holds)
     write_ops(w.plan.ops, w.plan.n_ops);
     EXPECT(entry("k").modified > before);
     EXPECT(release_k(9) == 0 && w.plan.n_ops == 0);
-    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
-                 "failed to lock key \"k\", lock is already held");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "failed to lock key \"k\" due to lock delay");
     w.now_ms += 4999;
-    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
-                 "failed to lock key \"k\", lock is already held");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "failed to lock key \"k\" due to lock delay");
     w.now_ms++;
     EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "");
     /* If a session has ended but its lock is still stored, the lock delay starts at the next
@@ -185,11 +183,9 @@ TEST(coordinate_lock_delay_holds)
     EXPECT_ERROR(run_one(COORDINATE_UNLOCK, "", B, 0), "");
     EXPECT_ERROR(run_one(COORDINATE_LOCK, "me", A, 0), "");
     end_session(A);
-    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
-                 "failed to lock key \"k\", lock is already held");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "failed to lock key \"k\" due to lock delay");
     w.now_ms += 4000;
-    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
-                 "failed to lock key \"k\", lock is already held");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "failed to lock key \"k\" due to lock delay");
     w.now_ms += 1001;
     EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "");
     EXPECT(teardown());
@@ -224,18 +220,15 @@ TEST(coordinate_lock_delay_outlives_a_deleted_key)
     EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv-about/k"), 0)) == 0);
     end_session(A);
     write_ops(&gone, 1);
-    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
-                 "failed to lock key \"k\", lock is already held");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "failed to lock key \"k\" due to lock delay");
     EXPECT(!kv_get(w.kv, SPAN("confman/kv/k"), 0));
     EXPECT(release_k(9) == w.now_ms + 5000);
     write_ops(w.plan.ops, w.plan.n_ops);
     EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv-about/k"), 0)) == 9);
     w.now_ms += 4999;
-    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
-                 "failed to lock key \"k\", lock is already held");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "failed to lock key \"k\" due to lock delay");
     EXPECT_ERROR(run_one(COORDINATE_SET, "plain", "", 0), "");
-    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
-                 "failed to lock key \"k\", lock is already held");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "failed to lock key \"k\" due to lock delay");
     w.now_ms++;
     EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "");
     EXPECT(entry("k").lock_index == 1);
@@ -264,7 +257,7 @@ TEST(coordinate_lock_delay_survives_a_delete)
         EXPECT(!consul_kv_key_has_orphaned_metadata(w.kv, SPAN("k"), &w.arena));
         w.now_ms += 4999;
         EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
-                     "failed to lock key \"k\", lock is already held");
+                     "failed to lock key \"k\" due to lock delay");
         w.now_ms++;
         EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "");
         EXPECT(teardown());

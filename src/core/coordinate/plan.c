@@ -222,8 +222,10 @@ static bool lock(struct plan *p, struct slot *s, const struct consul_kv_op *op)
         return false;
     bool ours = span_equal(s->entry.session, op->session);
     release_stale_lock(p, s);
-    if (!ours && (s->entry.session.len || s->about.free_ms > p->now_ms))
+    if (!ours && s->entry.session.len)
         return fail(p, "failed to lock key \"%.*s\", lock is already held", SPAN_ARG(op->key));
+    if (!ours && s->about.free_ms > p->now_ms)
+        return fail(p, "failed to lock key \"%.*s\" due to lock delay", SPAN_ARG(op->key));
     write_slot(s, op);
     if (ours)
         return true;
