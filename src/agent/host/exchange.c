@@ -74,7 +74,8 @@ static void format_server(const struct agent_server *s, char out[TCP_ADDRESS_MAX
 static void attempt(struct upstream_request *x);
 static void on_timeout(void *context);
 
-/* A tie keeps the current member, because only that one shows the agent's provisional writes.
+/* Sets s->current to the member with the highest revision among those that answer without a quorum.
+ * A tie keeps the current member, because only that one shows the agent's provisional writes.
  * Returns false if no member is known to answer. */
 static bool choose_most_recent_member(struct agent_servers *s)
 {

@@ -8,6 +8,7 @@
 #include <unistd.h>
 #include "base/check.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "io/file/file.h"
 #include "node/call/pipeline.h"
 #include "wire/json/json.h"
@@ -666,8 +667,8 @@ static struct span without_consul_token(struct span path)
     const struct span prefix = SPAN("/v1/acl/");
     if (!span_starts(path, prefix))
         return path;
-    const uint8_t *slash = memchr(path.data + prefix.len, '/', path.len - prefix.len);
-    return slash ? span_of(path.data, (size_t)(slash - path.data)) : path;
+    struct span rest = span_from(path, prefix.len);
+    return span_of(path.data, prefix.len + span_cut(&rest, '/').len);
 }
 
 static void log_unproposed(struct call *call, const char *request,

@@ -18,8 +18,9 @@
  * refreshed at most once per this interval. Otherwise each of a client's many tokens would cause a
  * write. */
 enum { REFRESH_S = OIDC_SKEW_S };
-/* A follower may have judged a token by an outdated record, and its update of the record then
- * fails. So after proposing an update, it verifies the token again after this time. */
+/* How long a follower caches a token after proposing a change to the user's record. A lagging
+ * follower computes the roles from a stale record, and its conditional write then fails. Verifying
+ * the token again corrects the roles. */
 enum { REVERIFY_MS = 1000 };
 
 struct rule_state {
