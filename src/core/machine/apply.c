@@ -457,9 +457,22 @@ void machine_level_begins(struct machine *m)
         kv_enable_tracking_creation_time_and_author(m->kv);
 }
 
+/* A new cluster starts at MACHINE_LEVEL_FIRST, which no release has stayed at. */
+static bool is_at_legacy_level(const struct machine *m)
+{
+    return MACHINE_LEVEL_FIRST < m->level && m->level <= MACHINE_LEVEL_0_2;
+}
+
+bool machine_is_legacy(const struct machine *m, int64_t revision)
+{
+    return revision > 0 && (is_at_legacy_level(m) || revision <= m->legacy_revision);
+}
+
 static enum err apply_level(struct apply *a)
 {
     struct machine *m = a->machine;
+    if (is_at_legacy_level(m) && a->request->level >= MACHINE_LEVEL_0_4)
+        m->legacy_revision = kv_revision(m->kv);
     if (m->level < a->request->level)
         m->level = a->request->level;
     machine_level_begins(m);

@@ -32,7 +32,7 @@
  * guessing. The number is the version of the peer protocol that came with it: a release has one for
  * both. Only tests build others (make DEFINES=...). */
 #ifndef MACHINE_LEVEL
-#define MACHINE_LEVEL 31
+#define MACHINE_LEVEL 32
 #endif
 enum {
     MACHINE_LEVEL_FIRST = 3,       /* of a state that tells none: before there were levels */
@@ -117,6 +117,9 @@ enum {
     MACHINE_LEVEL_PASSWORD_IF = 31,
     /* The journal records the deletions of users that arrive from other regions. */
     MACHINE_LEVEL_REMOTE_USER_DELETES = 31,
+
+    MACHINE_LEVEL_0_2 = 9,  /* the cluster version of release 0.2 */
+    MACHINE_LEVEL_0_4 = 32, /* every command, rule and format that came after release 0.3 */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 
@@ -135,6 +138,9 @@ struct machine {
     struct region_state *region; /* NULL until the first command of regions */
     struct regions *regions;     /* its table */
     uint64_t applied_index, applied_term;
+    /* The store's revision when the cluster version rose from that of release 0.1 or 0.2 straight
+     * to MACHINE_LEVEL_0_4 or above, or 0 if it never did. See machine_is_legacy. */
+    int64_t legacy_revision;
     uint8_t level;      /* in force */
     uint32_t digest;    /* rolling over all commands applied and what they answered, and members */
     struct buf members; /* machine_members_now */
@@ -148,6 +154,11 @@ struct machine {
         int64_t revision;
     } loading; /* machine_load's own */
 };
+
+/* Returns true if a write at this revision was made under release 0.1 or 0.2. An object that was
+ * created then keeps the rules of those releases where 0.3 changed them. A cluster that has run 0.3
+ * has no such objects, because its users may rely on the rules of 0.3. */
+bool machine_is_legacy(const struct machine *m, int64_t revision);
 
 /* ---- requests: what any door can ask ---- */
 

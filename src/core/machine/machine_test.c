@@ -430,7 +430,7 @@ TEST(machine_checkpoint_must_be_whole)
     EXPECT(machine_load_check(span_of(all.data, ends[0] + 1)) == ERR_CORRUPT);
     EXPECT(machine_load_check(SPAN_NONE) == ERR_CORRUPT);
     EXPECT(machine_load_check(span_of(all.data + ends[0], ends[1] - ends[0])) == ERR_CORRUPT);
-    all.data[1] = 11; /* the format's number: none has it yet */
+    all.data[1] = 12; /* the format's number: none has it yet */
     EXPECT(machine_load_check(head) == ERR_FORMAT);
     EXPECT(try_load(&all, ends, n) == ERR_FORMAT);
     buf_close(&all);
@@ -532,15 +532,43 @@ TEST(machine_level_only_rises)
     EXPECT(raise_level(&b, MACHINE_LEVEL_TOLD) == ERR_OK && b.m.level == MACHINE_LEVEL);
     buf_reset(&all);
     save_all(&b, &all, ends, 9);
-    uint8_t *level = &all.data[ends[0] - 1];
+    uint8_t *level = &all.data[ends[0] - 9];
     struct span head = span_of(all.data, ends[0]);
-    EXPECT(all.data[1] == 10 && *level == MACHINE_LEVEL && machine_load_check(head) == ERR_OK);
+    EXPECT(all.data[1] == 11 && *level == MACHINE_LEVEL && machine_load_check(head) == ERR_OK);
     *level = MACHINE_LEVEL + 1;
     EXPECT(machine_load_check(head) == ERR_FORMAT);
     *level = MACHINE_LEVEL_FIRST;
     EXPECT(machine_load_check(head) == ERR_CORRUPT);
     buf_close(&all);
     EXPECT(bench_close(&b));
+}
+
+/* Returns which of two writes, one before and one after an upgrade through `levels`, are legacy. */
+static unsigned legacy_writes(const uint8_t *levels, size_t n_levels)
+{
+    struct bench b, c;
+    struct buf all;
+    size_t ends[12];
+    bench_open(&b);
+    bench_open(&c);
+    buf_open(&all, &b.heap);
+    bool ok = put(&b, "before", "v", 0) == ERR_OK;
+    for (size_t i = 0; i < n_levels; i++)
+        ok = ok && raise_level(&b, levels[i]) == ERR_OK;
+    ok = ok && put(&b, "after", "v", 0) == ERR_OK;
+    ok = ok && load_pieces(&c.m, &all, ends, save_all(&b, &all, ends, 12)) == ERR_OK;
+    unsigned legacy = machine_is_legacy(&c.m, 2) * 1u + machine_is_legacy(&c.m, 3) * 2u;
+    buf_close(&all);
+    return bench_close(&b) && bench_close(&c) && ok ? legacy : ~0u;
+}
+
+TEST(machine_remembers_which_writes_precede_release_0_3)
+{
+    EXPECT(legacy_writes((uint8_t[]){ 4, MACHINE_LEVEL }, 2) == 1);
+    EXPECT(legacy_writes((uint8_t[]){ 9, MACHINE_LEVEL, MACHINE_LEVEL }, 3) == 1);
+    EXPECT(legacy_writes((uint8_t[]){ 9 }, 1) == 3);
+    EXPECT(legacy_writes((uint8_t[]){ 9, 31, MACHINE_LEVEL }, 3) == 0);
+    EXPECT(legacy_writes((uint8_t[]){ MACHINE_LEVEL }, 1) == 0);
 }
 
 static enum err compact(struct bench *b, int64_t revision, int64_t versions, int64_t days)
@@ -584,7 +612,7 @@ TEST(machine_compaction_keeps_history)
     EXPECT(compact(&b, 11, 3, 10) == ERR_OK);
     EXPECT(history(&b, config) == 3 && history(&b, secret) == 1 && history(&b, older) == 2);
     size_t n = save_all(&b, &all, ends, 9);
-    EXPECT(all.data[1] == 10 && load_pieces(&c.m, &all, ends, n) == ERR_OK &&
+    EXPECT(all.data[1] == 11 && load_pieces(&c.m, &all, ends, n) == ERR_OK &&
            kv_is_retention_enabled(c.m.kv));
     EXPECT(history(&c, config) == 3 && kv_oldest_retained_revision(c.m.kv) == 3);
     /* The bytes say it all: whoever forwards them, nothing is lost. */
@@ -611,11 +639,11 @@ TEST(machine_checkpoints_of_older_formats)
     size_t n = save_all(&b, &all, ends, 9);
     uint8_t newest = all.data[1];
     EXPECT(newest == 7);
-    for (uint8_t format = 0; format <= newest + 3; format++) {
+    for (uint8_t format = 0; format <= newest + 5; format++) {
         machine_reset(&b.m);
         enum err err = load_as_before(&b, &all, ends, n, format);
         if (format == 0 || format > newest) { /* 8, 9: its store would say it */
-            EXPECT(err == (format <= 10 ? ERR_CORRUPT : ERR_FORMAT));
+            EXPECT(err == (format <= 11 ? ERR_CORRUPT : ERR_FORMAT));
             continue;
         }
         EXPECT(err == ERR_OK && b.m.applied_index == 5 && lease_keys(&b, 5) == 1);

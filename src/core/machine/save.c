@@ -1,7 +1,7 @@
 /* A checkpoint is a row of pieces. A piece is one byte of kind, then (numbers little-endian):
  *
  *   1 HEAD     u32 format, u64 applied index, u64 its term, u32 digest, u64 revision,
- *              from format 7 on u8 level                                            the first
+ *              from format 7 on u8 level, from format 11 on u64 legacy revision     the first
  *   2 LEASES   as lease_save; id and TTL alone before format 3                         the second
  *   5 MEMBERS  the membership's bytes; not in format 1                                 the third
  *   6 AUTH     as auth_save; not before format 4                                       the fourth
@@ -22,8 +22,9 @@
 #include "core/machine/shared.h"
 
 enum {
-    FORMAT = 10, /* there is a journal */
+    FORMAT = 11, /* the head has the legacy revision */
     /* Written as long as the level in force may be older than what came after them. */
+    FORMAT_WITHOUT_LEGACY = 10, /* there is a journal */
     FORMAT_WITHOUT_JOURNAL = 9, /* the store's records tell when keys came to be */
     FORMAT_WITHOUT_BIRTHS = 8,
     FORMAT_WITHOUT_KEPT = 7,
@@ -75,11 +76,12 @@ static struct buf *begin_piece(struct machine_save *s, enum piece_kind kind)
 
 static uint32_t format_at(uint8_t level)
 {
-    return level >= MACHINE_LEVEL_JOURNAL  ? FORMAT
-           : level >= MACHINE_LEVEL_BIRTHS ? FORMAT_WITHOUT_JOURNAL
-           : level >= MACHINE_LEVEL_KEEPS  ? FORMAT_WITHOUT_BIRTHS
-           : level >= MACHINE_LEVEL_TOLD   ? FORMAT_WITHOUT_KEPT
-                                           : FORMAT_WITHOUT_LEVEL;
+    return level >= MACHINE_LEVEL_0_4       ? FORMAT
+           : level >= MACHINE_LEVEL_JOURNAL ? FORMAT_WITHOUT_LEGACY
+           : level >= MACHINE_LEVEL_BIRTHS  ? FORMAT_WITHOUT_JOURNAL
+           : level >= MACHINE_LEVEL_KEEPS   ? FORMAT_WITHOUT_BIRTHS
+           : level >= MACHINE_LEVEL_TOLD    ? FORMAT_WITHOUT_KEPT
+                                            : FORMAT_WITHOUT_LEVEL;
 }
 
 struct machine_save *machine_save_open(struct machine *m, struct alloc *alloc)
@@ -94,6 +96,8 @@ struct machine_save *machine_save_open(struct machine *m, struct alloc *alloc)
     buf_u64(head, (uint64_t)kv_revision(m->kv));
     if (m->level >= MACHINE_LEVEL_TOLD)
         buf_u8(head, m->level);
+    if (m->level >= MACHINE_LEVEL_0_4)
+        buf_u64(head, (uint64_t)m->legacy_revision);
     lease_save(m->lease, begin_piece(s, PIECE_LEASES));
     buf_span(begin_piece(s, PIECE_MEMBERS), machine_members_now(m));
     auth_save(m->auth, begin_piece(s, PIECE_AUTH));
@@ -168,6 +172,10 @@ static enum err load_head(struct machine *m, struct span *s)
     if (l->format > FORMAT_WITHOUT_LEVEL &&
         (!span_u8(s, &m->level) || m->level < MACHINE_LEVEL_TOLD))
         return ERR_CORRUPT;
+    uint64_t legacy = 0;
+    if (l->format > FORMAT_WITHOUT_LEGACY && (!span_u64(s, &legacy) || legacy > revision))
+        return ERR_CORRUPT;
+    m->legacy_revision = (int64_t)legacy;
     return m->level > MACHINE_LEVEL ? ERR_FORMAT : ERR_OK;
 }
 
