@@ -34,6 +34,7 @@ const PAGE = 200,
   NAMED_MAX = 3;
 const STATES = {
   failed: ["bad", "Failed"],
+  needs_restart: ["warn", "Needs a restart"],
   behind: ["warn", "Behind"],
   silent: ["idle", "No report"],
   running: ["good", "Up to date"],
@@ -44,7 +45,7 @@ const KINDS = [
   ["flags", "Flags by prefix"],
 ];
 
-const total = (counts) => Object.keys(STATES).reduce((n, x) => n + counts[x], 0);
+const total = (counts) => Object.keys(STATES).reduce((n, x) => n + (counts[x] ?? 0), 0);
 const unanswered = (page) =>
   page.members
     .filter((m) => !m.answered)
@@ -84,10 +85,11 @@ async function narrow(page, { key, flags, environment }) {
         step;
   }
   tally(-1);
-  for (const s of all.filter((x) => key && x.revision && /behind|failed/.test(x.state))) {
+  for (const s of all.filter((x) => key && x.revision && /behind|failed|restart/.test(x.state))) {
     if (s.old_secret) continue;
     const [then, now] = await Promise.all([revisionAt(s, s.revision), revisionAt(s)]);
-    if (now && then === now) Object.assign(s, { state: "running", error: undefined });
+    if (now && then === now)
+      Object.assign(s, { state: "running", error: undefined, restart: undefined });
   }
   for (const c of page.clients)
     c.subscriptions = c.subscriptions.filter((s) => reached.includes(s.environment));
@@ -109,9 +111,9 @@ export function readBy(view, about) {
     const page = await clientsOf(about);
     if (!page) return;
 
-    const { behind, failed, silent } = page.counts,
+    const { behind, failed, silent, needs_restart = 0 } = page.counts,
       n = total(page.counts),
-      old = behind + failed;
+      old = behind + failed + needs_restart;
     const names = [...new Set(page.clients.filter((c) => c.connected).map((c) => c.client))];
     const href = address("deliveries", {
       kind: about.key ? "key" : "flags",
@@ -194,7 +196,7 @@ function row(c, s, found) {
       hint(c.user ? `${c.instance} as ${c.user}` : c.instance),
       Object.entries(c.labels || {}).map(([k, v]) => chip(`${k} ${v}`)),
     ),
-    stated(tone, s.error ? `${text}: ${s.error}` : text),
+    stated(tone, s.error || s.restart ? `${text}: ${s.error || s.restart}` : text),
     h("span", {}, scopeOf(s), hint(` in ${s.environment}`)),
     s.old_secret
       ? h(

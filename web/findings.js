@@ -38,8 +38,8 @@ function toProblem(f) {
   };
 }
 
-/** @type {(counts: {failed?: number, behind?: number}) => Problem[]} */
-function ofClients({ failed = 0, behind = 0 }) {
+/** @type {(counts: {failed?: number, behind?: number, needs_restart?: number}) => Problem[]} */
+function ofClients({ failed = 0, behind = 0, needs_restart = 0 }) {
   const to = (/** @type {string} */ state) => ({
     href: `#/deliveries?state=${state}`,
     action: "See clients",
@@ -53,6 +53,13 @@ function ofClients({ failed = 0, behind = 0 }) {
       title: `${plural(failed, "client")} could not apply a change`,
       more: "The previous values are still in use.",
       ...to("failed"),
+    });
+  if (needs_restart > 0)
+    problems.push({
+      tone: "warn",
+      title: `${plural(needs_restart, "client needs", "clients need")} a restart`,
+      more: "The previous values are in use until then.",
+      ...to("needs_restart"),
     });
   if (behind > 0)
     problems.push({

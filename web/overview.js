@@ -78,7 +78,7 @@ function clientsState(tone) {
   // Without a quorum, this member knows neither the newest revision nor all the clients.
   if (lacksQuorum()) return ["warn", "unknown without a quorum"];
   const { clients, counts } = health.clients,
-    behind = counts.behind + counts.failed;
+    behind = counts.behind + counts.failed + (counts.needs_restart ?? 0);
   if (!clients.length) return [tone, mayAll() ? "none subscribed" : "none that you can see"];
   return [
     tone === "good" && !counts.running ? "idle" : tone,

@@ -424,7 +424,7 @@ class DeliveriesTest(Pushing):
             self.assertEqual([c["instance"] for c in self.mine("state=behind")["clients"]], ["2"])
             await a.say("ack", revision=second)
             await self.until(lambda d: d["counts"] == {"silent": 0, "running": 1, "behind": 1,
-                                                       "failed": 0})
+                                                       "failed": 0, "needs_restart": 0})
             for query, n in (("key=" + self.name("k"), 2), ("limit=1&key=" + self.name("k"), 1),
                              ("prefix=" + self.name("k/x"), 2), ("key=nobody", 0),
                              ("prefix=", 2), ("flags=", 0), ("environment=other", 0)):
@@ -439,11 +439,42 @@ class DeliveriesTest(Pushing):
             self.assertEqual(told["clients"][1]["subscriptions"][0]["state"], "gone")
         self.play(scene, clients=2)
 
+    def test_needs_restart(self):
+        async def scene(a, b):
+            await self.named(a, "1")
+            await a.subscribe(self, id=1, prefix=self.name())
+            first = (await blocking(self.set, "k", 1))["revision"]
+            await a.hear(self, "changes")
+            await a.say("ack", revision=first)
+            second = (await blocking(self.set, "k", 2))["revision"]
+            await a.hear(self, "changes")
+            for wrong in ({"restart": "k", "error": "no"}, {"restart": ""}):
+                await a.say("ack", revision=second, **wrong)
+                await a.hear(self, "error", code="bad_request")
+            await a.say("ack", revision=second, restart="k")
+            await a.say("ack", revision=first)
+            told = await self.until(lambda d: d["counts"]["needs_restart"] == 1 and d)
+            one = told["clients"][0]["subscriptions"][0]
+            self.assertEqual((one["state"], one["revision"], one["restart_revision"],
+                              one["restart"], "error" in one),
+                             ("needs_restart", first, second, "k", False))
+            for state, n in (("needs_restart", 1), ("behind", 1), ("failed", 0), ("running", 0)):
+                self.assertEqual(len(self.mine("state=" + state)["clients"]), n, state)
+            self.assertRegex(self.confman("--state", "needs_restart")[1][1],
+                             r" needs_restart .*\(needs a restart for k\)")
+            await b.subscribe(self, id=1, topic="deliveries", prefix=self.name())
+            await b.hear(self, "deliveries", counts=told["counts"])
+            for fields, state in (({"error": "no"}, "failed"), ({"restart": "k"}, "needs_restart"),
+                                  ({}, "running")):
+                await a.say("ack", revision=second, **fields)
+                await self.until(lambda d: d["counts"][state] == 1)
+        self.play(scene, clients=2)
+
     def test_deliveries_are_told_of(self):
         """At most one message a second, and only when something has changed."""
         async def scene(a, b):
             await a.subscribe(self, id=1, topic="deliveries", prefix=self.name())
-            none = {"silent": 0, "running": 0, "behind": 0, "failed": 0}
+            none = {"silent": 0, "running": 0, "behind": 0, "failed": 0, "needs_restart": 0}
             told = await a.hear(self, "deliveries", id=1, complete=True, counts=none)
             self.assertEqual(len(told["members"]), 1)
             await self.named(b, "1")

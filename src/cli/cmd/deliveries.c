@@ -40,6 +40,10 @@ static void add_subscription(struct table *t, const json_t *client, const json_t
     if (json_object_get(s, "error"))
         table_add_cell(t, "failed at %lld: %s", jsonr_get_integer(s, "failed_revision"),
                        text_of(s, "error"));
+    else if (json_object_get(s, "restart"))
+        table_add_cell(t, "%sneeds a restart for %s",
+                       jsonr_get_bool(s, "old_secret") ? "runs an old version of a secret; " : "",
+                       text_of(s, "restart"));
     else if (jsonr_get_bool(s, "old_secret"))
         table_add_cell(t, "runs an old version of a secret");
     table_end_row(t, s);
@@ -129,9 +133,10 @@ static const struct cli_option opt_deliveries_environment = {
 };
 static const struct cli_option opt_client = { "client", OPTION_TEXT, "NAME",
                                               .text = "only this client" };
-static const struct cli_option opt_state = { "state", OPTION_TEXT,
-                                             "running|behind|failed|silent|gone",
-                                             .text = "only clients in this state" };
+static const struct cli_option opt_state = {
+    "state", OPTION_TEXT, "running|behind|needs_restart|failed|silent|gone",
+    .text = "only clients in this state; behind includes needs_restart"
+};
 
 static const struct cli_verb deliveries_verbs[] = {
     { "[KEY]", VERB_READS, run_deliveries,
@@ -145,7 +150,8 @@ const struct cli_command deliveries_command = {
     .group = GROUP_CONFIGS,
     .summary = "see which clients run which revision",
     .text = "show which revision each subscribed client (/v1/subscribe) runs, and which changes "
-            "the client rejected. The list includes the clients of all members",
+            "the client rejected or cannot apply without a restart. The list includes the clients "
+            "of all members",
     .example = "confman deliveries --prefix billing/ --environment prod --state failed",
     .verbs = deliveries_verbs,
 };

@@ -326,6 +326,7 @@ void delivery_acknowledge(struct delivery_table *t, struct delivery_sub *sub, in
 {
     if (revision < sub->revision || revision < sub->failed)
         return;
+    sub->restart = false;
     if (error.len) {
         size_t size = utf8_truncate(error, DELIVERY_ERROR_MAX).len;
         forget(t->alloc, &sub->memory);
@@ -339,6 +340,16 @@ void delivery_acknowledge(struct delivery_table *t, struct delivery_sub *sub, in
     if (revision > sub->revision || !sub->revision_ms)
         sub->revision_ms = now_ms;
     sub->revision = revision;
+}
+
+void delivery_needs_restart(struct delivery_table *t, struct delivery_sub *sub, int64_t revision,
+                            struct span what)
+{
+    CHECK(what.len);
+    if (revision < sub->revision || revision < sub->failed)
+        return;
+    delivery_acknowledge(t, sub, revision, what, 0);
+    sub->restart = true;
 }
 
 /* ---- for rollouts ---- */
@@ -481,23 +492,28 @@ bool delivery_rows(const struct delivery_table *t, struct delivery_cursor *curso
     for (size_t n = 0; path.n && (n < max || !compare_names(c, path.node[path.n - 1])); n++) {
         c = client_of(tree_path_next(&path));
         *cursor = (struct delivery_cursor){ c->client, c->instance };
-        for (const struct delivery_sub *s = c->subs; s; s = s->next)
-            visit(context, &(struct delivery_row){ .client = c->client,
-                                                   .instance = c->instance,
-                                                   .user = c->user,
-                                                   .waves = span_of(c->waves.data, c->waves.size),
-                                                   .error = span_of(s->memory.data, s->memory.size),
-                                                   .first = s == c->subs,
-                                                   .connected = c->owner != NULL,
-                                                   .left = c->left,
-                                                   .acks = s->acks,
-                                                   .resolves = s->resolves,
-                                                   .since_ms = c->since_ms,
-                                                   .poll_due_ms = poll_due_ms(s),
-                                                   .scope = s->scope,
-                                                   .reads = s->reads,
-                                                   .revision = s->revision,
-                                                   .failed = s->failed });
+        for (const struct delivery_sub *s = c->subs; s; s = s->next) {
+            struct span text = span_of(s->memory.data, s->memory.size);
+            visit(context,
+                  &(struct delivery_row){ .client = c->client,
+                                          .instance = c->instance,
+                                          .user = c->user,
+                                          .waves = span_of(c->waves.data, c->waves.size),
+                                          .error = s->restart ? SPAN_NONE : text,
+                                          .first = s == c->subs,
+                                          .connected = c->owner != NULL,
+                                          .left = c->left,
+                                          .acks = s->acks,
+                                          .resolves = s->resolves,
+                                          .since_ms = c->since_ms,
+                                          .poll_due_ms = poll_due_ms(s),
+                                          .scope = s->scope,
+                                          .reads = s->reads,
+                                          .revision = s->revision,
+                                          .failed = s->restart ? 0 : s->failed,
+                                          .restart = s->restart ? text : SPAN_NONE,
+                                          .restart_revision = s->restart ? s->failed : 0 });
+        }
     }
     return path.n > 0;
 }

@@ -47,11 +47,12 @@ enum delivery_kind {
 
 /* On the wire between members: for ever. */
 enum delivery_state {
-    DELIVERY_SILENT,  /* it has acknowledged nothing yet */
-    DELIVERY_RUNNING, /* the newest that changed what it wants */
-    DELIVERY_BEHIND,  /* an older one */
-    DELIVERY_FAILED,  /* it said that it could not use what it was sent */
-    DELIVERY_GONE,    /* not connected */
+    DELIVERY_SILENT,        /* it has acknowledged nothing yet */
+    DELIVERY_RUNNING,       /* the newest that changed what it wants */
+    DELIVERY_BEHIND,        /* an older one */
+    DELIVERY_FAILED,        /* it said that it could not use what it was sent */
+    DELIVERY_GONE,          /* not connected */
+    DELIVERY_NEEDS_RESTART, /* It cannot apply what it was sent without a restart. */
     DELIVERY_STATES
 };
 
@@ -119,6 +120,10 @@ void delivery_unsubscribe(struct delivery_table *t, struct delivery_client *c,
  * what it has said before is not looked at. */
 void delivery_acknowledge(struct delivery_table *t, struct delivery_sub *sub, int64_t revision,
                           struct span error, int64_t now_ms);
+/* The client cannot apply this revision without a restart, and runs what it ran before. `what` is
+ * not empty. The next acknowledgement of this or a later revision replaces the report. */
+void delivery_needs_restart(struct delivery_table *t, struct delivery_sub *sub, int64_t revision,
+                            struct span what);
 
 /* ---- for rollouts ---- */
 
@@ -167,6 +172,9 @@ struct delivery_row { /* one subscription */
     int64_t poll_due_ms;
     const struct delivery_scope *scope, *reads; /* reads: NULL, all of the scope */
     int64_t revision, failed;                   /* as acknowledged; 0: none */
+    /* See delivery_needs_restart. With these, `error` is empty and `failed` is 0. */
+    struct span restart;
+    int64_t restart_revision;
 };
 struct delivery_cursor {
     struct span client, instance; /* the last one visited; empty: none yet */
@@ -192,6 +200,9 @@ struct delivery_query {
     /* True if items report old_secret, which members below cluster version 13 cannot read. It is
      * not encoded: the member that writes the page sets it. */
     bool with_secrets;
+    /* True if the page may have the state DELIVERY_NEEDS_RESTART; otherwise such a client is
+     * behind. Members below cluster version 32 reject such a query. */
+    bool with_restarts;
     uint64_t after_user; /* with_users: delivery_user_rank of the previous page's last client */
     uint32_t limit;      /* clients: 1 to DELIVERY_PAGE_MAX */
     /* If not empty, only subscriptions to keys that this user may read are listed and counted.
@@ -206,6 +217,7 @@ struct delivery_query {
 struct delivery_item { /* one subscription */
     uint8_t kind, state;
     bool own, old_secret;
+    bool restart; /* `error` and `failed` describe a needed restart, not a failure. */
     struct span environment, text, error;
     int64_t due, revision, revision_ms; /* 0: none */
     int64_t failed;                     /* the revision of error */

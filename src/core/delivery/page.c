@@ -3,8 +3,9 @@
 #include "base/hash.h"
 #include "core/delivery/delivery_int.h"
 
-/* The bytes of both kinds begin with it; another build may have another. */
-enum { QUERY_FORMAT = 1, PAGE_FORMAT = 2, PAGE_FORMAT_USERS = 3 };
+/* The bytes of both kinds begin with it; another build may have another. PAGE_RESTARTS is a flag
+ * in a page's format: the page has a count for DELIVERY_NEEDS_RESTART. */
+enum { QUERY_FORMAT = 1, PAGE_FORMAT = 2, PAGE_FORMAT_USERS = 3, PAGE_RESTARTS = 4 };
 
 enum query_flag {
     HAS_ENVIRONMENT = 1,
@@ -14,10 +15,11 @@ enum query_flag {
     HAS_AFTER = 16,
     IS_SUMMARY = 32,
     WITH_USERS = 64,
-    QUERY_FLAGS = 127
+    WITH_RESTARTS = 128,
+    QUERY_FLAGS = 255
 };
 
-enum item_flag { ITEM_OWN = 1, ITEM_OLD_SECRET = 2 };
+enum item_flag { ITEM_OWN = 1, ITEM_OLD_SECRET = 2, ITEM_RESTART = 4 };
 
 struct reader {
     struct span rest;
@@ -48,9 +50,9 @@ void delivery_query_write(const struct delivery_query *q, struct buf *out)
     int flags = (q->has_environment ? HAS_ENVIRONMENT : 0) | (q->has_text ? HAS_TEXT : 0) |
                 (q->has_client ? HAS_CLIENT : 0) | (q->has_state ? HAS_STATE : 0) |
                 (q->has_after ? HAS_AFTER : 0) | (q->summary ? IS_SUMMARY : 0) |
-                (q->with_users ? WITH_USERS : 0);
+                (q->with_users ? WITH_USERS : 0) | (q->with_restarts ? WITH_RESTARTS : 0);
     buf_u8(out, QUERY_FORMAT);
-    buf_u8(out, (uint8_t)flags);
+    buf_varint(out, (uint64_t)flags);
     buf_u8(out, q->kind);
     buf_u8(out, q->state);
     buf_varint(out, q->limit);
@@ -75,6 +77,7 @@ enum err delivery_query_read(struct span bytes, struct delivery_query *out)
                                     .has_state = flags & HAS_STATE,
                                     .has_after = flags & HAS_AFTER,
                                     .with_users = flags & WITH_USERS,
+                                    .with_restarts = flags & WITH_RESTARTS,
                                     .summary = flags & IS_SUMMARY };
     out->kind = (uint8_t)take_number(&r, DELIVERY_KINDS - 1);
     out->state = (uint8_t)take_number(&r, DELIVERY_STATES - 1);
@@ -137,10 +140,13 @@ static bool hears(const struct delivery_sub *sub, const struct delivery_query *q
     return overlaps(sub, q) && (!q->reader.len || is_visible(sub, q));
 }
 
-static enum delivery_state state_of(const struct delivery_client *c, const struct delivery_sub *s)
+static enum delivery_state state_of(const struct delivery_client *c, const struct delivery_sub *s,
+                                    const struct delivery_query *q)
 {
     if (!c->owner)
         return DELIVERY_GONE;
+    if (s->restart)
+        return q->with_restarts ? DELIVERY_NEEDS_RESTART : DELIVERY_BEHIND;
     if (s->memory.size)
         return DELIVERY_FAILED;
     if (!s->revision)
@@ -148,16 +154,15 @@ static enum delivery_state state_of(const struct delivery_client *c, const struc
     return s->revision < due_of(s) ? DELIVERY_BEHIND : DELIVERY_RUNNING;
 }
 
-/* The worst of those that match: failed before behind before silent before running. False: none
+/* The worst of those that match: failed, needs a restart, behind, silent, running. False: none
  * does. */
 static bool judge(const struct delivery_client *c, const struct delivery_query *q,
                   enum delivery_state *out)
 {
-    static const int weight[DELIVERY_STATES] = { [DELIVERY_RUNNING] = 0,
-                                                 [DELIVERY_SILENT] = 1,
-                                                 [DELIVERY_BEHIND] = 2,
-                                                 [DELIVERY_FAILED] = 3,
-                                                 [DELIVERY_GONE] = 4 };
+    static const int weight[DELIVERY_STATES] = {
+        [DELIVERY_RUNNING] = 0,       [DELIVERY_SILENT] = 1, [DELIVERY_BEHIND] = 2,
+        [DELIVERY_NEEDS_RESTART] = 3, [DELIVERY_FAILED] = 4, [DELIVERY_GONE] = 5
+    };
     bool any = false;
     *out = DELIVERY_RUNNING;
     if (q->has_client && !span_equal(q->client, c->client))
@@ -165,7 +170,7 @@ static bool judge(const struct delivery_client *c, const struct delivery_query *
     for (const struct delivery_sub *s = c->subs; s; s = s->next) {
         if (!hears(s, q))
             continue;
-        enum delivery_state state = state_of(c, s);
+        enum delivery_state state = state_of(c, s, q);
         if (!any || weight[state] > weight[*out])
             *out = state;
         any = true;
@@ -176,20 +181,22 @@ static bool judge(const struct delivery_client *c, const struct delivery_query *
 /* ---- writing ---- */
 
 static void write_item(const struct delivery_client *c, const struct delivery_sub *s,
-                       bool with_secrets, struct buf *out)
+                       const struct delivery_query *q, struct buf *out)
 {
     const struct delivery_scope *scope = s->reads ? s->reads : s->scope;
     buf_u8(out, (uint8_t)scope->kind);
-    buf_u8(out, (uint8_t)state_of(c, s));
-    bool old_secret = with_secrets && delivery_runs_old_secret(s);
-    buf_u8(out, (uint8_t)((scope->own ? ITEM_OWN : 0) | (old_secret ? ITEM_OLD_SECRET : 0)));
+    buf_u8(out, (uint8_t)state_of(c, s, q));
+    bool old_secret = q->with_secrets && delivery_runs_old_secret(s);
+    bool reports = !s->restart || q->with_restarts;
+    buf_u8(out, (uint8_t)((scope->own ? ITEM_OWN : 0) | (old_secret ? ITEM_OLD_SECRET : 0) |
+                          (s->restart && reports ? ITEM_RESTART : 0)));
     buf_sized(out, scope->environment);
     buf_sized(out, scope->text);
     buf_varint(out, (uint64_t)due_of(s));
     buf_varint(out, (uint64_t)s->revision);
     buf_varint(out, (uint64_t)s->revision_ms);
-    buf_varint(out, (uint64_t)s->failed);
-    buf_sized(out, span_of(s->memory.data, s->memory.size));
+    buf_varint(out, reports ? (uint64_t)s->failed : 0);
+    buf_sized(out, span_of(s->memory.data, reports ? s->memory.size : 0));
 }
 
 static void write_entry(const struct delivery_client *c, const struct delivery_query *q,
@@ -208,7 +215,7 @@ static void write_entry(const struct delivery_client *c, const struct delivery_q
     buf_varint(out, n);
     for (const struct delivery_sub *s = c->subs; s; s = s->next)
         if (hears(s, q))
-            write_item(c, s, q->with_secrets, out);
+            write_item(c, s, q, out);
 }
 
 struct walk {
@@ -226,7 +233,7 @@ static uint64_t mark_of(const struct delivery_client *c, const struct delivery_q
     mark = hash_bytes(c->instance, hash_bytes(c->client, mark ^ (uint64_t)c->since_ms));
     mark = hash_bytes(c->labels, mark ^ (c->owner != NULL));
     for (const struct delivery_sub *s = c->subs; s; s = s->next) {
-        const int64_t numbers[] = { s->revision, s->failed, due_of(s), state_of(c, s) };
+        const int64_t numbers[] = { s->revision, s->failed, due_of(s), state_of(c, s, q) };
         if (!hears(s, q))
             continue;
         mark = hash_bytes(span_of(numbers, sizeof(numbers)), mark);
@@ -246,6 +253,14 @@ static bool passed(const struct delivery_client *c, const struct delivery_query 
     return !q->with_users || delivery_user_rank(c->user) <= q->after_user;
 }
 
+/* A client that needs a restart is also behind. Scripts wait until that filter finds nobody before
+ * they revoke an old password. */
+static bool is_selected(const struct delivery_query *q, enum delivery_state state)
+{
+    return !q->has_state || state == q->state ||
+           (state == DELIVERY_NEEDS_RESTART && q->state == DELIVERY_BEHIND);
+}
+
 static void visit(struct tree_node *node, void *context)
 {
     struct walk *w = context;
@@ -258,7 +273,7 @@ static void visit(struct tree_node *node, void *context)
         w->mark = mark_of(c, w->q, w->mark);
         return;
     }
-    if ((w->q->has_state && state != w->q->state) || passed(c, w->q))
+    if (!is_selected(w->q, state) || passed(c, w->q))
         return;
     if (w->n >= w->q->limit || w->out->len - w->start >= DELIVERY_PAGE_BYTES) {
         w->more = true;
@@ -274,11 +289,12 @@ void delivery_page_write(const struct delivery_table *t, const struct delivery_q
 {
     struct walk w = { .q = q, .out = out, .start = out->len };
     CHECK(q->limit > 0 && q->limit <= DELIVERY_PAGE_MAX);
-    buf_u8(out, q->with_users ? PAGE_FORMAT_USERS : PAGE_FORMAT);
+    buf_u8(out, (q->with_users ? PAGE_FORMAT_USERS : PAGE_FORMAT) |
+                    (q->with_restarts ? PAGE_RESTARTS : 0));
     tree_walk(&t->clients, visit, &w);
     buf_u8(out, 0);
     buf_u8(out, w.more);
-    for (int i = 0; i < DELIVERY_STATES; i++)
+    for (int i = 0; i < (q->with_restarts ? DELIVERY_STATES : DELIVERY_NEEDS_RESTART); i++)
         buf_varint(out, w.counts[i]);
     if (q->summary)
         buf_varint(out, w.mark ? w.mark : 1);
@@ -290,7 +306,8 @@ static void read_item(struct reader *r, struct delivery_item *i)
 {
     i->kind = (uint8_t)take_number(r, DELIVERY_KINDS - 1);
     i->state = (uint8_t)take_number(r, DELIVERY_STATES - 1);
-    uint64_t flags = take_number(r, ITEM_OWN | ITEM_OLD_SECRET);
+    uint64_t flags = take_number(r, ITEM_OWN | ITEM_OLD_SECRET | ITEM_RESTART);
+    i->restart = flags & ITEM_RESTART;
     i->own = flags & ITEM_OWN;
     i->old_secret = flags & ITEM_OLD_SECRET;
     i->environment = take_text(r, SIZE_MAX);
@@ -323,6 +340,8 @@ enum err delivery_page_read(struct span bytes, struct arena *arena, struct deliv
 {
     struct reader r = { bytes, false };
     uint64_t format = take_number(&r, 127);
+    int states = format & PAGE_RESTARTS ? DELIVERY_STATES : DELIVERY_NEEDS_RESTART;
+    format &= ~(uint64_t)PAGE_RESTARTS;
     *out = (struct delivery_page){ .n = 0 };
     if (r.bad || (format != PAGE_FORMAT && format != PAGE_FORMAT_USERS))
         return ERR_CORRUPT;
@@ -333,7 +352,7 @@ enum err delivery_page_read(struct span bytes, struct arena *arena, struct deliv
         read_entry(&r, format == PAGE_FORMAT_USERS, arena, &out->entries[out->n++]);
     }
     out->more = take_number(&r, 1);
-    for (int i = 0; i < DELIVERY_STATES; i++)
+    for (int i = 0; i < states; i++)
         out->counts[i] = (int64_t)take_number(&r, INT32_MAX);
     if (r.rest.len) {
         out->mark = take_number(&r, UINT64_MAX);
@@ -393,8 +412,8 @@ void delivery_merge(const struct delivery_page *pages, size_t n, size_t limit, s
 
 const char *delivery_state_name(unsigned state)
 {
-    static const char *const names[DELIVERY_STATES] = { "silent", "running", "behind", "failed",
-                                                        "gone" };
+    static const char *const names[DELIVERY_STATES] = { "silent", "running", "behind",
+                                                        "failed", "gone",    "needs_restart" };
     CHECK(state < DELIVERY_STATES);
     return names[state];
 }

@@ -172,9 +172,11 @@ static void run(struct call_request *request)
     g->id = ++n->state.streams->gathering_id;
     g->timer = (struct loop_timer){ .callback = on_timeout, .context = g };
     VEC_PUSH(&n->state.streams->gatherings, &n->alloc, g);
-    call->rest->deliveries->with_users = n->machine.level >= MACHINE_LEVEL_OWNERS;
+    struct delivery_query *q = call->rest->deliveries;
+    q->with_users = n->machine.level >= MACHINE_LEVEL_OWNERS;
+    q->with_restarts = n->machine.level >= MACHINE_LEVEL_0_4 || q->state == DELIVERY_NEEDS_RESTART;
     buf_open(&own, &n->alloc);
-    write_own_page(n, *call->rest->deliveries, &own);
+    write_own_page(n, *q, &own);
     for (size_t i = 0; i < replica_members(n)->n; i++) {
         const struct member *m = &replica_members(n)->members[i];
         query_member(g, m->id, arena_copy(&call->arena, m->info.name), buf_all(&own));

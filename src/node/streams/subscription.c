@@ -568,10 +568,13 @@ static void acknowledge(struct push_stream *s, const struct push_message *m)
         return;
     }
     n->metrics.push_acks++;
-    for (; u; u = m->has_id ? NULL : u->sibling)
-        if (u->known)
-            delivery_acknowledge(n->state.streams->subscriptions->table, u->known, m->revision,
-                                 m->error, loop_wall_ms(n->loop));
+    struct delivery_table *table = n->state.streams->subscriptions->table;
+    for (; u; u = m->has_id ? NULL : u->sibling) {
+        if (u->known && m->restart.len)
+            delivery_needs_restart(table, u->known, m->revision, m->restart);
+        else if (u->known)
+            delivery_acknowledge(table, u->known, m->revision, m->error, loop_wall_ms(n->loop));
+    }
 }
 
 /* The record is closed at once, so that it keeps its subscriptions while the client ends them. */

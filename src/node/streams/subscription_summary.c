@@ -92,7 +92,7 @@ static void merge_and_send(struct node *n, struct summary *y)
 static void poll_member(struct node *n, struct summary *y, const struct member *m, struct span own)
 {
     struct peer_frame f = { .type = PEER_DELIVERIES };
-    struct delivery_query older = y->asks;
+    struct delivery_query q = y->asks;
     struct buf b;
     size_t i = y->n++;
     y->members[i] =
@@ -102,11 +102,11 @@ static void poll_member(struct node *n, struct summary *y, const struct member *
         return;
     }
     unsigned version = peers_protocol_version(n, m->id);
-    older.summary = false;
+    q.summary = version >= SUMMARY_SINCE;
     buf_open(&b, &n->alloc);
-    delivery_query_write(&older, &b);
+    delivery_query_write(&q, &b);
     f.deliveries.id = y->id;
-    f.deliveries.query = version >= SUMMARY_SINCE ? buf_all(&y->query) : buf_all(&b);
+    f.deliveries.query = buf_all(&b);
     if (version >= peer_since(PEER_DELIVERIES) && peers_send(n, m->id, &f))
         y->waiting++;
     buf_close(&b);
@@ -118,6 +118,7 @@ static void poll_all_members(struct node *n, struct summary *y)
     arena_reset(&y->arena);
     y->id = ++n->state.streams->gathering_id;
     y->n = y->waiting = 0;
+    y->asks.with_restarts = n->machine.level >= MACHINE_LEVEL_0_4;
     buf_open(&own, &n->alloc);
     delivery_page_write(n->state.streams->subscriptions->table, &y->asks, &own);
     for (size_t i = 0; i < replica_members(n)->n; i++)

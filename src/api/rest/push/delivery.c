@@ -231,7 +231,7 @@ static enum err take_deliveries(void *context, struct span name, struct span val
             return ERR_OK;
         }
     return http_refuse(a->detail, ERR_BAD_REQUEST,
-                       "state must be running, behind, failed, silent or gone");
+                       "state must be running, behind, needs_restart, failed, silent or gone");
 }
 
 /* Who may read all that is asked about may know who runs it. */
@@ -333,8 +333,8 @@ static void item_of(struct jsonw *w, const struct delivery_item *i)
         jsonw_put_time(w, "revision_since", i->revision_ms);
     }
     if (i->error.len) {
-        jsonw_put_number(w, "failed_revision", i->failed);
-        jsonw_put_text(w, "error", i->error);
+        jsonw_put_number(w, i->restart ? "restart_revision" : "failed_revision", i->failed);
+        jsonw_put_text(w, i->restart ? "restart" : "error", i->error);
     }
     jsonw_object_end(w);
 }
@@ -376,8 +376,9 @@ static void members_write(struct jsonw *w, const struct rest_delivery_member *me
 static void counts_write(struct jsonw *w, const struct delivery_page *page)
 {
     jsonw_put_object(w, "counts");
-    for (unsigned i = 0; i < DELIVERY_GONE; i++)
-        jsonw_put_number(w, delivery_state_name(i), page->counts[i]);
+    for (unsigned i = 0; i < DELIVERY_STATES; i++)
+        if (i != DELIVERY_GONE)
+            jsonw_put_number(w, delivery_state_name(i), page->counts[i]);
     jsonw_object_end(w);
 }
 

@@ -153,6 +153,8 @@ static enum err take_text(struct reading *r, const char *name, struct span text)
         m->reads = text;
     else if (strcmp(name, "error") == 0)
         m->error = text;
+    else if (strcmp(name, "restart") == 0)
+        m->restart = text;
     else if (strcmp(name, "topic") == 0)
         return push_topic(text, m) ? ERR_OK : wrong_member(r, name, PUSH_TOPICS);
     return ERR_OK;
@@ -219,6 +221,9 @@ static enum err check(struct reading *r)
     if (m->has_reads && (m->kind != DELIVERY_PREFIX || m->reads.len > CONFIG_KEY_MAX ||
                          !span_starts(m->reads, m->text)))
         return http_refuse(r->detail, ERR_BAD_REQUEST, "/reads: must be a prefix within prefix");
+    if (json_object_get(r->json, "restart") && (!m->restart.len || m->error.len))
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           "/restart: must say what needs the restart, and excludes error");
     const char *why = m->ask == PUSH_SUBSCRIBE ? push_wants(m, r->wants) : NULL;
     return why ? http_refuse(r->detail, ERR_BAD_REQUEST, why) : ERR_OK;
 }
@@ -714,6 +719,7 @@ void push_encode_welcome(int64_t revision, uint64_t member, const char *stream, 
     jsonw_put_bool(&w, "waves", true);
     jsonw_put_bool(&w, "secrets", true);
     jsonw_put_bool(&w, "resolve", true);
+    jsonw_put_bool(&w, "restart", true);
     jsonw_put_text_if_set(&w, "labels", labels);
     places_write(&w, p);
     jsonw_object_end(&w);

@@ -54,6 +54,7 @@ struct push_message {
     /* The entries of the field "uses_secrets", as length-prefixed "NAMESPACE/PATH" strings. */
     struct span named_secrets;
     struct span error;   /* in an ack message: why the client could not apply the revision */
+    struct span restart; /* in an ack message: what the client cannot apply without a restart */
     struct span region;  /* the region that issued `revision`; empty if not given */
     struct span service; /* the service to watch, for PUSH_OF_SERVICES; empty for all */
     struct span ns;      /* the namespace of the watched service */
