@@ -1,31 +1,28 @@
 #!/bin/sh
-# The usual linters and type checkers, on the files that came after the release e3954fa; a file that
-# was only moved is an old one. Prints what they say, and how many of the checks passed. --quick
-# leaves out clang's path-sensitive analyzer, which takes over 20 minutes of CPU.
+# The usual linters and type checkers, on all files but those that tools/unlinted lists. Prints what
+# they say, and how many of the checks passed. --quick leaves out clang's path-sensitive analyzer,
+# which takes over 20 minutes of CPU.
 set -u
 [ "${1:-}" != --quick ] || export LINT_QUICK=1
 cd "$(dirname "$0")/.." || exit 1
-released=e3954fa
 work=$(mktemp -d) || exit 1
 trap 'rm -rf "$work"' EXIT
 passed=0
 failed=0
 
-if ! git cat-file -e "$released^{commit}" 2>/dev/null; then
-    echo "lint: no history here that tells new files from old ones: nothing is checked"
-    exit 0
+if [ -e .git ]; then
+    git ls-files --cached --others --exclude-standard
+else
+    find . \( -path ./build -o -path ./data -o -name node_modules -o -name target \) -prune \
+        -o -type f -print | cut -c 3-
+fi | sort -u >"$work/all"
+grep -vxFf tools/unlinted "$work/all" >"$work/new"
+if ! grep -q '\.c$' "$work/new"; then
+    echo "lint: found no files to check"
+    exit 1
 fi
-# Renames are followed commit by commit: a file that was moved and also edited over time may no
-# longer resemble its released text.
-{
-    git ls-tree -r --name-only "$released"
-    git log --reverse --format= --name-status -M --diff-filter=R "$released..HEAD"
-} | awk -F '\t' 'NF == 1 { old[$1] = 1 } NF == 3 && $2 in old { old[$3] = 1; print $3 }' \
-    >"$work/moved"
-{
-    git diff --name-status -M "$released" | awk '$1 == "A" { print $2 }'
-    git ls-files --others --exclude-standard
-} | sort -u | grep -vxFf "$work/moved" >"$work/new"
+grep -v '^#' tools/unlinted | grep -vxFf "$work/all" |
+    sed 's/.*/lint: & is gone; change or delete its line in tools\/unlinted/'
 
 # files NAME PATTERN: new files whose path fits, and scripts whose first line does.
 files() {
