@@ -25,7 +25,7 @@
 # make uninstall   take that away again; data and settings stay
 # make deb         Debian packages of the server and the library, in build/deb
 # make dist        in build/: a tarball of HEAD that builds without git, and a binary archive
-# make release     tag HEAD with its version, and run make dist
+# make release     run make dist, and record HEAD in the table of releases
 # make docs        what is made from tables: docs/reference, the man page
 # make format      lay out the C code by .clang-format
 # make clean       delete what was built
@@ -364,8 +364,7 @@ dist:
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=$(BUILD) O=build/$(BUILD) $(BINARY)-dist
 	@tools/archive.sh $(BINARY)-dist build/confman-$(VERSION)-linux-$$(uname -m).tar.gz
 release:
-	@tools/release.sh $(VERSION)
-	+@$(MAKE) --no-print-directory dist
+	+@tools/release.sh $(MAKE) --no-print-directory dist
 DOCS = parameters metrics rest errors peer region push cli etcd-flags
 docs: all
 	@mkdir -p docs/reference

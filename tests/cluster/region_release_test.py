@@ -1,6 +1,4 @@
-"""Regions of a released version are upgraded one at a time, under load.
-
-CONFMAN_RELEASED_BIN names a binary of that release. Without it, one is built from the history."""
+"""Regions of release 0.2 are upgraded one at a time, under load."""
 import http.client
 import itertools
 import os
@@ -11,7 +9,7 @@ import pytest
 
 from lib.region_secrets import Readable, encrypt, put, rotate_all, take_home, transit
 from lib.regions import PATIENCE, Federation, eventually
-from lib.release import released_binary
+from lib.release import RELEASES
 
 
 class Writer(threading.Thread):
@@ -52,7 +50,7 @@ def conflicts(region):
 @pytest.mark.soak
 class Upgrade(Readable):
     def test_everything_stays_readable(self):
-        with mock.patch.dict(os.environ, CONFMAN_BIN=released_binary()):
+        with mock.patch.dict(os.environ, CONFMAN_BIN=RELEASES["0.2"].binary()):
             f = self.enterContext(Federation(eu=1, us=1, ap=1))
             eu, us, ap = f.join()
             eu.cli("region", "share", "carts/", "replicated")

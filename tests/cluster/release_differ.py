@@ -1,7 +1,5 @@
-"""Sends the same requests to the last release and to this build, and compares the responses, the
-stored records and the metric names. This build may add to them, but must change nothing else.
-
-CONFMAN_RELEASED_BIN names a binary of the release. Without it, one is built from the history."""
+"""Sends the same requests to release 0.2 and to this build, and compares the responses, the
+stored records and the metric names. This build may add to them, but must change nothing else."""
 import base64
 import contextlib
 import itertools
@@ -16,13 +14,15 @@ from lib import routes
 from lib.node import ROOT, Node, confman_bin, wait_until
 from lib.protocols import LISTEN_FLAGS, add_listeners
 from lib.regions import Federation
-from lib.release import RELEASE, released_binary
+from lib.release import RELEASES
 from lib.response_fields import flatten, response_fields
 from lib.route_client import SECONDS, Client
 from lib.route_setup import OWN, RowSender, create_resources, create_users, key_range
 from lib.routes import E, FLAG, ROWS, label
 from lib.seal import sealed_node
 from lib.web import curl
+
+RELEASE = RELEASES["0.2"]
 
 # Patterns for the lines of differences(), each with its reason. Unless a difference only adds
 # something, it also belongs in the upgrade docs.
@@ -102,7 +102,7 @@ TEXT_ROWS.append(routes.row("consul", "TEXT", "PUT", "/v1/kv/text?flags=7&acquir
 
 def released_rows():
     tables = {protocol: subprocess.check_output(
-        ["git", "show", f"{RELEASE}:src/api/{protocol}/{name}.def"], cwd=ROOT, text=True)
+        ["git", "show", f"{RELEASE.commit}:src/api/{protocol}/{name}.def"], cwd=ROOT, text=True)
         for protocol, name in dict(rest="route", consul="route", vault="path", mcp="tool").items()}
     # The whole timeline is ordered by milliseconds, which vary, so only a part is compared.
     rows = [one._replace(path=one.path + "?prefix=app.json&" + E) if one.route == "TIMELINE"
@@ -222,7 +222,7 @@ def differences(old, new):
 class CurrentCommandLine(unittest.TestCase):
     def test_service_account_set_works_with_the_released_server(self):
         """The release refuses ?action=update, which the CLI recognizes by DOOR_UNKNOWN_ACTION."""
-        with mock.patch.dict(os.environ, CONFMAN_BIN=released_binary()):
+        with mock.patch.dict(os.environ, CONFMAN_BIN=RELEASE.binary()):
             node = self.enterContext(Node())
         for role in "a", "b":
             curl(node.url + "/v3/auth/role/add", body=b'{"name": "%s"}' % role.encode())
@@ -237,14 +237,14 @@ class CurrentCommandLine(unittest.TestCase):
 class Release(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.found = list(differences(Recording(released_binary()).seen,
+        cls.found = list(differences(Recording(RELEASE.binary()).seen,
                                      Recording(confman_bin()).seen))
 
     def test_every_difference_is_intended(self):
         lines = [line for line in self.found
                  if not any(re.search(pattern, line) for pattern, _ in INTENDED)]
         if lines:
-            self.fail("changed since %s:\n%s" % (RELEASE, "\n".join(lines)))
+            self.fail("changed since %s:\n%s" % (RELEASE.name, "\n".join(lines)))
 
     def test_every_intended_difference_occurs(self):
         self.assertEqual([reason for pattern, reason in INTENDED
