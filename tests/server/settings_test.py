@@ -1,9 +1,12 @@
 """Paths in the server's settings, and warnings about probable mistakes."""
 import os
+import shutil
 import subprocess
 import unittest
+from unittest import mock
 
 from lib.node import Node, confman_bin, confman_only
+from lib.web import curl
 
 
 class NodeWithFile(Node):
@@ -38,6 +41,18 @@ class Settings(unittest.TestCase):
         self.assertTrue(os.listdir(node.folder + "/~/db"))
         self.assertEqual(os.listdir(node.folder + "/home"), [])
         self.assertIn("data-dir is the relative path ./~/db", node.log_tail())
+
+    def test_a_unit_that_names_no_data_directory_finds_its_state_directory(self):
+        node = self.run_with("data-dir: state\n")
+        curl(node.url + "/v1/keys/k", "-X", "PUT", body=b"v")
+        node.stop()
+        shutil.rmtree(node.data, ignore_errors=True)
+        node.data = node.folder + "/state"
+        with open(node.folder + "/settings.yaml", "w", encoding="ascii") as f:
+            f.write("log-level: warn\n")
+        with mock.patch.dict(os.environ, STATE_DIRECTORY=node.data):
+            node.start()
+        self.assertEqual(curl(node.url + "/v1/keys/k").status, 200)
 
     def test_help_shows_twenty_options_and_help_all_shows_each_once(self):
         def options(*words):

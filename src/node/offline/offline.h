@@ -8,6 +8,11 @@
 #include "node/offline/snapshot.h"
 #include "node/offline/takeover.h"
 
+/* Replaces the default data directory, if that does not exist, by systemd's StateDirectory, if that
+ * holds a server's data. The unit of releases 0.1 and 0.2 set CONFMAN_DATA_DIR, so a drop-in that
+ * replaces ExecStart may not name the directory. */
+void data_dir_default_to_state_directory(struct params *p);
+
 /* If the data directory belongs to a test copy (`snapshot restore --copy`), overrides each setting
  * that could affect the production cluster, and adds a warning for it. The function is
  * idempotent. */

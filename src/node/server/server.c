@@ -292,6 +292,7 @@ static bool set_log_level(const struct params *p, char *why)
 
 static bool open_log(struct params *p, char *why)
 {
+    data_dir_default_to_state_directory(p);
     test_copy_disable_production_settings(p); /* before any file is opened for writing */
     return set_log_level(p, why) && slog_open(p->log_format, p->log_outputs, why);
 }
