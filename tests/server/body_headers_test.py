@@ -1,4 +1,4 @@
-"""A partial or compressed body is refused instead of being stored as the whole value."""
+"""A partial body is refused, and so is a compressed one that the server would have to parse."""
 import gzip
 
 from lib.node import Node, confman_only
@@ -17,8 +17,16 @@ def test_content_range_is_refused():
 @confman_only
 def test_a_compressed_body_is_refused():
     with Node() as node:
-        for path in "/v1/keys/a", "/v1/config/b":
-            put = node.url + path, "-X", "PUT", "-H", "Content-Type: application/json", "-H"
-            answer = curl(*put, "Content-Encoding: GZIP", body=gzip.compress(b'{"value": 1}'))
-            assert answer.status == 415 and b"Content-Encoding" in answer.body
-            assert curl(*put, "Content-Encoding: UTF-8", body=b'{"value": 1}').status == 201
+        put = node.url + "/v1/config/b", "-X", "PUT", "-H", "Content-Type: application/json", "-H"
+        answer = curl(*put, "Content-Encoding: GZIP", body=gzip.compress(b'{"value": 1}'))
+        assert answer.status == 415 and b"Content-Encoding" in answer.body
+        assert curl(*put, "Content-Encoding: UTF-8", body=b'{"value": 1}').status == 201
+        assert curl(*put, "Content-Encoding: gzip", body=b'{"value": 2}').status == 200
+
+
+@confman_only
+def test_a_plain_key_stores_compressed_bytes_as_they_are():
+    with Node() as node:
+        url, value = node.url + "/v1/keys/a", gzip.compress(b"abc")
+        assert curl(url, "-X", "PUT", "-H", "Content-Encoding: gzip", body=value).status == 201
+        assert curl(url).body == value

@@ -4,6 +4,7 @@
 #include "api/rest/service/service.h"
 #include "api/rest/admin/region.h"
 #include "api/rest/change/rollout.h"
+#include "api/rest/read_only.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "base/text.h"
@@ -140,6 +141,8 @@ static enum err check_unused_body(const struct http_request *http, const struct 
         jdoc_read(http->body, arena, &body, &error) != ERR_OK || body->type != JDOC_OBJECT ||
         body->n == (jdoc_get(body, "dry_run") ? 1 : 0))
         return ERR_OK;
+    if (c->route == ROUTE_CONFIG && body->n == 1 && jdoc_get(body, "change_log"))
+        return ERR_OK;
     return http_refuse(
         detail, ERR_BAD_REQUEST,
         "this request takes no fields in its body; its options are query parameters");
@@ -186,8 +189,8 @@ static enum err check_repeated_params(struct span query, struct arena *arena, co
     return ERR_BAD_REQUEST;
 }
 
-/* True if Content-Encoding names a compression. Only known codings are recognized, because some
- * clients put a character set in this header. */
+/* True if Content-Encoding names a compression, and the body is not plain text. Only known codings
+ * are recognized, because some clients put a character set in this header. */
 static bool has_compressed_body(const struct http_request *http)
 {
     static const char *const codings[] = { "gzip", "x-gzip", "deflate", "br", "zstd", "compress" };
@@ -196,19 +199,22 @@ static bool has_compressed_body(const struct http_request *http)
         return false;
     for (size_t i = 0; i < sizeof(codings) / sizeof(*codings); i++)
         if (http_lists(value, codings[i]))
-            return true;
+            return !utf8_valid(http->body);
     return false;
 }
 
-static enum err check_write(const struct http_request *http, const struct rest_call *c,
+/* Checks a write, and removes the read-only fields from its body. */
+static enum err check_write(struct http_request *http, const struct rest_call *c,
                             struct arena *arena, const char **detail)
 {
-    if (has_compressed_body(http))
+    if (c->route != ROUTE_KEY && has_compressed_body(http)) /* A key's value is any bytes. */
         return http_refuse(detail, ERR_MEDIA_TYPE,
                            "Content-Encoding is not supported; send the body uncompressed");
     enum err e = check_body_dry_run(http, c, arena, detail);
     if (e == ERR_OK)
         e = check_repeated_params(http->query, arena, detail);
+    if (e == ERR_OK)
+        e = rest_drop_read_only(http, c, arena, detail);
     return e == ERR_OK ? check_unused_body(http, c, arena, detail) : e;
 }
 
@@ -394,11 +400,11 @@ enum err rest_parse_request(const struct http_request *http, struct arena *arena
     out->deletes = span_is(http->method, "DELETE");
     bool reads = out->head || span_is(http->method, "GET");
     enum err e = reads || r->options & IF_MATCH ? ERR_OK : reject_preconditions(http, detail);
+    struct http_request request = *http;
     if (e == ERR_OK && !reads)
-        e = check_write(http, out, arena, detail);
+        e = check_write(&request, out, arena, detail);
     if (e != ERR_OK)
         return e;
-    struct http_request request = *http;
     e = request.query.len ? extract_common_params(&request, arena, out, detail) : ERR_OK;
     if (e == ERR_OK && reads && request.query.len)
         e = rest_convert_paging_params_to_route_params(&request, arena, out, detail);

@@ -17,6 +17,13 @@ static enum err read_at(const struct jdoc *body, struct draft_request *d, const 
     return good && moment_read(at->text, &d->at_ms) ? ERR_OK : ERR_BAD_REQUEST;
 }
 
+/* A client with one type for all actions sends a time that it does not use as null, "" or 0. */
+static bool names_time(const struct jdoc *at)
+{
+    bool scalar = jdoc_is(at, JDOC_STRING) || jdoc_is(at, JDOC_NUMBER);
+    return scalar ? at->text.len && !span_is(at->text, "0") : at && at->type != JDOC_NULL;
+}
+
 /* ---- bodies ---- */
 
 static enum err read_proposal(struct change_set *c, struct jdoc *body, struct arena *arena,
@@ -56,7 +63,7 @@ static enum err read_body(const struct http_request *http, struct change_set *c,
         e = change_text(body, "text", DRAFT_TEXT_MAX, arena, &d->text, detail);
     if (e == ERR_OK && d->verb == DRAFT_SCHEDULE)
         e = read_at(body, d, detail);
-    else if (e == ERR_OK && jdoc_get(body, "at"))
+    else if (e == ERR_OK && names_time(jdoc_get(body, "at")))
         e = http_refuse(detail, ERR_BAD_REQUEST,
                         "/at: only :schedule takes a time; the other actions take effect at once");
     *detail = e == ERR_OK ? "/text: a comment says something" : *detail;

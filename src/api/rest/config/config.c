@@ -29,6 +29,10 @@ static enum err read_delete(const struct http_request *http, struct arena *arena
 {
     struct kv_op del = { .type = KV_OP_DELETE, .del = { .key = key } };
     enum err e = rest_parse_preconditions(http, c, detail);
+    struct jdoc_fault fault;
+    struct jdoc *body;
+    if (e == ERR_OK && http->body.len && jdoc_read(http->body, arena, &body, &fault) == ERR_OK)
+        e = value_read_reason(body, &c->why, &c->faults, arena, detail);
     if (e == ERR_OK)
         rest_build_conditional_txn(c, key, del, arena);
     return e;

@@ -81,3 +81,7 @@ bool config_list_respond_from_cache(const struct rest_call *call, uint64_t cache
 
 /* A page of configs or keys ends once its values have this size, even if it is not full. */
 enum { PAGE_VALUES_BYTES = 16 << 20 };
+
+/* Reads the field change_log of a write's body into *why. ERR_BAD_REQUEST. */
+enum err value_read_reason(const struct jdoc *body, struct span *why, struct config_errors *faults,
+                           struct arena *arena, const char **detail) MUST_CHECK;

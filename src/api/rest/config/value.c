@@ -1,5 +1,6 @@
 /* Values: JSON outside, bytes and a type inside; tags and page tokens. */
 #include "api/rest/change/change.h"
+#include "api/rest/config/item.h"
 #include "api/rest/rest_int.h"
 #include "base/format.h"
 
@@ -29,8 +30,8 @@ static enum err read_members(const struct jdoc *body, struct arena *arena, struc
 }
 
 /* The reason stands in the body or in the query. */
-static enum err read_reason(const struct jdoc *body, struct span *why, struct config_errors *faults,
-                            struct arena *arena, const char **detail)
+enum err value_read_reason(const struct jdoc *body, struct span *why, struct config_errors *faults,
+                           struct arena *arena, const char **detail)
 {
     const struct jdoc *given = jdoc_get(body, "change_log");
     if (!given)
@@ -55,7 +56,7 @@ enum err value_read(struct span body, struct arena *arena, struct span *value, u
     if (root->type != JDOC_OBJECT)
         return ERR_BAD_REQUEST;
     e = read_members(root, arena, value, type, faults, detail);
-    enum err second = read_reason(root, why, faults, arena, detail);
+    enum err second = value_read_reason(root, why, faults, arena, detail);
     return e != ERR_OK ? e : second;
 }
 
