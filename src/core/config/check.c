@@ -283,7 +283,7 @@ static void enforce_guard(struct validator *c, const struct guard_iterator *w)
     const struct guard *g = &w->guard;
     struct span stored = v->stored[IMPACT_AFTER].value;
     bool is_new = (v->direct && span_equal(v->source[IMPACT_AFTER], v->cause)) ||
-                  !span_equal(stored, v->stored[IMPACT_BEFORE].value);
+                  (!g->legacy && !span_equal(stored, v->stored[IMPACT_BEFORE].value));
     if (w->invalid)
         add_guard_error(c, w, ERR_GUARD_INVALID, "the value stored under this name is not a guard");
     if (is_new && g->value_bytes_max >= 0 && (int64_t)stored.len > g->value_bytes_max)

@@ -120,6 +120,7 @@ struct config_callbacks {
     /* Returns a hash that changes when the caller's identity, any config or the permissions change,
      * or 0 if it is unknown. It is the key under which a list's ETag is cached. */
     uint64_t (*list_state)(void *context);
+    const struct machine *machine; /* tells what comes from release 0.1 or 0.2; may be NULL */
     struct schemas *schemas;
     const struct links *links; /* index of references; NULL is treated as empty */
     /* NULL if the cluster version does not support rollouts yet. */

@@ -88,6 +88,9 @@ struct guard {
     bool refuse_raw;
     bool needs_version_11;           /* the guard's JSON contains "flags" or "refuse_raw" */
     const struct jdoc *environments; /* array of environment names; NULL for all */
+    /* True if it was created under release 0.1 or 0.2, and has neither of those two fields. It then
+     * covers only the configs that it names, and its limits apply only to direct writes. */
+    bool legacy;
 };
 extern const struct guard guard_none;
 

@@ -4,6 +4,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "core/config/impact.h"
+#include "core/config/legacy.h"
 #include "core/config/links.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout.h"
@@ -213,6 +214,7 @@ static struct parsed_guard *find_parsed(struct impact *m, struct span name, stru
                  !guard_read(arena_copy(m->arena, text), m->arena, &p->guard, ignore_error, NULL);
     if (p->invalid)
         p->guard = guard_none;
+    p->guard.legacy = legacy_is_guard(m->world->machine, stored, &p->guard);
     impact_analysis_consume_cpu_budget(
         m, PARSE_COST * (text.len < GUARD_BYTES_MAX ? text.len : GUARD_BYTES_MAX));
     return *bucket = p;
@@ -337,6 +339,8 @@ bool guard_covers(struct impact *m, const struct guard *g, struct span name,
 {
     if (!guard_applies_to(g, v->environment->name) || (v->spring && !guard_restricts_changes(g)))
         return false;
+    if (g->legacy)
+        return v->kind == LINK_CONFIG && !v->spring && names_value(name, v);
     if (names_value(name, v))
         return v->kind == LINK_CONFIG || (v->kind == LINK_FLAG && g->flags);
     if (v->kind != LINK_CONFIG || !guard_restricts_changes(g))
@@ -376,7 +380,8 @@ bool guard_walk_next(struct guard_iterator *w)
         w->name = p->name;
         w->guard = p->guard;
         w->merged = !names_value(p->name, v);
-        if (w->merged || v->spring) /* the limits apply only to the keys that it names */
+        /* The limits apply only to the keys that it names. */
+        if (w->merged || v->spring || (p->guard.legacy && !v->direct))
             w->guard.value_bytes_max = w->guard.deleted_percent_max = -1;
         w->invalid = p->invalid;
         w->repeated = p->yielded;

@@ -10,18 +10,21 @@
  * - If an object or list overrides a value of another shape, the client gets both, because they
  *   produce different property names, such as "x[0]" and "x". */
 #include "core/config/impact.h"
+#include "core/config/legacy.h"
 
 #define BASE SPAN("default")
 
 /* ---- environments that have no environment record in the store ---- */
 
+/* An environment of release 0.1 or 0.2 needs no record to count as declared. */
 static bool is_declared(struct impact *m, enum impact_side side, struct span name,
                         struct arena *arena)
 {
     struct typed_value record;
     bool written;
     return config_lookup_after_txn(m->kv, side == IMPACT_AFTER ? m->txn : NULL, NULL,
-                                   environment_record_key(arena, name), 0, &written, &record);
+                                   environment_record_key(arena, name), 0, &written, &record) ||
+           legacy_has_environment(m->world->machine, name, arena);
 }
 
 static void add_view(struct impact *m, struct span name)

@@ -1,7 +1,9 @@
 /* The subsystem callbacks of the config module. */
 #include "base/check.h"
+#include "core/config/legacy.h"
 #include "core/region/table.h"
 #include "core/rollout/rollout.h"
+#include "core/txn/txn.h"
 #include "node/config/config_int.h"
 
 static const struct kv_version *serve_flag(const void *index, const struct kv *kv, struct span key,
@@ -97,8 +99,30 @@ static void on_state_installed(struct node *n)
                                      regions_local_name(n->machine.regions));
 }
 
+/* After an upgrade from release 0.1 or 0.2, stores the list of that release's environments. */
+static void record_legacy_environments(struct node *n)
+{
+    enum { RETRY_MS = 500 };
+    int64_t *retry_ms = &n->state.config->legacy_retry_ms;
+    if (!n->machine.legacy_revision || loop_now_ms(n->loop) < *retry_ms ||
+        transfer_is_loading_snapshot(n) || !replica_is_home_region_leader(n))
+        return;
+    struct txn t = { .arena = &n->turn };
+    struct buf names;
+    buf_open(&names, &n->alloc);
+    if (!kv_get(n->machine.kv, LEGACY_ENVIRONMENTS_KEY, 0))
+        legacy_list_environments(&n->machine, &n->turn, &names);
+    bool done = !names.len;
+    txn_require_mod_revision(&t, LEGACY_ENVIRONMENTS_KEY, 0);
+    txn_put(&t, LEGACY_ENVIRONMENTS_KEY, &names);
+    *retry_ms = done ? INT64_MAX : loop_now_ms(n->loop) + RETRY_MS;
+    if (!done && replica_propose_txn(n, &t) == ERR_OK)
+        node_schedule_immediate_loop_iteration(n);
+}
+
 static bool on_iteration(struct node *n)
 {
+    record_legacy_environments(n);
     schedule_publish_next_draft(n);
     audit_submit_pending_lines(n);
     return false;
@@ -160,6 +184,7 @@ uint64_t config_compute_cache_key_for_list_etag(const struct node *n, struct spa
 
 void config_fill_validation_context(const struct node *n, struct config_callbacks *callbacks)
 {
+    callbacks->machine = &n->machine;
     callbacks->list_tags = &n->state.config->list_tags;
     callbacks->schemas = n->state.config->schemas;
     callbacks->links = n->state.config->links;

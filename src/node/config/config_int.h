@@ -89,6 +89,7 @@ struct config {
     struct links *links;
     /* Time and store revision of the last scan for drafts that are past their retention. */
     int64_t tidied_ms, tidied;
+    int64_t legacy_retry_ms; /* earliest time of the next attempt to list the legacy environments */
     struct draft_scheduler scheduler;
 };
 

@@ -26,7 +26,8 @@ static bool is_allowed(const struct can_i_evaluation *x, const struct machine *m
     }
     if (!a->on_draft)
         return true;
-    callbacks = (struct config_callbacks){ .links = callbacks.links,
+    callbacks = (struct config_callbacks){ .machine = callbacks.machine,
+                                           .links = callbacks.links,
                                            .guards_11 = callbacks.guards_11,
                                            .permits = permits,
                                            .context = &subject };

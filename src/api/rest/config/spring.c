@@ -12,6 +12,7 @@
 #include "base/format.h"
 #include "base/text.h"
 #include "base/vec.h"
+#include "core/config/legacy.h"
 
 #define SHARED "application"
 #define BASE "default"
@@ -59,6 +60,9 @@ struct spring_ask {
      * no environment. */
     struct span flat[PROFILES_MAX];
     size_t n_flat;
+    /* True if a requested profile is an environment of release 0.1 or 0.2. `environments` then has
+     * the whole ancestry of each profile, and one property source merges an ancestry. */
+    bool legacy;
 };
 
 /* Returns the index in a->environments of a source's environment. A source is one application's
@@ -238,7 +242,7 @@ static void place_last(struct spring_ask *a, struct span environment, struct spa
 {
     size_t n = 0;
     for (size_t i = 0; i < a->n_environments; i++) {
-        if (span_equal(a->environments[i], environment))
+        if (!a->legacy && span_equal(a->environments[i], environment))
             continue;
         a->environments[n] = a->environments[i];
         a->owners[n++] = a->owners[i];
@@ -280,6 +284,9 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
     a->environments = ARENA_ARRAY(arena, struct span, max);
     a->owners = ARENA_ARRAY(arena, struct span, max);
     a->n_environments = a->n_flat = 0;
+    a->legacy = false;
+    for (size_t p = 0; p < a->n_profiles && !a->legacy; p++)
+        a->legacy = legacy_has_environment(c->world->machine, a->profiles[p], arena);
     for (size_t p = a->n_profiles; p-- > 0;) {
         c->environment = a->profiles[p];
         size_t levels = rest_load_environment_chain(c, kv, arena);
@@ -296,7 +303,8 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
             undeclared = undeclared || !record;
     }
     a->n_sources = a->n_required_sources = a->n_environments * a->n_applications;
-    if (!undeclared || span_list_contains(a->environments, a->n_environments, SPAN(BASE)))
+    if (a->legacy || !undeclared ||
+        span_list_contains(a->environments, a->n_environments, SPAN(BASE)))
         return ERR_OK;
     size_t readable = count_readable_default_sources(c, arena);
     if (readable)
@@ -420,8 +428,10 @@ static bool part_holds(struct source_reader *x, const struct part *p, struct spa
 static struct span relative_key(const struct source_reader *x, size_t source,
                                 const struct kv_version *v)
 {
-    return span_from(rollout_get_served_version_info(x->resolving.view, v).key,
-                     x->call->request.txn.success[source].range.key.len);
+    const struct spring_ask *a = x->call->spring;
+    struct span environment, key;
+    config_split_key(rollout_get_served_version_info(x->resolving.view, v).key, &environment, &key);
+    return span_from(key, a->branch.len + application_of(a, source).len + 1);
 }
 
 static const struct kv_version *source_find(const struct source_reader *x, size_t source,
@@ -567,6 +577,8 @@ static struct span source_name(const struct spring_ask *a, size_t source, struct
     struct span application = application_of(a, source);
     struct span environment = a->environments[level_of(a, source)];
     struct span owner = a->owners[level_of(a, source)];
+    if (a->legacy)
+        return ARENA_JOIN(arena, SPAN("confman:"), owner, SPAN("/"), application);
     if (span_is(environment, BASE))
         return ARENA_JOIN(arena, SPAN("confman:"), application,
                           level_of(a, source) ? SPAN(" (inherited)") : SPAN(""));
@@ -708,12 +720,47 @@ static void add_documents(struct source_reader *x, size_t base)
         insert_document(x, part_of(x, PART_COPY, i, 0));
 }
 
+/* Returns the number of environments in the ancestry that starts at a->environments[level]. */
+static size_t ancestry_length(const struct spring_ask *a, size_t level)
+{
+    size_t n = 1;
+    while (level + n < a->n_environments && span_equal(a->owners[level + n], a->owners[level]))
+        n++;
+    return n;
+}
+
+/* Adds one property source for each profile and application, which includes inherited configs. */
+static void add_legacy_parts(struct source_reader *x)
+{
+    const struct spring_ask *a = x->call->spring;
+    struct kv_op_result *merged = ARENA_ARRAY(x->arena, struct kv_op_result, x->found.n_ops);
+    for (size_t i = 0; i < x->found.n_ops; i++) {
+        size_t level = level_of(a, i);
+        if (!span_equal(a->environments[level], a->owners[level]))
+            continue;
+        struct kv_op_result ops[ENVIRONMENT_LEVELS_MAX];
+        struct kv_txn_result ancestry = { .ops = ops, .n_ops = ancestry_length(a, level) };
+        size_t total = 1;
+        for (size_t k = 0; k < ancestry.n_ops; k++) {
+            ops[k] = x->found.ops[i + k * a->n_applications];
+            total += ops[k].range.n;
+        }
+        configs_merge_inherited(&ancestry, total, x->arena, &merged[i].range);
+        VEC_PUSH(&x->parts, x->arena->alloc, part_of(x, PART_MAIN, i, 0));
+    }
+    x->found.ops = merged;
+}
+
 static void open_parts(struct source_reader *x)
 {
     size_t i = 0;
     CHECK(x->found.n_ops <= KV_OPS_MAX);
     x->contested = json_object();
     x->n_served_sources = x->found.n_ops;
+    if (x->call->spring->legacy) {
+        add_legacy_parts(x);
+        return;
+    }
     for (; i < x->found.n_ops && !is_base(x->call->spring, i); i++)
         VEC_PUSH(&x->parts, x->arena->alloc, part_of(x, PART_MAIN, i, 0));
     add_documents(x, i);
@@ -762,6 +809,10 @@ static void read_sources(struct source_reader *x, int64_t revision)
         s->filter = filter_of(x, p);
         json_incref(s->filter.numbers);
         json_incref(s->filter.contested);
+        if (a->legacy) { /* Each profile resolves references on its own. */
+            x->resolving.chain = a->environments + level_of(a, p->source);
+            x->resolving.levels = ancestry_length(a, level_of(a, p->source));
+        }
         if (p->source < x->n_served_sources)
             read_configs(x, p, &s->configs);
     }
