@@ -29,6 +29,10 @@ var (
 	ErrDenied = errors.New("access denied")
 	// ErrClosed is returned by calls on a closed Client.
 	ErrClosed = errors.New("the client is closed")
+	// ErrRestartNeeded is for Spec.OnChange to return if only a restart can apply the snapshot. The
+	// previous one stays, and a rollout waits instead of rolling back. OnError then gets an error
+	// that matches it, and names the changed configs.
+	ErrRestartNeeded = errors.New("a restart is needed")
 )
 
 // ServerError is an error response of a member.

@@ -1,6 +1,7 @@
 package confman
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -36,7 +37,8 @@ type Spec[T any] struct {
 	Validate func(*T) error
 
 	// OnChange is called with the first snapshot before Load returns, and after each swap. An
-	// error or a panic restores the previous snapshot. Calls never overlap.
+	// error or a panic restores the previous snapshot. Calls never overlap. See also
+	// ErrRestartNeeded.
 	OnChange func(*T) error
 
 	// OnError receives refused changes and connection errors. The default is Options.OnError.
@@ -132,7 +134,15 @@ func (l *loader[T]) onView(m *message) error {
 	}
 	ack := map[string]any{"type": "ack", "revision": m.Revision}
 	refusal := l.apply(items, m.Revision)
-	if refusal != nil {
+	if errors.Is(refusal, ErrRestartNeeded) && l.Get() != nil {
+		refusal = fmt.Errorf("%w to apply %s", ErrRestartNeeded, changedKeys(l.running, items))
+		ack["restart"] = ackText(refusal)
+		// An older server gets no acknowledgement, so that its rollouts wait too.
+		if box := l.stream.mailbox.Load(); box != nil && !box.restart {
+			l.spec.OnError(refusal)
+			return nil
+		}
+	} else if refusal != nil {
 		ack["error"] = ackText(refusal)
 		refusal = fmt.Errorf("revision %d was refused: %w", m.Revision, refusal)
 	} else if err := l.cache.write(items, m.Revision); err != nil {
@@ -149,6 +159,22 @@ func (l *loader[T]) onView(m *message) error {
 		return fmt.Errorf("cannot acknowledge revision %d: %v", m.Revision, err)
 	}
 	return nil
+}
+
+// changedKeys lists the configs that were added, changed or deleted.
+func changedKeys(before, after []item) string {
+	changed := map[string]item{}
+	for _, it := range before {
+		changed[it.Key] = it
+	}
+	for _, it := range after {
+		if old, ok := changed[it.Key]; ok && bytes.Equal(old.Value, it.Value) {
+			delete(changed, it.Key)
+		} else {
+			changed[it.Key] = it
+		}
+	}
+	return strings.Join(sortedKeys(changed), ", ")
 }
 
 // ackText shortens an error so that the acknowledgement fits the server's limit of 4,096 bytes.
@@ -174,6 +200,9 @@ func (l *loader[T]) apply(items []item, revision int64) error {
 	}
 	before := l.stream.client.states() // another Config may replace a secret during a callback
 	hide := func(err error) error {
+		if errors.Is(err, ErrRestartNeeded) {
+			return ErrRestartNeeded
+		}
 		return redact(err, append(before, l.stream.client.states()...)...)
 	}
 	if err := protect(l.spec.Validate, next); err != nil {

@@ -35,7 +35,9 @@ func (i Instance) Address() string { return net.JoinHostPort(i.Host, strconv.Ito
 type Registration struct {
 	client  *Client
 	request request
-	id      string
+	answer  struct {
+		ID string `json:"instance_id"`
+	}
 	cancel  context.CancelFunc
 	done    chan struct{}
 	closing sync.Once
@@ -46,6 +48,19 @@ type Registration struct {
 // Client is closed. ttl is a whole number of seconds; 0 means 30 s. ctx limits only this call.
 func (c *Client) Register(ctx context.Context, service string, instance Instance, ttl time.Duration,
 ) (*Registration, error) {
+	return c.register(service, instance, ttl, func(r *Registration) error { return r.register(ctx) })
+}
+
+// RegisterInBackground is like Register, but returns at once, and keeps trying until a server
+// accepts the instance. The errors of these attempts go to Options.OnError.
+func (c *Client) RegisterInBackground(service string, instance Instance, ttl time.Duration,
+) (*Registration, error) {
+	return c.register(service, instance, ttl, nil)
+}
+
+// register leaves the first request to the background if start is nil.
+func (c *Client) register(service string, instance Instance, ttl time.Duration,
+	start func(*Registration) error) (*Registration, error) {
 	if ttl == 0 {
 		ttl = 30 * time.Second
 	}
@@ -65,11 +80,20 @@ func (c *Client) Register(ctx context.Context, service string, instance Instance
 	if c.isClosed() {
 		return nil, ErrClosed
 	}
-	if err := r.register(ctx); err != nil {
-		return nil, fmt.Errorf("cannot register an instance of %s: %w", service, err)
+	if start != nil {
+		if err := start(r); err != nil {
+			return nil, fmt.Errorf("cannot register an instance of %s: %w", service, err)
+		}
 	}
-	ctx, r.cancel = context.WithCancel(context.Background())
-	go r.keepAlive(ctx, ttl/3)
+	ctx, cancel := context.WithCancel(context.Background())
+	r.cancel = cancel
+	go func() {
+		defer close(r.done)
+		if start == nil {
+			r.keepTrying(ctx, service)
+		}
+		r.keepAlive(ctx, ttl/3)
+	}()
 	c.mu.Lock()
 	closed := c.closed
 	if !closed {
@@ -90,22 +114,37 @@ func (c *Client) isClosed() bool {
 }
 
 func (r *Registration) register(ctx context.Context) error {
-	var result struct {
-		ID string `json:"instance_id"`
+	return r.client.call(ctx, r.client.options.Timeout, r.request, &r.answer)
+}
+
+// keepTrying returns when the instance is registered or ctx has ended.
+func (r *Registration) keepTrying(ctx context.Context, service string) {
+	reported := -1
+	for failures := 1; ; failures++ {
+		// Close waits for the attempt, so that its deregistration comes last.
+		resp, err := r.client.failover(context.Background(), r.request, r.client.options.Timeout)
+		if err == nil {
+			err = decode(resp, &r.answer)
+		}
+		if err == nil {
+			return
+		}
+		failure := serverError(err)
+		if failure.Status != reported {
+			reported = failure.Status
+			r.client.report(fmt.Errorf("cannot register an instance of %s: %w", service, err))
+		}
+		if !sleep(ctx, failure.RetryAfter+backoff(failures)) {
+			return
+		}
 	}
-	err := r.client.call(ctx, r.client.options.Timeout, r.request, &result)
-	if err == nil {
-		r.id = result.ID
-	}
-	return err
 }
 
 func (r *Registration) about(path string) request {
-	return post(path, r.request.identity, map[string]any{"instance_id": r.id})
+	return post(path, r.request.identity, map[string]any{"instance_id": r.answer.ID})
 }
 
 func (r *Registration) keepAlive(ctx context.Context, interval time.Duration) {
-	defer close(r.done)
 	limit, failing := r.client.options.Timeout, false
 	if interval < limit {
 		limit = interval // a member that hangs must not use up the TTL
@@ -118,7 +157,7 @@ func (r *Registration) keepAlive(ctx context.Context, interval time.Duration) {
 			err = r.register(context.Background())
 		}
 		if err != nil && !failing && ctx.Err() == nil {
-			r.client.report(fmt.Errorf("the heartbeat of %s failed: %w", r.id, err))
+			r.client.report(fmt.Errorf("the heartbeat of %s failed: %w", r.answer.ID, err))
 		}
 		failing = err != nil
 		if later := time.Now().Add(serverError(err).RetryAfter); later.After(next) {
@@ -133,9 +172,12 @@ func (r *Registration) Close() error {
 		c := r.client
 		r.cancel()
 		<-r.done
-		err := c.call(context.Background(), c.options.Timeout, r.about("/v1/deregister"), nil)
+		var err error
+		if r.answer.ID != "" {
+			err = c.call(context.Background(), c.options.Timeout, r.about("/v1/deregister"), nil)
+		}
 		if err != nil && serverError(err).Status != http.StatusNotFound {
-			r.err = fmt.Errorf("cannot deregister %s: %w", r.id, err)
+			r.err = fmt.Errorf("cannot deregister %s: %w", r.answer.ID, err)
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()

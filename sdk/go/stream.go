@@ -24,7 +24,7 @@ type message struct {
 	Warning                    string
 	ID                         *int64
 	Revision                   int64
-	Resolve, Full              bool
+	Resolve, Restart, Full     bool
 	PingMS                     int64 `json:"ping_ms"`
 	ReconnectMS                int64 `json:"reconnect_ms"`
 	Configs                    []item
@@ -41,6 +41,7 @@ func (goodbye) Error() string { return "the member is shutting down" }
 type mailbox struct {
 	endpoint *endpoint
 	path     string
+	restart  bool // the member accepts that field in an acknowledgement
 }
 
 // stream keeps one subscription alive across members. One goroutine runs all of its callbacks.
@@ -334,7 +335,7 @@ func (s *stream) receive(e *endpoint, dog *watchdog) error {
 			if m.PingMS > 0 {
 				silence = 2 * time.Duration(m.PingMS) * time.Millisecond
 			}
-			s.mailbox.Store(&mailbox{e, "/v1/subscribe/" + url.PathEscape(m.Stream)})
+			s.mailbox.Store(&mailbox{e, "/v1/subscribe/" + url.PathEscape(m.Stream), m.Restart})
 		case "goodbye":
 			return goodbye(time.Duration(m.ReconnectMS) * time.Millisecond)
 		case "denied":

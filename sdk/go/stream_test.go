@@ -105,6 +105,23 @@ func TestPanicRestoresTheSnapshot(t *testing.T) {
 	equal(t, []any{config.Get().N, calls, <-s.posts}, []any{2, 3, `{"type":"leave"}`})
 }
 
+func TestOlderServerGetsNoAckIfARestartIsNeeded(t *testing.T) {
+	s := scripted(t, 30000, `{"n": 1}`)
+	_, err := Load(background, s.client, Spec[counter]{Prefix: "app",
+		OnChange: func(c *counter) error {
+			if c.N == 2 {
+				return ErrRestartNeeded
+			}
+			return nil
+		}})
+	equal(t, err, nil)
+	<-s.posts
+	s.views <- view(2, `{"n": 2}`)
+	equal(t, errors.Is(<-s.errors, ErrRestartNeeded), true)
+	s.views <- view(3, `{"n": 1}`)
+	equal(t, <-s.posts, `{"revision":3,"type":"ack"}`)
+}
+
 func TestCacheReplacesRefusedFirstView(t *testing.T) {
 	s := scripted(t, 30000, `{"n": "x"}`)
 	file := cacheFile{filepath.Join(t.TempDir(), "cache"), "default", "app/"}

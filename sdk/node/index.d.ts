@@ -69,7 +69,7 @@ export interface Emitter<Change extends unknown[]> extends EventEmitter {
 /**
  * Emits `change` after each swap of the snapshot. Listeners run one after the other, and their
  * promises are awaited. If one throws, the previous snapshot is restored, the listeners before it
- * are called with that snapshot again, and the change is refused.
+ * are called with that snapshot again, and the change is refused. See also RestartNeeded.
  */
 export interface Config<T> extends Emitter<[current: Readonly<T>, previous: Readonly<T>]> {
   /** The current snapshot. All of its values belong to one revision. */
@@ -104,6 +104,11 @@ export interface RegisterOptions {
   zone?: string;
   tags?: readonly string[];
   metadata?: Readonly<Record<string, string>>;
+  /**
+   * Resolves at once, and keeps trying until a server accepts the instance. The errors of these
+   * attempts are `error` events of the client.
+   */
+  background?: boolean;
 }
 
 export interface Registration {
@@ -156,9 +161,17 @@ export class ConfmanError extends Error {
   constructor(code: string, message: string, options?: { cause?: unknown });
   /**
    * `options`, `denied`, `unavailable`, `refused`, `cache`, `listener`, `no_instances`, `closed`,
-   * `warning`, or a code of the server, listed in docs/reference/errors.md.
+   * `warning`, `restart_needed`, or a code of the server, listed in docs/reference/errors.md.
    */
   readonly code: string;
+}
+
+/**
+ * Throw it in a `change` listener if only a restart can apply the snapshot. The previous one stays,
+ * and a rollout waits instead of rolling back. An `error` event then names the changed configs.
+ */
+export class RestartNeeded extends ConfmanError {
+  constructor();
 }
 
 /** Validates the options and returns a client. It does not connect yet. */

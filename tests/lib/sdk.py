@@ -2,7 +2,8 @@
 
 A driver (tests/sdk/drivers) is configured by CONFMAN_ variables. It binds the prefix `app/`, or
 DRIVER_PREFIX, to `timeout` (a required integer above 0) and the strings `name`, `db.url` and
-`db.password`. It prints one JSON object a line, with the field `event`:
+`db.password`. An SDK's driver needs a restart to change the name to "restart". A driver prints one
+JSON object a line, with the field `event`:
 
     config {timeout, name, url, password}   after the start, and after each accepted change
     error {message}                         from the library's error listener
@@ -12,6 +13,7 @@ It reads one command a line, and closes the client at the end of its input:
 
     get                                 current {timeout, name, url, password}
     register SERVICE HOST PORT TTL_S    registered
+    background SERVICE HOST PORT TTL_S  registering; not for C
     watch SERVICE                       instances {addresses}, now and at each change
     pick SERVICE                        picked {address}, or error
     bench                               bench {ns}: the cost of reading `timeout`

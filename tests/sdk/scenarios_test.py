@@ -248,6 +248,26 @@ def refused_change_keeps_old_values(app):
 
 
 @scenario
+def change_that_needs_a_restart(app):
+    if app.language == "c":
+        pytest.skip("the C driver applies every change")
+    driver = app.reset()
+    app.write({"app/name": "restart", "app/db/password": app.secret_reference})
+    text = "a restart is needed to apply app/db/password, app/name"
+    driver.expect("error", message=text)
+    assert text in repr(app.await_deliveries("needs_restart"))
+    assert driver.current()["name"] == ""
+    for relay in app.relays:
+        relay.close()
+    app.await_deliveries()
+    for relay in app.relays:
+        relay.open()
+    assert text in repr(app.await_deliveries("needs_restart"))
+    app.write(DEFAULTS)
+    app.await_deliveries("running")
+
+
+@scenario
 def rotated_secret(app):
     driver = app.reset()
     app.write({"app/db/password": app.secret_reference})
@@ -460,6 +480,34 @@ def registration(app):
     assert driver.finish() == 0, driver.output()
     assert instances() == []
     app.await_deliveries()
+    app.stop_driver()
+
+
+@scenario
+def registration_in_the_background(app):
+    if app.language == "c":
+        pytest.skip("the C driver registers only in the foreground")
+    driver, service = app.reset(), app.language + "-late"
+
+    def instances():
+        return app.call("GET", "/v1/services/%s?health=any&consistency=linearizable" % service)
+    for relay in app.relays:
+        relay.close()
+    start = driver.position
+    driver.send("background", service, "127.0.0.1", free_port(), 3)
+    driver.expect("registering")
+    driver.expect_message("error", service, start=start)
+    for relay in app.relays:
+        relay.open()
+    instance, = poll(instances, bool, "the driver registers")
+    # Only a heartbeat can find out that the registration is gone.
+    app.call("POST", "/v1/deregister", dict(instance_id=instance["id"]))
+    poll(instances, bool, "the driver registers again")
+    # One that never succeeds is reported, and does not keep the client from closing.
+    driver.send("background", "forbidden", "127.0.0.1", free_port(), 3)
+    driver.expect_message("error", "forbidden")
+    assert driver.finish() == 0, driver.output()
+    assert instances() == []
     app.stop_driver()
 
 

@@ -1,5 +1,5 @@
 """The Spring Boot starter in a real application (drivers/java/SpringDriver.java), with one server.
-It starts Spring three times, so only `make conformance` runs it."""
+It starts Spring several times, so only `make conformance` runs it."""
 import contextlib
 import json
 import os
@@ -10,6 +10,7 @@ import pytest
 
 from lib.node import ROOT, Node, free_port
 from lib.sdk import SECONDS, Driver, Program, poll
+from lib.seal import make_key
 from lib.web import curl
 
 pytestmark = pytest.mark.skipif(not shutil.which("mvn"), reason="the starter needs Maven and Java")
@@ -28,9 +29,9 @@ class Application(Driver):
 
 
 @pytest.fixture(scope="module")
-def node():
+def node(tmp_path_factory):
     subprocess.run([os.path.join(ROOT, "sdk", "java", "build.sh")], check=True)
-    with Node() as server:
+    with Node(args=["--seal-key-file", make_key(tmp_path_factory.mktemp("seal"))]) as server:
         yield server
 
 
@@ -48,12 +49,13 @@ def await_delivery(node, state, error=""):
     def read():
         clients = curl(node.url + "/v1/deliveries?client=shop").json["clients"]
         return [s for c in clients if c["connected"] for s in c["subscriptions"]]
-    poll(read, lambda found: [(s["state"], error in s.get("error", "")) for s in found]
+    poll(read, lambda found: [(s["state"], error in repr(s)) for s in found]
          == [(state, True)], "the application is %s %s" % (state, error))
 
 
 def test_refresh_refusal_and_cache_file(node, tmp_path):
-    write(node, timeout=5, name=TEXT.replace("${", "$${"), db__url="a", db__pools={"read": 1})
+    write(node, timeout=5, name=TEXT.replace("${", "$${"), db__url="a", db__pools={"read": 1},
+          region="eu")
     with contextlib.closing(Application(tmp_path, node.endpoint)) as app:
         app.expect("config", timeout=5, name=TEXT, first_name=TEXT, environment_name=TEXT, url="a",
                    pools={"read": 1})
@@ -85,3 +87,51 @@ def test_refresh_refusal_and_cache_file(node, tmp_path):
 
     with contextlib.closing(Application(tmp_path, "127.0.0.1:%d" % free_port())) as app:
         app.expect("config", timeout=8, first_name="fixed")
+
+
+def test_what_running_beans_do_not_get(node, tmp_path):
+    def rotate(password):
+        answer = curl(node.url + "/v1/secrets/db", "-X", "PUT", "-H",
+                      "Content-Type: application/json",
+                      "-d", json.dumps(dict(data=dict(password=password))))
+        assert answer.status < 300, answer.body
+
+    rotate("hunter2")
+    write(node, timeout=5, name="a", region="eu", retries=2, db__url="a",
+          login__password="${secret:secret/db#password}")
+    with contextlib.closing(Application(tmp_path, node.endpoint)) as app:
+        app.expect("config", timeout=5)
+        await_delivery(node, "running")
+
+        for key, bad, good, error in (
+                ("retries", "abc", 2, "${retries} of the bean copies cannot be converted to int"),
+                ("pause", "long", None, "${pause} of the bean copies cannot be converted"),
+                ("region", None, "eu", "${region} of the bean copies has no value")):
+            write(node, **{key: bad})
+            await_delivery(node, "failed", error)
+            write(node, **{key: good})
+            await_delivery(node, "running")
+
+        for key, new, old in (("retries", 3, 2), ("pause", "2s", None), ("cache__size", 1, None),
+                              ("mail__maxSize", 1, None), ("reports__password", "new", None),
+                              ("extra", True, None), ("logging__level__shop", "warn", None),
+                              ("spring__datasource__password", "new", None)):
+            write(node, **{key: new})
+            await_delivery(node, "needs_restart", "apply " + key.replace("__", ".").lower())
+            write(node, **{key: old})
+            await_delivery(node, "running")
+
+        # Other properties are still refreshed while a restart is needed.
+        rotate("hunter3")
+        await_delivery(node, "needs_restart", "apply login.password")
+        write(node, timeout=6, db__url="b", unused=1, login__unused=1)
+        app.expect("config", timeout=6, url="b")
+        await_delivery(node, "needs_restart", "apply login.password")
+        rotate("hunter2")
+        await_delivery(node, "running")
+
+    write(node, retries="abc")
+    with contextlib.closing(Application(tmp_path, node.endpoint)) as app:
+        app.expect("config", timeout=6)     # from the cache file
+        await_delivery(node, "failed", "cannot be converted to int")
+    write(node, retries=None, login__password=None)

@@ -3,7 +3,7 @@
 const { EventEmitter } = require("node:events");
 const { isDeepStrictEqual } = require("node:util");
 const { readCache, writeCache } = require("./cache");
-const { ConfmanError, messageOf, report } = require("./errors");
+const { ConfmanError, RestartNeeded, messageOf, report } = require("./errors");
 const { nest, redact } = require("./values");
 
 /**
@@ -15,6 +15,17 @@ const { nest, redact } = require("./values");
  * @param {string} message */
 const ackText = (message) =>
   [...message.slice(0, 1000).replace(/[\p{Cc}\p{Cs}]/gu, " ")].slice(0, 500).join("");
+
+/** Lists the configs that were added, changed or deleted.
+ * @param {Item[]} before @param {Item[]} after */
+function changedKeys(before, after) {
+  const changed = new Map(before.map((item) => [item.key, item]));
+  for (const item of after) {
+    if (isDeepStrictEqual(changed.get(item.key)?.value, item.value)) changed.delete(item.key);
+    else changed.set(item.key, item);
+  }
+  return [...changed.keys()].sort().join(", ");
+}
 
 /** @template T */
 class Config extends EventEmitter {
@@ -88,19 +99,27 @@ class Config extends EventEmitter {
       else this.#server.set(item.key, item);
     }
     const items = [...this.#server.values()];
-    let error, refusal;
+    let error, restart, refusal;
     try {
       await this.#apply(items, revision);
     } catch (cause) {
-      error = ackText(messageOf(cause));
-      const message = `revision ${revision} was refused: ${messageOf(cause)}`;
-      refusal = new ConfmanError("refused", message, { cause: Object(cause).cause });
+      if (cause instanceof RestartNeeded) {
+        restart = ackText(cause.message);
+        refusal = cause;
+      } else {
+        error = ackText(messageOf(cause));
+        const message = `revision ${revision} was refused: ${messageOf(cause)}`;
+        refusal = new ConfmanError("refused", message, { cause: Object(cause).cause });
+      }
     }
     if (!refusal && this.#cache.path) {
       await writeCache(this.#cache, items, revision).catch((failure) => this.#report(failure));
     }
     try {
-      await this.#stream.post({ type: "ack", revision, error });
+      // An older server gets no acknowledgement, so that its rollouts wait too.
+      if (!restart || this.#stream.knowsRestart) {
+        await this.#stream.post({ type: "ack", revision, error, restart });
+      }
     } catch (failure) {
       throw new Error(`cannot acknowledge revision ${revision}: ${messageOf(failure)}`);
     } finally {
@@ -126,6 +145,10 @@ class Config extends EventEmitter {
         step = "a change listener";
         await this.#swap(next);
       } catch (error) {
+        if (error instanceof RestartNeeded && this.#running) {
+          const keys = changedKeys(this.#running, items);
+          throw new RestartNeeded(`a restart is needed to apply ${keys}`);
+        }
         const all = [...new Set([...this.#seen, ...before, ...this.#allItems()])];
         const cause = all.some((item) => item.secret) ? undefined : error;
         throw new Error(`${step} failed: ${redact(messageOf(error), all)}`, { cause });

@@ -10,6 +10,13 @@ class ConfmanError extends Error {
   }
 }
 
+/** Thrown by a listener if only a restart can apply a change. */
+class RestartNeeded extends ConfmanError {
+  constructor(message = "a restart is needed") {
+    super("restart_needed", message);
+  }
+}
+
 /** An error response of a member. `status` is 0 for an error within a subscription. */
 class ServerError extends ConfmanError {
   /** @param {number} status @param {string} code @param {string} detail */
@@ -58,5 +65,5 @@ function report(error, ...emitters) {
 }
 
 module.exports = {
-  ConfmanError, ServerError, statusOf, retryAfterOf, codeOf, messageOf, wrap, report,
+  ConfmanError, RestartNeeded, ServerError, statusOf, retryAfterOf, codeOf, messageOf, wrap, report,
 };

@@ -3,7 +3,7 @@
 const { EventEmitter } = require("node:events");
 const { Cluster } = require("./cluster");
 const { Config } = require("./config");
-const { ConfmanError, wrap } = require("./errors");
+const { ConfmanError, RestartNeeded, wrap } = require("./errors");
 const { invalid, refuseUnknown, resolveOptions } = require("./options");
 const { Registration, Service } = require("./services");
 const { Stream } = require("./stream");
@@ -64,8 +64,8 @@ class Client extends EventEmitter {
    * @param {import("../index").RegisterOptions} [options] */
   async register(service, host, port, options = {}) {
     this.#checkOpen();
-    refuseUnknown(options, ["ttlSeconds", "id", "zone", "tags", "metadata"]);
-    const { ttlSeconds = 30, ...rest } = options;
+    refuseUnknown(options, ["ttlSeconds", "id", "zone", "tags", "metadata", "background"]);
+    const { ttlSeconds = 30, background = false, ...rest } = options;
     if (!Number.isInteger(ttlSeconds) || ttlSeconds < 1) {
       throw invalid("ttlSeconds must be a positive integer");
     }
@@ -74,7 +74,9 @@ class Client extends EventEmitter {
     /** @type {Registration} */
     const entry = new Registration(this.#cluster, body, () => this.#registrations.delete(entry));
     this.#registrations.add(entry);
-    await Registration.start(entry, (ttlSeconds * 1000) / 3, this).catch((error) => {
+    const intervalMs = (ttlSeconds * 1000) / 3;
+    if (background) return Registration.startInBackground(entry, service, intervalMs, this);
+    await Registration.start(entry, intervalMs, this).catch((error) => {
       throw wrap(`cannot register an instance of ${service}`, error);
     });
     this.#checkOpen();
@@ -125,4 +127,4 @@ class Client extends EventEmitter {
 /** @type {typeof import("../index").createClient} */
 const createClient = (options = {}) => new Client(options);
 
-module.exports = { createClient, ConfmanError };
+module.exports = { createClient, ConfmanError, RestartNeeded };

@@ -2,7 +2,7 @@
 "use strict";
 const { EventEmitter } = require("node:events");
 const { isDeepStrictEqual } = require("node:util");
-const { sleep } = require("./cluster");
+const { backoff, decode, sleep } = require("./cluster");
 const { ConfmanError, messageOf, report, retryAfterOf, statusOf, wrap } = require("./errors");
 const { redact } = require("./values");
 
@@ -33,6 +33,34 @@ class Registration {
     const keepAlive = () => registration.#keepAlive(intervalMs, client);
     registration.#running = registered.then(keepAlive, registration.#onClosed);
     return registered;
+  }
+
+  /** @param {Registration} registration @param {string} service @param {number} intervalMs
+   * @param {EventEmitter} client */
+  static startInBackground(registration, service, intervalMs, client) {
+    registration.#running = registration.#keepTrying(service, client)
+      .then(() => registration.#keepAlive(intervalMs, client));
+    return registration;
+  }
+
+  /** Resolves when the instance is registered, or the registration is closed.
+   * @param {string} service @param {EventEmitter} client */
+  async #keepTrying(service, client) {
+    const cluster = this.#cluster;
+    const request =
+      { method: "POST", path: "/v1/register", identity: cluster.identity(), body: this.#body };
+    for (let failures = 1, reported = -1; !this.#stop.signal.aborted; failures++) {
+      try {
+        this.#id = decode(await cluster.failover(request, cluster.settings.timeoutMs)).instance_id;
+        return;
+      } catch (error) {
+        if (statusOf(error) !== reported) {
+          report(wrap(`cannot register an instance of ${service}`, error), client);
+        }
+        reported = statusOf(error);
+        await sleep(retryAfterOf(error) + backoff(failures), this.#stop.signal);
+      }
+    }
   }
 
   async #register() {

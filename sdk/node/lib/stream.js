@@ -66,6 +66,8 @@ class Stream {
     this.connection = new AbortController();
     /** @type {{endpoint: Endpoint, path: string} | undefined} Where messages are posted. */
     this.mailbox = undefined;
+    /** Whether the member accepts the field `restart` in an acknowledgement. */
+    this.knowsRestart = false;
     /** @type {Promise<void> | undefined} */
     this.closing = undefined;
     this.outage = newOutage();
@@ -223,6 +225,7 @@ class Stream {
     const { subscriber } = this;
     if (message.type === "welcome") {
       if (subscriber.kind === "view" && !message.resolve) throw new Error(TOO_OLD);
+      this.knowsRestart = Boolean(message.restart);
       if (message.ping_ms > 0) limits.subscribed = Math.min(2 * message.ping_ms, 2 ** 31 - 1);
       this.mailbox = { endpoint, path: `/v1/subscribe/${encodeURIComponent(message.stream)}` };
     } else if (message.type === "denied") {

@@ -10,7 +10,7 @@ const { text } = require("node:stream/consumers");
 const { test } = require("node:test");
 const { inspect } = require("node:util");
 const { z } = require("zod");
-const { createClient } = require("..");
+const { RestartNeeded, createClient } = require("..");
 const { readCache, writeCache } = require("../lib/cache");
 const { Cluster, backoff } = require("../lib/cluster");
 const { setupFlags } = require("../lib/openfeature");
@@ -357,4 +357,17 @@ test("only reads are repeated after an unknown outcome", async (t) => {
       assert.deepEqual([attempts, succeeded], [wanted, wanted === 2], `${method} ${path}`);
     }
   }
+});
+
+test("an older server gets no acknowledgement if a restart is needed", async (t) => {
+  const script = await scripted(t, view(1, { "app/n": 1 }));
+  const config = await script.client.load("app/");
+  config.on("change", () => {
+    throw new RestartNeeded();
+  });
+  await script.nextPost();
+  script.send(view(2, { "app/n": 2 }));
+  assert.equal((await once(config, "error"))[0].code, "restart_needed");
+  script.send(view(3, { "app/n": 1 }));
+  assert.deepEqual(await script.nextPost(), { type: "ack", revision: 3 });
 });

@@ -3,6 +3,7 @@ import asyncio
 import base64
 import http.server
 import json
+import multiprocessing
 import os
 import queue
 import socket
@@ -183,26 +184,70 @@ class ConfigTest(Case):
             return flags.get_boolean_details("new-checkout", False).variant
 
         self.serve([WELCOME, view(1, n=1)], [WELCOME, view(2, n=2)])
-        config = self.client.config("app/", dict)
+        self.enterContext(mock.patch("confman._subscription._FORK_DELAY_S", SECONDS))
+        path = os.path.join(self.enterContext(tempfile.TemporaryDirectory()), "cache")
+        config = self.client.config("app/", dict, cache_file=path)
         registration = self.client.register("web", "127.0.0.1", 80, ttl=3600)
         flags = confman.flags.setup(self.client)
         parents = port()
-        with self.assertLogs("confman") as logs:
-            confman._subscription.logger.warning("before the fork")
-            if not (child := os.fork()):
-                try:
-                    good = port() not in (parents, None) and "fork()" in logs.output[1]
-                    config.close()
-                    registration.close()
-                    good = good and self.client.config("app/", dict).value == {"n": 2}
-                    os._exit(0 if good else 1)
-                finally:
-                    os._exit(2)
+        if not (child := os.fork()):
+            try:
+                good = port() not in (parents, None)
+                again = self.client.config("app/", dict, cache_file=path)
+                config.close()
+                registration.close()
+                os._exit(0 if good and again.value == {"n": 2} else 1)
+            finally:
+                os._exit(2)
         self.assertEqual(os.waitpid(child, 0)[1], 0)
         self.assertEqual(self.posts(5)[-1], {"type": "ack", "revision": 2})
         self.assertTrue(self.server.posts.empty())
         self.assertEqual(port(), parents)
         self.assertEqual(len({headers["X-Confman-Client"] for _, headers in self.requests(2)}), 2)
+
+    def test_child_of_multiprocessing_follows_changes_and_announces_its_end(self):
+        def work():
+            self.assertEqual(values.get(timeout=SECONDS), {"n": 2})
+            acknowledged.wait(SECONDS)
+
+        self.serve([WELCOME, view(1, n=1)], [WELCOME, view(2, n=2)])
+        self.enterContext(mock.patch("confman._subscription._FORK_DELAY_S", 0))
+        values, context = queue.Queue(), multiprocessing.get_context("fork")
+        self.client.config("app/", dict, on_change=values.put)
+        values.get()
+        acknowledged, child = context.Event(), context.Process(target=work)
+        child.start()
+        self.assertEqual(self.posts(2)[1], {"type": "ack", "revision": 2})
+        acknowledged.set()
+        child.join()
+        self.assertEqual((child.exitcode, self.posts(1)), (0, [{"type": "leave"}]))
+
+    def test_child_without_the_event_loop_needs_a_restart(self):
+        async def load():
+            client = confman.AsyncClient()
+            self.addCleanup(client._close, None)
+            await client.config("app/", dict, on_change=lambda value: None)
+
+        self.serve([WELCOME, view(1, n=1)], [{**WELCOME, "restart": True}, view(2, n=2)])
+        self.enterContext(mock.patch("confman._subscription._FORK_DELAY_S", 0))
+        self.enterContext(mock.patch("confman._subscription.logger"))
+        asyncio.run(load())
+        context = multiprocessing.get_context("fork")
+        acknowledged = context.Event()
+        child = context.Process(target=acknowledged.wait, args=(SECONDS,))
+        child.start()
+        self.assertEqual(self.posts(2)[1]["restart"], "a restart is needed to apply app/n")
+        acknowledged.set()
+        child.join()
+
+    def test_older_server_gets_no_acknowledgement_if_a_restart_is_needed(self):
+        def on_change(value):
+            if value["n"] == 2:
+                raise confman.RestartNeeded
+        self.serve([WELCOME, view(1, n=1), view(2, n=2), view(3, n=1)])
+        self.client.config("app/", dict, on_change=on_change, on_error=self.errors.put)
+        self.assertEqual(self.posts(2), [{"type": "ack", "revision": r} for r in (1, 3)])
+        self.assertIsInstance(self.errors.get_nowait(), confman.RestartNeeded)
 
     def test_coroutines_that_nobody_would_await_are_refused(self):
         async def function(value):

@@ -4,8 +4,10 @@
 """
 from ._client import AsyncClient, Client
 from ._config import Config
-from ._errors import AuthError, CacheError, ConfigError, ConfmanError, UnavailableError
+from ._errors import (AuthError, CacheError, ConfigError, ConfmanError, RestartNeeded,
+                      UnavailableError)
 from ._services import Instance, Registration, Service
 
 __all__ = ["AsyncClient", "AuthError", "CacheError", "Client", "Config", "ConfigError",
-           "ConfmanError", "Instance", "Registration", "Service", "UnavailableError"]
+           "ConfmanError", "Instance", "Registration", "RestartNeeded", "Service",
+           "UnavailableError"]

@@ -15,10 +15,10 @@ from . import _options
 from ._binding import Schema, make_binder, normalize_prefix
 from ._cache import CacheFile
 from ._config import Config
-from ._errors import ConfmanError
+from ._errors import ConfmanError, RestartNeeded
 from ._options import Path, variable
 from ._services import Instance, Registration, Service
-from ._subscription import ErrorListener, Subscription, logger
+from ._subscription import ErrorListener, Subscription, report
 from ._transport import Credentials, Transport
 
 T = TypeVar("T")
@@ -88,15 +88,28 @@ class BaseClient:
 
     def _after_fork(self) -> None:
         """Runs in the child. The connections, subscriptions and registrations are the parent's:
-        the child must not read its responses, announce its shutdown or deregister it."""
+        the child must not read its responses, announce its shutdown or deregister it. It follows
+        the configs and services as an instance of its own, since the parent cannot speak for it."""
         self._transport.after_fork()
         parts = self._parts
-        if any(isinstance(p, Subscription) and not p._closed.is_set() for p in parts):
-            logger.warning("configs and services that were loaded before fork() do not change in "
-                           "process %d; load them again there to follow changes", os.getpid())
         for part in parts:
             part._after_fork()
         self._begin_process(self._given_instance and f"{self._given_instance}-{os.getpid()}")
+        for part in parts:
+            if isinstance(part, Subscription) and not part._closed.is_set():
+                if isinstance(part, Config):
+                    part._headers = {"X-Confman-Client": self._unused_identity()}
+                self._add(part)._follow_in_child()
+
+    def _open_configs(self) -> list[Config[object]]:
+        return [p for p in self._parts if isinstance(p, Config) and not p._closed.is_set()]
+
+    def _unused_identity(self) -> str:
+        """The server tracks one connection for an instance, so each further one gets a number."""
+        used = {other._headers["X-Confman-Client"] for other in self._open_configs()}
+        numbered = (_options.client_header(self._name, f"{self._instance}.{n}", self._labels)
+                    for n in itertools.count(2))
+        return next(i for i in itertools.chain([self._identity], numbered) if i not in used)
 
     def _config(self, prefix: str, schema: Schema[T], cache_file: Path | None,
                 on_change: Callable[[T], object] | None,
@@ -106,17 +119,14 @@ class BaseClient:
         path = variable("CACHE_FILE") if cache_file is None else cache_file
         cache = CacheFile(path, self.environment, prefix) if path else None
         with self._lock:
-            others = [p for p in self._parts if isinstance(p, Config) and not p._closed.is_set()]
-            if cache and any(o._cache and o._cache.path == cache.path for o in others):
-                raise ValueError(f"another config uses the cache file {cache.path}; "
-                                 'pass another cache_file, or "" for none')
-            # The server tracks one connection for an instance, so each further one gets a number.
-            used = {other._headers["X-Confman-Client"] for other in others}
-            numbered = (_options.client_header(self._name, f"{self._instance}.{n}", self._labels)
-                        for n in itertools.count(2))
-            identity = next(i for i in itertools.chain([self._identity], numbered) if i not in used)
-            return self._add(Config(self._transport, identity, self.environment, prefix, bind,
-                                    cache, on_change, on_error, self._saw_secret))
+            for other in self._open_configs():
+                if cache and other._cache and other._cache.path == cache.path:
+                    if not other._inherited:
+                        raise ValueError(f"another config uses the cache file {cache.path}; "
+                                         'pass another cache_file, or "" for none')
+                    other._cache = None     # A child may load again what it has inherited.
+            return self._add(Config(self._transport, self._unused_identity(), self.environment,
+                                    prefix, bind, cache, on_change, on_error, self._saw_secret))
 
     def _service(self, name: str, namespace: str,
                  on_change: Callable[[tuple[Instance, ...]], object] | None,
@@ -129,14 +139,15 @@ class BaseClient:
 
     def _register(self, service: str, host: str, port: int, ttl: int, namespace: str,
                   zone: str | None, tags: Sequence[str], metadata: Mapping[str, str] | None,
-                  on_error: ErrorListener | None) -> Registration:
+                  background: bool, on_error: ErrorListener | None) -> Registration:
         if ttl < 1:
             raise ValueError("the TTL must be at least 1 second")
         instance = {"service": service, "host": host, "port": port, "ttl_s": ttl, "ns": namespace,
                     "zone": zone or self._labels.get("zone", ""), "tags": list(tags),
                     "metadata": dict(metadata or {})}
         with self._lock:
-            return self._add(Registration(self._transport, self._identity, instance, on_error))
+            return self._add(Registration(self._transport, self._identity, instance, background,
+                                          on_error))
 
     def _add(self, part: Part) -> Part:
         if self._closed:
@@ -181,7 +192,8 @@ class Client(BaseClient):
     """A client that any thread may use. Listeners run on its threads, one call at a time for each
     config or service. Without `on_error`, errors go to the logger "confman".
 
-    After fork(), the child can use the client, but has to load its configs and services again.
+    After fork(), the child follows the same configs and services as an instance of its own, and
+    calls the listeners too. Registrations stay with the parent.
     """
 
     def config(self, prefix: str, schema: Schema[T], *,
@@ -192,7 +204,8 @@ class Client(BaseClient):
         `schema` is a class that pydantic can validate, such as a model or a dataclass, a settings
         class with a ConfmanSource, `dict`, or a function that takes the nested dictionary.
         `on_change` gets the first value and each later one. If it or `schema` raises an exception,
-        the old value stays, and the server is told, which rolls a rollout back.
+        the old value stays, and the server is told, which rolls a rollout back. If the exception is
+        RestartNeeded, the rollout waits for a restart instead.
         `cache_file` defaults to CONFMAN_CACHE_FILE; "" turns it off.
 
         Raises ConfigError, AuthError, UnavailableError or CacheError if there is no first value.
@@ -209,13 +222,14 @@ class Client(BaseClient):
 
     def register(self, service: str, host: str, port: int, *, ttl: int = 30,
                  namespace: str = "default", zone: str | None = None, tags: Sequence[str] = (),
-                 metadata: Mapping[str, str] | None = None,
+                 metadata: Mapping[str, str] | None = None, background: bool = False,
                  on_error: ErrorListener | None = None) -> Registration:
         """Registers an instance until it or the client is closed. `ttl` is in seconds, and `zone`
-        defaults to the label of that name."""
+        defaults to the label of that name. With `background`, it returns at once, keeps trying
+        until a server accepts the instance, and passes errors to `on_error`."""
         _refuse_coroutines(on_error)
         return _start(self._register(service, host, port, ttl, namespace, zone, tags, metadata,
-                                     on_error))
+                                     background, on_error))
 
     def close(self) -> None:
         """Announces an orderly shutdown, ends all subscriptions, and deregisters. A `with` block
@@ -233,12 +247,20 @@ def _on_loop(listener: Callable[[T], object] | None) -> Callable[[T], object] | 
     """Makes a client's thread run the listener on the current event loop, and wait for it."""
     if listener is None:
         return None
-    loop, function = asyncio.get_running_loop(), listener
+    loop, function, pid = asyncio.get_running_loop(), listener, os.getpid()
 
     async def call(value: T) -> None:
         if inspect.isawaitable(result := function(value)):
             await result
-    return lambda value: asyncio.run_coroutine_threadsafe(call(value), loop).result()
+
+    def run(value: T) -> None:
+        if os.getpid() == pid:
+            asyncio.run_coroutine_threadsafe(call(value), loop).result()
+        elif isinstance(value, ConfmanError):
+            report(None, value)
+        else:
+            raise RestartNeeded("the listener's event loop does not run after fork()")
+    return run
 
 
 class AsyncClient(BaseClient):
@@ -261,9 +283,10 @@ class AsyncClient(BaseClient):
     async def register(self, service: str, host: str, port: int, *, ttl: int = 30,
                        namespace: str = "default", zone: str | None = None,
                        tags: Sequence[str] = (), metadata: Mapping[str, str] | None = None,
+                       background: bool = False,
                        on_error: ErrorListener | None = None) -> Registration:
         return await _start_async(self._register(service, host, port, ttl, namespace, zone, tags,
-                                                 metadata, _on_loop(on_error)))
+                                                 metadata, background, _on_loop(on_error)))
 
     async def close(self) -> None:
         await asyncio.to_thread(self._close, None)

@@ -7,7 +7,7 @@ from typing import Generic, TypeVar
 
 from ._binding import Document, Item, describe, nest
 from ._cache import CacheFile
-from ._errors import CacheError, ConfigError, ConfmanError
+from ._errors import CacheError, ConfigError, ConfmanError, RestartNeeded
 from ._subscription import ErrorListener, Message, Subscription, report
 from ._transport import Response, Transport
 
@@ -37,8 +37,9 @@ class Config(Subscription, Generic[T]):
         self._saw_secret = saw_secret   # shared by all configs of a client
         # Differences are relative to the server's state, even if the application has refused it.
         self._served: dict[str, Item] = {}
-        self._running: str | None = None    # the values behind `value`, for comparison
-        self._refusal: ConfigError | None = None
+        self._running: dict[str, str] = {}  # the values behind `value`, for comparison
+        self._refusal: ConfmanError | None = None
+        self._server_knows_restart = False
 
     def _query(self) -> dict[str, str]:
         return {"prefix": self._prefix, "environment": self._environment, "resolve": "true",
@@ -50,8 +51,10 @@ class Config(Subscription, Generic[T]):
         return super()._rejection(response)
 
     def _handle(self, message: Message) -> None:
-        if message.get("type") == "welcome" and not message.get("resolve"):
-            raise ConfmanError(_TOO_OLD)
+        if message.get("type") == "welcome":
+            if not message.get("resolve"):
+                raise ConfmanError(_TOO_OLD)
+            self._server_knows_restart = bool(message.get("restart"))
         if message.get("type") != "view":
             return
         if warning := message.get("warning"):
@@ -64,8 +67,10 @@ class Config(Subscription, Generic[T]):
             else:
                 self._served[item["key"]] = item
         try:
-            self._send({"type": "ack", "revision": message["revision"],
-                        **self._accept(message["revision"])})
+            fields = self._accept(message["revision"])
+            # An older server gets no acknowledgement, so that its rollouts wait too.
+            if self._server_knows_restart or "restart" not in fields:
+                self._send({"type": "ack", "revision": message["revision"], **fields})
         finally:
             self._answered.set()
 
@@ -78,27 +83,31 @@ class Config(Subscription, Generic[T]):
                 if self._loaded:
                     report(self._on_error, self._refusal)
                 text = str(self._refusal)[:_ACK_ERROR_CHARS_MAX]
-                return {"error": "".join(c if c.isprintable() else " " for c in text)}
+                field = "restart" if isinstance(self._refusal, RestartNeeded) else "error"
+                return {field: "".join(c if c.isprintable() else " " for c in text)}
             try:
-                if self._cache:
-                    self._cache.write(revision, self._served)
+                if cache := self._cache:
+                    cache.write(revision, self._served)
             except CacheError as e:
                 report(self._on_error, e)
             return {}
 
-    def _apply(self, revision: int, items: Mapping[str, Item]) -> ConfigError | None:
+    def _apply(self, revision: int, items: Mapping[str, Item]) -> ConfmanError | None:
         """Returns the error instead of raising it, so that it does not carry the application's
         exception, which may quote a secret."""
-        values = json.dumps([(key, item.get("type"), item.get("value"), item.get("unresolved"))
-                             for key, item in sorted(items.items())])
+        values = {key: json.dumps([item.get("type"), item.get("value"), item.get("unresolved")])
+                  for key, item in items.items()}
         if any(item.get("secret") for item in items.values()):
             self._saw_secret.set()
-        if values != self._running:
+        if not self._loaded or values != self._running:
             try:
                 self._swap(self._bind(nest(self._prefix, items)))
             except BaseException as e:
                 if isinstance(e, KeyboardInterrupt) and threading.current_thread() != self._thread:
                     raise
+                if isinstance(e, RestartNeeded) and self._loaded:
+                    keys = {key for key, _ in values.items() ^ self._running.items()}
+                    return RestartNeeded("a restart is needed to apply " + ", ".join(sorted(keys)))
                 # Even SystemExit would end only this thread, and silently.
                 return ConfigError(describe(e, self._prefix, items, self._saw_secret.is_set())
                                    + f" (environment {self._environment}, revision {revision})")

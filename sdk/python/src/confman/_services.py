@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from ._binding import describe
 from ._errors import ConfmanError, UnavailableError
 from ._subscription import ErrorListener, Message, Subscription, report
-from ._transport import Transport
+from ._transport import BACKOFF_MAX_S, BACKOFF_MIN_S, Response, Transport
 
 
 @dataclasses.dataclass(frozen=True)
@@ -80,28 +80,49 @@ class Registration:
     """Made by `Client.register`. A thread sends its heartbeats."""
 
     id: str
-    """The ID under which the instance is listed."""
+    """The ID under which the instance is listed; "" until a background registration succeeds."""
 
-    def __init__(self, transport: Transport, identity: str, instance: Message,
+    def __init__(self, transport: Transport, identity: str, instance: Message, background: bool,
                  on_error: ErrorListener | None) -> None:
         self._transport, self._instance, self._on_error = transport, instance, on_error
         self._headers = {"X-Confman-Client": identity}
         self._closed = threading.Event()
         self._lock = threading.Lock()   # keeps a heartbeat from registering again after close()
-        self._registered = False
+        self.id, self._registered, self._background = "", False, background
 
     def _start(self) -> None:
-        with self._lock:
-            self._register()
+        if not self._background:
+            with self._lock:
+                self._register()
         threading.Thread(target=self._run, name="confman-heartbeat", daemon=True).start()
 
     def _register(self) -> None:
         if not self._closed.is_set():
-            response = self._transport.post_with_retries("/v1/register", self._instance,
-                                                         self._headers).check()
-            self.id, self._registered = json.loads(response.body)["instance_id"], True
+            self._record(self._transport.post_with_retries("/v1/register", self._instance,
+                                                           self._headers))
+
+    def _record(self, response: Response) -> None:
+        self.id, self._registered = json.loads(response.check().body)["instance_id"], True
+
+    def _keep_trying(self) -> None:
+        """Waits between the attempts without the lock, so that close() is not delayed."""
+        backoff, reported = BACKOFF_MIN_S, None
+        while True:
+            try:
+                with self._lock:
+                    if not self._registered and not self._closed.is_set():
+                        self._record(self._transport.post("/v1/register", self._instance,
+                                                          self._headers))
+                return
+            except Exception as e:
+                if type(e) is not reported:
+                    self._report("register an instance of", e)
+                reported = type(e)
+            self._closed.wait(random.uniform(0, backoff))
+            backoff = min(2 * backoff, BACKOFF_MAX_S)
 
     def _run(self) -> None:
+        self._keep_trying()
         interval = self._instance["ttl_s"] / 3
         while not self._closed.wait(interval):
             try:
@@ -117,7 +138,7 @@ class Registration:
                 self._report("send a heartbeat for", e)
 
     def _report(self, action: str, error: Exception) -> None:
-        text = f"cannot {action} {self.id}: "
+        text = f"cannot {action} {self.id or self._instance['service']}: "
         report(self._on_error, type(error)(text + str(error)) if isinstance(error, ConfmanError)
                else ConfmanError(text + type(error).__name__))
 

@@ -1,5 +1,7 @@
 """HTTP requests to the configured endpoints. Redirects and proxies are never used."""
 import base64
+# Otherwise a thread imports it to connect, and a fork() at that time inherits the import's lock.
+import encodings.idna  # noqa: F401
 import http.client
 import json
 import math

@@ -66,7 +66,13 @@ func open(options confman.Options, onChange func(*settings),
 			}
 			return nil
 		},
-		OnChange: func(s *settings) error { onChange(s); return nil },
+		OnChange: func(s *settings) error {
+			if s.Name == "restart" {
+				return fmt.Errorf("the name is fixed: %w", confman.ErrRestartNeeded)
+			}
+			onChange(s)
+			return nil
+		},
 	})
 	return client, config, err
 }
@@ -135,6 +141,13 @@ func execute(client *confman.Client, config *confman.Config[settings], words []s
 			return err
 		}
 		emit("registered", fields{})
+	case "background":
+		instance := confman.Instance{Host: words[2], Port: number(3)}
+		ttl := time.Duration(number(4)) * time.Second
+		if _, err := client.RegisterInBackground(words[1], instance, ttl); err != nil {
+			return err
+		}
+		emit("registering", fields{})
 	case "watch", "pick":
 		service, err := client.Service(ctx, words[1])
 		if err != nil {

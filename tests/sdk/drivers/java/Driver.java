@@ -6,6 +6,7 @@ import io.confman.Default;
 import io.confman.Instance;
 import io.confman.LiveConfig;
 import io.confman.Options;
+import io.confman.RestartNeeded;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
@@ -29,7 +30,7 @@ public final class Driver {
     private final List<Confman> clients = new ArrayList<>(List.of(new Confman(OPTIONS)));
     private final Confman confman = clients.get(0);
     private final LiveConfig<Settings> config = confman.load(PREFIX, Settings.class)
-            .subscribe(settings -> print("config", settings));
+            .subscribe(Driver::apply);
 
     record Db(@Default("") String url, @Default("") String password) { }
 
@@ -70,6 +71,12 @@ public final class Driver {
                 confman.register(words[1], new Instance(words[2], Integer.parseInt(words[3])),
                         Duration.ofSeconds(Long.parseLong(words[4])));
                 OUT.println(event("registered"));
+            }
+            case "background" -> {
+                confman.registerInBackground(words[1],
+                        new Instance(words[2], Integer.parseInt(words[3])),
+                        Duration.ofSeconds(Long.parseLong(words[4])));
+                OUT.println(event("registering"));
             }
             case "watch" -> confman.service(words[1]).subscribe(instances -> {
                 ObjectNode event = event("instances");
@@ -124,6 +131,13 @@ public final class Driver {
                 OUT.println(event);
             }
         }
+    }
+
+    private static void apply(Settings settings) {
+        if (settings.name().equals("restart")) {
+            throw new RestartNeeded();
+        }
+        print("config", settings);
     }
 
     private static void print(String name, Settings settings) {

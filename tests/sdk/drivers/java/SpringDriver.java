@@ -1,5 +1,6 @@
 import com.fasterxml.jackson.databind.node.JsonNodeFactory;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import com.zaxxer.hikari.HikariDataSource;
 import io.confman.spring.ConfigChangedEvent;
 import io.confman.spring.LiveProperties;
 import jakarta.validation.constraints.NotNull;
@@ -8,11 +9,13 @@ import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
+import java.time.Duration;
 import java.util.Map;
 import java.util.TreeMap;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.context.properties.ConfigurationProperties;
 import org.springframework.boot.context.properties.ConfigurationPropertiesBinding;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
@@ -29,7 +32,8 @@ import org.springframework.validation.annotation.Validated;
  * each change, and for each line of input.
  */
 @EnableAutoConfiguration
-@EnableConfigurationProperties({SpringDriver.Settings.class, SpringDriver.Db.class})
+@EnableConfigurationProperties({SpringDriver.Settings.class, SpringDriver.Db.class,
+        SpringDriver.Login.class, SpringDriver.Cache.class})
 public final class SpringDriver {
     private final LiveProperties live;
     private final Db db;
@@ -75,12 +79,56 @@ public final class SpringDriver {
         }
     }
 
+    @ConfigurationProperties("login")
+    record Login(String password) { }
+
+    @ConfigurationProperties("cache")
+    static class Cache {
+        private int size;
+
+        public int getSize() {
+            return size;
+        }
+
+        public void setSize(int size) {
+            this.size = size;
+        }
+    }
+
+    /** Keeps the values of the start, each of which it gets in another way. */
+    static class Copies {
+        @Value("${retries:1}")
+        private int retries;
+
+        Copies(Object... values) { }
+    }
+
+    @Bean
+    static Copies copies(Login login, Cache cache, Environment environment,
+            @Value("${pause:1s}") Duration pause, @Value("${region}") String region) {
+        return new Copies(login, cache.getSize(), environment.getProperty("mail.max-size"), pause,
+                region);
+    }
+
+    @Bean
+    @ConditionalOnProperty("extra")
+    static Copies extra(@Value("${db.url}") int neverInjected) {
+        return new Copies(neverInjected);
+    }
+
+    @Bean
+    @ConfigurationProperties("reports")
+    static HikariDataSource reports() {
+        return new HikariDataSource();
+    }
+
     SpringDriver(LiveProperties live, Db db, Environment environment,
             @Value("${name:}") String firstName) {
         this.live = live;
         this.db = db;
         this.environment = environment;
         this.firstName = firstName;
+        live.appliedByApplication("name");
     }
 
     public static void main(String[] args) throws IOException {

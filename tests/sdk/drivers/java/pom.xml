@@ -30,6 +30,11 @@
       <artifactId>spring-boot-starter-validation</artifactId>
       <version>${spring-boot.version}</version>
     </dependency>
+    <dependency>
+      <groupId>com.zaxxer</groupId>
+      <artifactId>HikariCP</artifactId>
+      <version>7.0.2</version>
+    </dependency>
   </dependencies>
   <build>
     <plugins>

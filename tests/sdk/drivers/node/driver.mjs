@@ -1,6 +1,6 @@
 // The Node driver of the SDK scenario suite: it reads commands from stdin and prints JSON events.
 import { createInterface } from "node:readline";
-import { createClient } from "confman-sdk";
+import { RestartNeeded, createClient } from "confman-sdk";
 
 const prefix = process.env.DRIVER_PREFIX ?? "app/";
 const clients = [];
@@ -66,9 +66,15 @@ async function serve(client, config) {
       await client.register(service, host, Number(port), { ttlSeconds: Number(ttl) });
       emit("registered");
     },
+    async background(service, host, port, ttl) {
+      const options = { ttlSeconds: Number(ttl), background: true };
+      await client.register(service, host, Number(port), options);
+      emit("registering");
+    },
   };
   emit("config", config.current);
   config.on("change", (current, previous) => {
+    if (current.name === "restart") throw new RestartNeeded();
     if (JSON.stringify(current) !== JSON.stringify(previous)) emit("config", current);
   });
   for await (const line of createInterface({ input: process.stdin })) {

@@ -35,6 +35,12 @@ def emit_settings(event: str, s: Settings) -> None:
     emit(event, timeout=s.timeout, name=s.name, url=s.db.url, password=s.db.password)
 
 
+def apply(settings: Settings) -> None:
+    if settings.name == "restart":
+        raise confman.RestartNeeded
+    emit_settings("config", settings)
+
+
 def emit_error(error: confman.ConfmanError) -> None:
     emit("error", message=str(error))
 
@@ -67,6 +73,10 @@ def serve(stack: contextlib.ExitStack, client: confman.Client,
                 case ["register", name, host, port, ttl]:
                     client.register(name, host, int(port), ttl=int(ttl), on_error=emit_error)
                     emit("registered")
+                case ["background", name, host, port, ttl]:
+                    client.register(name, host, int(port), ttl=int(ttl), background=True,
+                                    on_error=emit_error)
+                    emit("registering")
                 case ["watch", name]:
                     services[name] = client.service(
                         name, on_error=emit_error, on_change=lambda instances: emit(
@@ -89,8 +99,7 @@ def main() -> None:
     with contextlib.ExitStack() as stack:
         try:
             client = stack.enter_context(confman.Client())
-            config = client.config(PREFIX, Settings, on_error=emit_error,
-                                   on_change=lambda s: emit_settings("config", s))
+            config = client.config(PREFIX, Settings, on_error=emit_error, on_change=apply)
         except confman.ConfmanError as e:
             emit("fatal", message=str(e))
             sys.exit(1)

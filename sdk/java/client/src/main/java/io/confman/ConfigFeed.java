@@ -6,8 +6,11 @@ import io.confman.ConfmanException.Kind;
 import java.nio.file.Files;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Objects;
 import java.util.Set;
 import java.util.function.Consumer;
+import java.util.function.Supplier;
+import java.util.stream.Stream;
 
 /**
  * The views of one prefix, with acknowledgements and the cache file. {@link LiveConfig} is built on
@@ -16,6 +19,7 @@ import java.util.function.Consumer;
  */
 public final class ConfigFeed implements AutoCloseable {
     private static final int ACK_ERROR_MAX = 500; // characters; a message has up to 4,096 bytes
+    private static final int CAUSES_MAX = 32; // causes may form a cycle
 
     private final Options options;
     private final CacheFile cache;
@@ -26,6 +30,8 @@ public final class ConfigFeed implements AutoCloseable {
     private volatile View received;
     /** The view that the application runs, or is starting with. */
     private volatile View running;
+    /** The last view that was applied in full, if {@code running} was not; otherwise null. */
+    private volatile View complete;
     /** Why the start does not use the server's view; null if it does. */
     private ConfmanException startError;
 
@@ -39,7 +45,12 @@ public final class ConfigFeed implements AutoCloseable {
         subscription = new Subscription(transport, options, identity.reserve(), "view", subject(),
                 () -> "prefix=" + Identity.encode(empty.prefix()) + "&environment="
                         + Identity.encode(options.environmentName()) + "&resolve=true&runs="
-                        + (running.omittedSecrets().isEmpty() ? running.revision() : 0));
+                        + runs());
+    }
+
+    private long runs() {
+        View view = complete != null ? complete : running;
+        return view.omittedSecrets().isEmpty() ? view.revision() : 0;
     }
 
     private String subject() {
@@ -74,7 +85,7 @@ public final class ConfigFeed implements AutoCloseable {
                             + "file " + cache.path() + ": ") + error.getMessage()
                     + omittedSecrets());
         }
-        acknowledge(error);
+        acknowledge("error", error);
         running = View.empty(running.prefix());
         return fallBack(error);
     }
@@ -100,18 +111,28 @@ public final class ConfigFeed implements AutoCloseable {
 
     /**
      * Accepts the view that was returned last, and passes each change to {@code apply} on another
-     * thread. If {@code apply} throws, the change is refused.
+     * thread. If {@code apply} throws, the change is refused, or with {@link RestartNeeded} it
+     * waits for a restart.
      */
     public void start(Consumer<View> apply) {
+        start(apply, Set::of);
+    }
+
+    /**
+     * For a framework that may apply only a part of a change. After each change, {@code stale}
+     * returns the names of the settings that need a restart.
+     */
+    public void start(Consumer<View> apply, Supplier<Set<String>> stale) {
         if (startError == null) {
-            accept();
+            writeCache();
+            acknowledge(null, null);
         } else {
             options.report(new ConfmanException(startError.kind(), startError.getMessage()
                     + (running.revision() == 0 ? "; starting without configs"
                             : "; starting from the cache file " + cache.path())
                     + omittedSecrets()));
         }
-        subscription.follow(message -> handle(message, apply));
+        subscription.follow(message -> handle(message, apply, stale));
     }
 
     private void receive(JsonNode message) {
@@ -121,7 +142,7 @@ public final class ConfigFeed implements AutoCloseable {
         }
     }
 
-    private void handle(JsonNode message, Consumer<View> apply) {
+    private void handle(JsonNode message, Consumer<View> apply, Supplier<Set<String>> stale) {
         receive(message);
         List<View> before = views(); // another feed may replace a secret while apply runs
         try {
@@ -129,13 +150,38 @@ public final class ConfigFeed implements AutoCloseable {
                 runUninterrupted(apply);
             }
         } catch (Exception | Error e) {
-            ConfmanException error = refusal(e, before);
-            acknowledge(error);
-            options.report(error);
+            if (needsRestart(e)) {
+                askForRestart(received.changedKeys(running));
+            } else {
+                ConfmanException error = refusal(e, before);
+                acknowledge("error", error);
+                options.report(error);
+            }
             return;
         }
+        complete = complete != null ? complete : running;
         running = received;
-        accept();
+        writeCache();
+        Set<String> names = stale.get();
+        if (names.isEmpty()) {
+            complete = null;
+            acknowledge(null, null);
+        } else {
+            askForRestart(names);
+        }
+    }
+
+    /** A framework or reflection may have wrapped the exception. */
+    private static boolean needsRestart(Throwable error) {
+        return Stream.iterate(error, Objects::nonNull, Throwable::getCause).limit(CAUSES_MAX)
+                .anyMatch(RestartNeeded.class::isInstance);
+    }
+
+    private void askForRestart(Set<String> names) {
+        ConfmanException error = new ConfmanException(Kind.REFUSED,
+                "a restart is needed to apply " + String.join(", ", names));
+        acknowledge("restart", error);
+        options.report(error);
     }
 
     /** A listener may leave the interrupt flag set, which would fail the acknowledgement. */
@@ -168,7 +214,7 @@ public final class ConfigFeed implements AutoCloseable {
         return views;
     }
 
-    private void accept() {
+    private void writeCache() {
         try {
             if (cache != null) {
                 cache.write(running);
@@ -176,15 +222,15 @@ public final class ConfigFeed implements AutoCloseable {
         } catch (ConfmanException e) {
             options.report(e);
         }
-        acknowledge(null);
     }
 
-    private void acknowledge(ConfmanException error) {
+    /** The text of an error goes into the given field. */
+    private void acknowledge(String field, ConfmanException error) {
         ObjectNode ack = Json.object().put("type", "ack").put("revision", received.revision());
         if (error != null) {
             int[] text = error.getMessage().codePoints().limit(ACK_ERROR_MAX)
                     .map(c -> Character.isISOControl(c) ? ' ' : c).toArray();
-            ack.put("error", text.length == 0 ? "refused" : new String(text, 0, text.length));
+            ack.put(field, text.length == 0 ? "refused" : new String(text, 0, text.length));
         }
         subscription.send(ack);
     }

@@ -87,11 +87,29 @@ public final class Confman implements AutoCloseable {
 
     /** Registers an instance, and sends three heartbeats in each TTL. */
     public Registration register(String service, Instance instance, Duration ttl) {
+        return register(service, instance, ttl, false);
+    }
+
+    /**
+     * Like {@code register}, but returns at once, and keeps trying until a server accepts the
+     * instance. The errors of these attempts go to the error listener.
+     */
+    public Registration registerInBackground(String service, Instance instance, Duration ttl) {
+        return register(service, instance, ttl, true);
+    }
+
+    /** Registers an instance in the background, with a TTL of 30 seconds. */
+    public Registration registerInBackground(String service, String host, int port) {
+        return registerInBackground(service, new Instance(host, port), Duration.ofSeconds(30));
+    }
+
+    private Registration register(String service, Instance instance, Duration ttl,
+            boolean background) {
         Registration registration =
                 new Registration(transport, options, identity, service, instance, ttl);
         synchronized (registration) { // a concurrent close waits, and then deregisters
             closeLater(registration::close);
-            registration.start();
+            registration.start(background);
         }
         return registration;
     }

@@ -17,6 +17,8 @@ public final class Registration implements AutoCloseable {
     private final CountDownLatch closed = new CountDownLatch(1);
     private JsonNode id;
     private boolean failing;
+    /** The kind of the last failure to register in the background. */
+    private Kind reported;
 
     Registration(Transport transport, Options options, Identity identity, String service,
             Instance instance, Duration ttl) {
@@ -34,10 +36,15 @@ public final class Registration implements AutoCloseable {
         }
     }
 
-    synchronized void start() {
-        register();
+    synchronized void start(boolean background) {
+        if (!background) {
+            register();
+        }
         Transport.daemon("confman-heartbeat", () -> {
             try {
+                for (int failures = 0; !tryToRegister(); failures++) {
+                    closed.await(Transport.backoffMs(failures), TimeUnit.MILLISECONDS);
+                }
                 while (!closed.await(interval.toMillis(), TimeUnit.MILLISECONDS)) {
                     heartbeat();
                 }
@@ -48,9 +55,27 @@ public final class Registration implements AutoCloseable {
     }
 
     private void register() {
-        JsonNode answer =
-                transport.postWithRetries("/v1/register", request, identity).orThrow().body();
-        id = Json.object().set("instance_id", answer.get("instance_id"));
+        keepId(transport.postWithRetries("/v1/register", request, identity));
+    }
+
+    private void keepId(Transport.Reply reply) {
+        id = Json.object().set("instance_id", reply.orThrow().body().get("instance_id"));
+    }
+
+    /** Returns true if the instance is registered, or the registration is closed. */
+    private synchronized boolean tryToRegister() {
+        try {
+            if (id == null && closed.getCount() != 0) {
+                keepId(transport.postToAny("/v1/register", request, identity, transport.timeout()));
+            }
+            return true;
+        } catch (ConfmanException e) {
+            if (e.kind() != reported) {
+                report("the registration", e);
+            }
+            reported = e.kind();
+            return false;
+        }
     }
 
     private synchronized void heartbeat() {

@@ -39,6 +39,7 @@ final class Subscription {
         private long reconnectMs;
         private boolean delivered;
         private boolean leaderless;
+        private boolean knowsRestart;
     }
 
     /** Delivers the messages of type {@code wanted}. Without an identity it is not a client. */
@@ -170,6 +171,7 @@ final class Subscription {
                 }
                 current.postPath =
                         "/v1/subscribe/" + Identity.encode(message.path("stream").asText());
+                current.knowsRestart = message.path("restart").asBoolean();
                 current.silenceMs = 2 * message.path("ping_ms").asLong(30_000);
                 current.reconnectMs = message.path("reconnect_ms").asLong();
             }
@@ -223,7 +225,10 @@ final class Subscription {
         Connection current = connection;
         try {
             if (current != null && !isClosed()) {
-                post(current, message).orThrow();
+                // An older server gets no acknowledgement, so that its rollouts wait too.
+                if (current.knowsRestart || !message.has("restart")) {
+                    post(current, message).orThrow();
+                }
                 recovered();
             }
         } catch (ConfmanException e) {

@@ -10,8 +10,10 @@ import java.util.Collection;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Locale;
+import java.util.Set;
 import java.util.SortedMap;
 import java.util.TreeMap;
+import java.util.TreeSet;
 import java.util.regex.Pattern;
 
 /** The resolved configs below a prefix at one revision. Immutable. */
@@ -59,6 +61,15 @@ public final class View {
 
     Collection<JsonNode> items() {
         return items.values();
+    }
+
+    /** Returns the keys of the configs that only one view has, or whose values differ. */
+    Set<String> changedKeys(View other) {
+        Set<String> keys = new TreeSet<>(items.keySet());
+        keys.addAll(other.items.keySet());
+        keys.removeIf(key -> items.containsKey(key) && other.items.containsKey(key)
+                && items.get(key).path("value").equals(other.items.get(key).path("value")));
+        return keys;
     }
 
     /** Returns the keys of the secrets that are missing because this view is from a cache file. */

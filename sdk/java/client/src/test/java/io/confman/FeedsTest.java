@@ -3,6 +3,7 @@ package io.confman;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
@@ -23,6 +24,7 @@ import org.junit.jupiter.api.Timeout;
 @Timeout(300)
 class FeedsTest {
     private final BlockingQueue<String> refusals = new LinkedBlockingQueue<>();
+    private final BlockingQueue<String> acknowledged = new LinkedBlockingQueue<>();
     private final BlockingQueue<Exception> errors = new LinkedBlockingQueue<>();
     private final Map<String, OutputStream> streams = new ConcurrentHashMap<>();
     private HttpServer server;
@@ -44,8 +46,9 @@ class FeedsTest {
 
     private void answer(HttpExchange exchange) throws IOException {
         if (exchange.getRequestMethod().equals("POST")) {
-            Json.parse(exchange.getRequestBody().readAllBytes()).findValuesAsText("error")
-                    .forEach(refusals::add);
+            JsonNode message = Json.parse(exchange.getRequestBody().readAllBytes());
+            message.findValuesAsText("error").forEach(refusals::add);
+            message.findValuesAsText("revision").forEach(acknowledged::add);
             exchange.sendResponseHeaders(204, -1);
             exchange.close();
         } else if (exchange.getRequestURI().getQuery().contains("topic=services")) {
@@ -72,6 +75,21 @@ class FeedsTest {
     private void sendSecret(String prefix, int revision, String value) throws IOException {
         send(prefix, "{'type':'view','full':true,'revision':" + revision + ",'configs':[{'key':'"
                 + prefix + "key','secret':true,'value':'" + value + "'}]}");
+    }
+
+    @Test
+    void anOlderServerGetsNoAcknowledgementIfARestartIsNeeded() throws Exception {
+        try (Confman confman = new Confman(options)) {
+            ConfigFeed feed = confman.feed("app/");
+            feed.open();
+            feed.start(view -> {
+                throw new RestartNeeded();
+            });
+            sendSecret("app/", 2, "c");
+            sendSecret("app/", 3, "b");
+            assertEquals("a restart is needed to apply app/key", errors.take().getMessage());
+            assertEquals("1 3", acknowledged.take() + " " + acknowledged.take());
+        }
     }
 
     private static void fail(View view) {

@@ -51,6 +51,17 @@ record BeanProperty(String name, Method getter, Method setter, Field field) {
         return List.copyOf(properties.values());
     }
 
+    /** Returns all that Spring may bind, by a constructor too. Only their names are set. */
+    static List<BeanProperty> namesOf(Class<?> type) {
+        List<String> names = new ArrayList<>();
+        ReflectionUtils.doWithFields(type, field -> names.add(field.getName()),
+                field -> !Modifier.isStatic(field.getModifiers()));
+        ReflectionUtils.doWithMethods(type, method -> names.add(nameOf(method)),
+                method -> binds(method) && method.getName().matches("set.+"));
+        return names.stream().map(name -> new BeanProperty(boundName(type, name), null, null, null))
+                .toList();
+    }
+
     private static boolean binds(Method method) {
         int hidden = Modifier.PRIVATE | Modifier.PROTECTED | Modifier.STATIC;
         return (method.getModifiers() & hidden) == 0 && !method.isBridge()

@@ -5,6 +5,9 @@ import io.confman.Confman;
 import io.confman.ConfmanException;
 import io.confman.View;
 import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Consumer;
 import org.springframework.boot.context.config.ConfigDataResource;
 
 /** One entry {@code confman:PREFIX} of spring.config.import. */
@@ -12,6 +15,9 @@ final class Import extends ConfigDataResource {
     private final Client client;
     private final String prefix;
     private final boolean optional;
+    /** The properties that were asked for before the first bean was created. */
+    private final Set<String> earlyReads = ConcurrentHashMap.newKeySet();
+    private volatile Consumer<String> readListener = earlyReads::add;
     private ConfigFeed feed;
 
     /** The client that all imports share, and the properties that it was configured with. */
@@ -34,6 +40,16 @@ final class Import extends ConfigDataResource {
 
     ConfigFeed feed() {
         return feed;
+    }
+
+    void onRead(String property) {
+        readListener.accept(property);
+    }
+
+    /** Passes further reads to the listener, and returns the properties that were read so far. */
+    Set<String> watchReads(Consumer<String> listener) {
+        readListener = listener;
+        return earlyReads;
     }
 
     /** Returns the first configs. They are acknowledged once the application has started. */

@@ -2,8 +2,13 @@ package io.confman.spring;
 
 import io.confman.ConfmanException;
 import io.confman.View;
+import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
+import java.util.TreeSet;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.Collectors;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
 import org.springframework.boot.context.properties.source.ConfigurationPropertySource;
@@ -16,12 +21,18 @@ import org.springframework.core.env.PropertySource;
 public final class LiveProperties {
     private final ConfigurableApplicationContext context;
     private final MutablePropertySources sources;
+    private final CopiedProperties copied;
+    /** The properties that each import has changed since the start. */
+    private final Map<Import, Set<ConfigurationPropertyName>> touched = new HashMap<>();
+    private final Set<ConfigurationPropertyName> selfApplied = ConcurrentHashMap.newKeySet();
     private List<PropertiesBean> beans;
     private volatile Snapshot current;
 
     LiveProperties(ConfigurableApplicationContext context) {
         this.context = context;
         sources = context.getEnvironment().getPropertySources();
+        copied = new CopiedProperties(context.getBeanFactory());
+        context.getBeanFactory().addBeanPostProcessor(copied);
     }
 
     /** Returns the current instance of a class. Its values all belong to the same change. */
@@ -34,24 +45,47 @@ public final class LiveProperties {
         return current;
     }
 
+    /**
+     * Declares that the application itself applies the changes of a property and of those below it,
+     * for example in a listener that rebuilds a pool. They then need no restart.
+     */
+    public void appliedByApplication(String property) {
+        selfApplied.add(ConfigurationPropertyName.adapt(property, '.'));
+    }
+
+    /** Returns the properties of an import that have changed, but not in all beans. */
+    synchronized Set<String> stale(Import origin) {
+        return copied.stale(touched.getOrDefault(origin, Set.of())).stream()
+                .filter(name -> selfApplied.stream()
+                        .noneMatch(root -> root.equals(name) || root.isAncestorOf(name)))
+                .map(Object::toString).collect(Collectors.toCollection(TreeSet::new));
+    }
+
     /** Validates the first configs. If they are refused, the cache files take their place. */
     synchronized void initialize(List<Import> imports) {
         beans = PropertiesBean.findAll(context.getBeanFactory());
+        List<InjectedValue> values = InjectedValue.findAll(context.getBeanFactory());
+        // The reads of the validation are no copies.
+        Set<String> earlyReads = new HashSet<>();
+        imports.forEach(each -> earlyReads.addAll(each.watchReads(property -> { })));
         while (current == null) {
             Snapshot first = new Snapshot(context, beans, null);
             try {
                 beans.stream().filter(bean -> isOwnOrImported(bean, imports))
                         .forEach(bean -> first.get(bean.type()));
+                values.forEach(value -> value.checkFirst(context.getBeanFactory(), first));
                 current = first;
             } catch (ConfmanException e) {
                 imports.forEach(each -> sources.replace(each.toString(), each.refuse(e)));
             }
         }
+        copied.start(current, beans, earlyReads);
+        imports.forEach(each -> each.watchReads(copied::onRead));
     }
 
     /** Spring has many such beans of its own; most have nothing to do with the imports. */
     private boolean isOwnOrImported(PropertiesBean bean, List<Import> imports) {
-        return !bean.type().getName().startsWith("org.springframework.") || imports.stream()
+        return !bean.isSprings() || imports.stream()
                 .anyMatch(each -> ConfigurationPropertySource.from(sources.get(each.toString()))
                         .containsDescendantOf(bean.prefix()) == ConfigurationPropertyState.PRESENT);
     }
@@ -64,6 +98,9 @@ public final class LiveProperties {
         Snapshot next = new Snapshot(context, beans, newSource);
         Set<ConfigurationPropertyName> changed = next.differences(previous);
         beans.stream().filter(bean -> bean.usesAny(changed)).forEach(bean -> next.get(bean.type()));
+        InjectedValue.findAll(context.getBeanFactory())
+                .forEach(value -> value.checkChange(context.getBeanFactory(), previous, next));
+        touched.computeIfAbsent(origin, key -> new HashSet<>()).addAll(changed);
         boolean accepted = false;
         try {
             switchTo(newSource, next, changed);
@@ -80,6 +117,7 @@ public final class LiveProperties {
         Snapshot previous = current;
         sources.replace(source.getName(), source);
         current = next;
+        copied.switchTo(next);
         for (PropertiesBean bean : beans) {
             if (!bean.constructorBound() && bean.usesAny(changed)
                     && context.getBeanFactory().containsSingleton(bean.name())) {

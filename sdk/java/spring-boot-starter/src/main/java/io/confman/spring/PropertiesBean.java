@@ -44,6 +44,29 @@ record PropertiesBean(String name, Class<?> type, ConfigurationPropertyName pref
                 .anyMatch(constructor -> constructor.getParameterCount() == 0);
     }
 
+    /** Spring copies the values of its own beans into servers, pools and so on. */
+    boolean isSprings() {
+        return type.getName().startsWith("org.springframework.");
+    }
+
+    boolean binds(ConfigurationPropertyName property) {
+        return prefix.isAncestorOf(property) && (Map.class.isAssignableFrom(type)
+                || Collection.class.isAssignableFrom(type)
+                || isAmong(BeanProperty.namesOf(type), property));
+    }
+
+    /** Returns whether {@link #update} can pass on a change of a property that the bean binds. */
+    boolean updates(ConfigurationPropertyName property) {
+        return Map.class.isAssignableFrom(type) || Collection.class.isAssignableFrom(type)
+                || isAmong(BeanProperty.allOf(type), property);
+    }
+
+    private boolean isAmong(List<BeanProperty> all, ConfigurationPropertyName property) {
+        List<ConfigurationPropertyName> rest =
+                List.of(property.subName(prefix.getNumberOfElements()));
+        return all.stream().anyMatch(each -> !each.below(rest).isEmpty());
+    }
+
     boolean usesAny(Set<ConfigurationPropertyName> properties) {
         return properties.stream().anyMatch(prefix::isAncestorOf);
     }

@@ -120,6 +120,15 @@ public final class Snapshot {
         return name + " " + Objects.requireNonNullElse(error.getDefaultMessage(), "is invalid");
     }
 
+    /** Replaces the placeholders in a text. Returns null if one has no value. */
+    String resolve(String text) {
+        try {
+            return environment.resolveRequiredPlaceholders(text);
+        } catch (IllegalArgumentException e) {
+            return null;
+        }
+    }
+
     /** Returns the properties whose values differ, also through a placeholder in another source. */
     Set<ConfigurationPropertyName> differences(Snapshot other) {
         Map<ConfigurationPropertyName, Object> ours = values();

@@ -38,7 +38,8 @@ final class StartupListener implements ApplicationListener<ApplicationEvent> {
         } else if (event instanceof ApplicationStartedEvent done
                 && done.getApplicationContext() == context) {
             started = true;
-            imports.forEach(each -> each.feed().start(view -> live.apply(each, view)));
+            imports.forEach(each -> each.feed().start(view -> live.apply(each, view),
+                    () -> live.stale(each)));
         } else if (event instanceof ApplicationFailedEvent failed && !started) {
             reportFailure(failed.getException());
             close();

@@ -31,6 +31,7 @@ final class ViewPropertySource extends MapPropertySource {
 
     @Override
     public Object getProperty(String name) {
+        origin.onRead(name);
         return source.getOrDefault(name, plain.get(name));
     }
 
