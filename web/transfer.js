@@ -16,6 +16,11 @@ const IMPORT_FORMATS = [
   ["properties", ".properties"],
   ["toml", "TOML"],
   ["ini", "INI"],
+  ["ini-php", "INI of PHP"],
+  ["ini-mysql", "INI of MySQL"],
+  ["ini-uwsgi", "INI of uWSGI"],
+  ["ini-supervisord", "INI of supervisord"],
+  ["ini-python", "INI of Python"],
   ["xml", "XML"],
   ["configmap", "Kubernetes ConfigMap"],
 ];
@@ -23,7 +28,8 @@ const IMPORT_FORMATS = [
 /** Returns "" for an unknown format. @type {(name: string, text: string) => string} */
 function formatOfFile(name, text) {
   const ending = name.split(".").pop().toLowerCase(),
-    format = { yml: "yaml", jsonc: "json" }[ending] || ending;
+    format = { yml: "yaml", jsonc: "json", cnf: "ini-mysql" }[ending] || ending;
+  if (name === "supervisord.conf") return "ini-supervisord";
   if (format === "yaml" && /^kind: *ConfigMap\s*$/m.test(text)) return "configmap";
   if (IMPORT_FORMATS.some(([one]) => one === format)) return format;
   return /^\.env\./i.test(name) ? "env" : "";
@@ -113,6 +119,7 @@ export function importFile(kind, names, environment, below = "") {
   );
   const where = select("", names, environment),
     format = select("", IMPORT_FORMATS, "yaml"),
+    documents = input(""),
     prefix = input(below);
   file.onchange = async () => {
     const [one] = file.files;
@@ -131,6 +138,7 @@ export function importFile(kind, names, environment, below = "") {
           format: flags ? "flags" : format.value,
           environment: where.value,
           prefix: prefix.value,
+          select: documents.value.trim(),
           change_log,
           ...options,
           ...query,
@@ -150,6 +158,7 @@ export function importFile(kind, names, environment, below = "") {
         field("Environment", where),
         !flags && [
           field("Format", format),
+          field("Select", documents, "YAML: Spring profiles, or a Kubernetes object"),
           field("Prefix", prefix, "Added to the start of each name in the file"),
         ],
       ),

@@ -228,13 +228,13 @@ class FileFormatsTest(History):
                 ("a.json", '{} /* open', "line 1, column 4: "),
                 ("a.json", '{}'.encode("utf-16-le"), "line 1, column 2: this is a zero byte"),
                 ("a.yaml", "a: 1\na: 2\n", "line 2, column 1: a name comes twice: a"),
-                ("a.yaml", "a: 1\n---\nb: 2\n", "line 3, column 1: there is more than one"),
+                ("a.yaml", "a: 1\n---\na: 2\n", "give a values that cannot be merged"),
                 ("a.env", "A=1\n\nA=2\n", "line 3, column 1: a name comes twice: A"),
                 ("a.properties", "a=1\n# c\nb=C:\\users\n", "line 3, column 5: a \\u is"),
                 ("a.env", 'A=1\nB="x\ny\n', "line 2, column 3: this quote is not closed"),
                 ("a.env", "A='x\ny' z\n", "line 2, column 4: only a comment"),
                 ("a.env", "A=1\nNAME x\n", 'line 2, column 6: "=" must follow'),
-                ("a.ini", "[s]\nbare\n", "line 2, column 1: this is not NAME = value"),
+                ("a.ini", "[s]\nno name\n", "line 2, column 1: this is not NAME = value"),
                 ("a.properties", "\\\n#a=1\n", "line 1, column 1: "),
                 ("a.properties", "spring.config.activate.on-profile=a", "import spring"),
                 ("a.toml", "a = 01\n", "line 1, column 5: this is not a value"),
@@ -244,7 +244,6 @@ class FileFormatsTest(History):
                 ("a.xml", "<a>\n<b></a>", "line 2, column 6: mismatched tag"),
                 ("a.xml", "<a>x<b/></a>", "both text and child elements"),
                 ("a.xml", "<a><b/>x</a>", "both text and child elements"),
-                ("a.xml", "<a><b/><c/><b/></a>", "line 1, column 12: elements of one name"),
                 ("a.xml", '<!DOCTYPE a [<!ENTITY e "x">]><a/>', "DOCTYPE with a DTD"),
                 ("a.xml", '<!DOCTYPE a SYSTEM "a.dtd"><a/>', "DOCTYPE with a DTD"),
                 ("a.xml", "<!DOCTYPE a><a>&e;</a>", "undefined entity"),
@@ -253,9 +252,9 @@ class FileFormatsTest(History):
                 ("a.xml", '<?xml version="1.0" encoding="latin1"?><a>é</a>', "another encoding"),
                 ("a.toml", "a =\u00a01", "line 1, column 4 has a no-break space"),
                 ("a.ini", "[s]\na =\u00a01", "whether U+00A0 is a space"),
-                ("a.ini", "[s]\na = 1 ; b\n", "line 2, column 7: INI parsers disagree"),
-                ("a.ini", '[s]\na = "1"\n', "line 2, column 5: INI parsers disagree"),
-                ("a.ini", "[s]\na = 1\n  b = 2\n", "line 3, column 3: this indented line")):
+                ("a.ini", "[s]\na = 1 #b\n", "line 2, column 7: INI parsers disagree"),
+                ("a.ini", '[s]\na = "1" "2"\n', "line 2, column 5: INI parsers disagree"),
+                ("a.ini", "[s]\na = 1\n  b = 2\n", "line 3, column 3: INI parsers disagree")):
             with self.subTest(text):
                 said = self.bring(name, text, status=1)
                 self.assertIn(name, said)

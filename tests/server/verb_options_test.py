@@ -69,6 +69,7 @@ roles r
 root-key password
 root-key-out root.key
 search zz
+select 1
 secrets n/p/
 services n
 shares 7
@@ -101,6 +102,7 @@ CASES = {
     **{("apply", option): ("apply tree", None) for option in ("commit", "draft", "rollout")},
     ("import", "format"): (None, "--format yaml"),
     ("import", "numbers-as-text"): ("import configs.json --format yaml", None),
+    ("import", "select"): ("import configs.json --format yaml", None),
     ("import spring", "source-profiles"): (None, "--source-profiles prod"),
     ("join-token create", "this-region"): ("join-token create --region us", "--this-region eu"),
     ("flag import", "format"): ("flag import unleash.json", "--format unleash"),

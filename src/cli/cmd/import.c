@@ -1,5 +1,6 @@
 /* `confman import`: reads configs from a file, and lists the importers of cli/import. */
 #include <string.h>
+#include <strings.h>
 #include "base/format.h"
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
@@ -16,16 +17,21 @@
 static enum docfile_format inspect(const struct options *o, enum docfile_format format,
                                    struct span text, struct alloc *alloc)
 {
+    const char *select = option_text(o, "select");
     struct docfile_options options = { .format = format,
-                                       .numbers_as_text = option_flag(o, "numbers-as-text") };
+                                       .numbers_as_text = option_flag(o, "numbers-as-text"),
+                                       .combines = true,
+                                       .select = span_text(select ? select : "") };
     struct docfile file;
     struct arena arena;
     arena_open(&arena, alloc);
     bool good = docfile_read(text, options, &arena, &file) == ERR_OK;
-    if (good && !option_text(o, "format") && (format == DOCFILE_YAML || format == DOCFILE_JSON) &&
-        docfile_is_configmap(file.root)) {
-        format = DOCFILE_CONFIGMAP;
-    } else if (good && !docfile_check_for_kubernetes_secret(&file)) {
+    if (file.has_configmap && !option_text(o, "format") &&
+        (format == DOCFILE_YAML || format == DOCFILE_JSON)) {
+        options.format = format = DOCFILE_CONFIGMAP;
+        good = docfile_read(text, options, &arena, &file) == ERR_OK;
+    }
+    if (good && !docfile_check_for_kubernetes_secret(&file)) {
         cli_print_file_parse_warnings(o->args[0], &file);
         if (file.n_respelled)
             cli_error(EXIT_DONE, "to keep such values as they are written, quote them or add "
@@ -42,6 +48,7 @@ static int bring(const struct options *o, const char *format, const struct buf *
     buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/import");
     path_query(&path, "format", format);
+    path_query(&path, "select", option_text(o, "select"));
     path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "prefix", option_text(o, "below"));
     path_query(&path, "change_log", option_text(o, "change-log"));
@@ -68,6 +75,17 @@ static int import_etcd(const struct options *o, struct arena *arena)
         "--from-data-dir, and all options after the word etcd; a file of that name is ./etcd");
 }
 
+/* Adds two names that only an import knows. Other commands read such files as YAML or JSON. */
+static bool format_of_path(const char *path, enum docfile_format *out)
+{
+    const char *slash = strrchr(path, '/'), *extension = strrchr(path, '.');
+    if (docfile_format_of_path(path, out))
+        return true;
+    *out = extension && strcasecmp(extension, ".cnf") == 0 ? DOCFILE_INI_MYSQL
+                                                           : DOCFILE_INI_SUPERVISORD;
+    return *out == DOCFILE_INI_MYSQL || strcmp(slash ? slash + 1 : path, "supervisord.conf") == 0;
+}
+
 static int import_file(const struct options *o, struct arena *arena)
 {
     const char *given = option_text(o, "format");
@@ -75,7 +93,7 @@ static int import_file(const struct options *o, struct arena *arena)
     struct buf file;
     import_warn_that_partial_option_is_ignored(o);
     bool known = given ? docfile_format_parse(span_text(given), &format)
-                       : docfile_format_of_path(o->args[0], &format);
+                       : format_of_path(o->args[0], &format);
     if (!given && !known)
         return cli_error(EXIT_USAGE,
                          "import: the format of %s cannot be derived from its name; give "
@@ -101,8 +119,15 @@ static int import_file(const struct options *o, struct arena *arena)
 /* ---- confman import ---- */
 
 static const struct cli_option opt_import_format = {
-    "format", OPTION_TEXT, "json|yaml|env|properties|toml|ini|xml|configmap",
+    "format", OPTION_TEXT,
+    "json|yaml|env|properties|toml|xml|configmap|ini|ini-php|ini-mysql|ini-uwsgi|ini-supervisord|"
+    "ini-python",
     .text = "the format of the file (default: derived from the file name)"
+};
+static const struct cli_option opt_select = {
+    "select", OPTION_TEXT, "PROFILE,...|NAME|N",
+    .text = "what to import of a YAML file with several documents: Spring profiles, a Kubernetes "
+            "object, or the Nth document"
 };
 static const struct cli_option opt_numbers_as_text = {
     "numbers-as-text", OPTION_FLAG,
@@ -162,9 +187,10 @@ static const struct cli_verb import_verbs[] = {
     { "FILE", VERB_WRITES, import_file,
       .text = "read configs from a YAML, JSON, .env, .properties, TOML, INI or XML file, or a "
               "ConfigMap",
-      .options = { &opt_import_format, &opt_nested, &opt_numbers_as_text, &opt_references_as_text,
-                   &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
-                   &opt_dry_run, &opt_confirm, &opt_force, &opt_now } },
+      .options = { &opt_import_format, &opt_select, &opt_nested, &opt_numbers_as_text,
+                   &opt_references_as_text, &opt_environment, &opt_below, &opt_replace,
+                   &opt_partial, &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force,
+                   &opt_now } },
     { "postgres URL", VERB_WRITES, import_from_external_system,
       .text = "read the tables \"configurations\" and \"feature_flags\", or the result of "
               "--source-query",

@@ -9,18 +9,41 @@
 
 /* ---- errors and warnings ---- */
 
-bool docfile_fail(struct docfile_reader *r, const uint8_t *at, const char *format, ...)
+static const char *with_position(const struct docfile_reader *r, const uint8_t *at,
+                                 struct span message)
 {
     size_t line, column;
+    if (!at)
+        return arena_text(r->arena, message);
+    text_offset_to_line_column(r->text, (size_t)(at - r->text.data), &line, &column);
+    return arena_format(r->arena, "line %zu, column %zu: %.*s", line, column, SPAN_ARG(message));
+}
+
+bool docfile_fail(struct docfile_reader *r, const uint8_t *at, const char *format, ...)
+{
     va_list args;
     if (r->out->why)
         return false;
     va_start(args, format);
-    struct span why = arena_vformat(r->arena, format, args);
+    r->out->why = with_position(r, at, arena_vformat(r->arena, format, args));
     va_end(args);
-    text_offset_to_line_column(r->text, (size_t)(at - r->text.data), &line, &column);
-    r->out->why = arena_format(r->arena, "line %zu, column %zu: %.*s", line, column, SPAN_ARG(why));
     return false;
+}
+
+void docfile_warn(struct docfile_reader *r, const uint8_t *at, const char *format, ...)
+{
+    struct docfile *out = r->out;
+    va_list args;
+    if (out->n_warnings == DOCFILE_WARNINGS_MAX) {
+        r->n_omitted++;
+        if (at)
+            return;
+        out->n_warnings--;
+        memmove(out->warnings, out->warnings + 1, out->n_warnings * sizeof(*out->warnings));
+    }
+    va_start(args, format);
+    out->warnings[out->n_warnings++] = with_position(r, at, arena_vformat(r->arena, format, args));
+    va_end(args);
 }
 
 /* True if the number might not survive being parsed as a double and printed again. Examples are
@@ -85,6 +108,11 @@ static int compare_node(const void *key, const struct tree_node *node)
 
 static const struct tree_type node_type = { .compare = compare_node };
 
+struct docfile_node docfile_new_root(void)
+{
+    return (struct docfile_node){ .names.type = &node_type };
+}
+
 struct docfile_node *docfile_find_child(const struct docfile_node *object, struct span name)
 {
     return (struct docfile_node *)tree_find(&object->names, &name);
@@ -113,6 +141,22 @@ struct docfile_node *docfile_add_child(struct docfile_reader *r, struct docfile_
     return node;
 }
 
+struct docfile_node *docfile_repeat(struct docfile_reader *r, struct docfile_node *node,
+                                    const uint8_t *position)
+{
+    if (node->kind != NODE_ARRAY) {
+        struct docfile_node single = *node;
+        node->kind = NODE_ARRAY;
+        node->first = node->last = NULL;
+        struct docfile_node *item = docfile_add_child(r, node, SPAN_NONE, position);
+        if (!item)
+            return NULL;
+        *item = single;
+        item->next = NULL;
+    }
+    return docfile_add_child(r, node, SPAN_NONE, position);
+}
+
 void docfile_set_value(struct docfile_reader *r, struct docfile_node *node, enum docfile_kind kind,
                        struct span text)
 {
@@ -120,7 +164,7 @@ void docfile_set_value(struct docfile_reader *r, struct docfile_node *node, enum
     node->text = arena_copy(&r->scratch, text);
 }
 
-static void write_node(const struct docfile_node *node, struct buf *out)
+void docfile_write_node(const struct docfile_node *node, struct buf *out)
 {
     if (node->kind == NODE_STRING) {
         jdoc_write_text(node->text, out);
@@ -136,7 +180,7 @@ static void write_node(const struct docfile_node *node, struct buf *out)
             jdoc_write_text(child->name, out);
             buf_u8(out, ':');
         }
-        write_node(child, out);
+        docfile_write_node(child, out);
         buf_text(out, child->next ? "," : "");
     }
     buf_u8(out, node->kind == NODE_OBJECT ? '}' : ']');
@@ -317,6 +361,8 @@ static const char *locate_error(const struct docfile_reader *r, const struct jdo
 {
     struct buf pointer;
     size_t line, column;
+    if (r->combined) /* v is not where the file has it */
+        return message;
     buf_open(&pointer, r->arena->alloc);
     jdoc_pointer(v, &pointer);
     yaml_locate_json_pointer(r->text, buf_all(&pointer), &line, &column);
@@ -381,40 +427,58 @@ static enum err unwrap_configmap(struct docfile_reader *r)
         out->why = write_entries(r, true, &json);
     buf_u8(&json, '}');
     struct span text = arena_take(r->arena, &json);
-    /* The first parse covered the whole file, and may have warned about numbers. Drop those
-     * warnings: a ConfigMap's data holds only strings, so the numbers were in its metadata, which
-     * is not imported. */
-    out->n_warnings = out->n_respelled = 0;
     return out->why ? ERR_BODY_NOT_JSON : parse(r, text, false);
+}
+
+/* Replaces the documents in `json`, which are separated by commas, with their combination. */
+static enum err combine(struct docfile_reader *r, struct buf *json)
+{
+    struct docfile_node root = docfile_new_root();
+    r->combined = true;
+    enum err e = parse(r, ARENA_JOIN(&r->scratch, SPAN("["), buf_all(json), SPAN("]")), false);
+    if (e != ERR_OK)
+        return e;
+    if (!docfile_combine_documents(r, r->out->root, &root))
+        return ERR_BODY_NOT_JSON;
+    buf_reset(json);
+    docfile_write_node(&root, json);
+    return ERR_OK;
+}
+
+static enum err read_yaml(struct docfile_reader *r, struct buf *json)
+{
+    const struct yaml_number_filter all = { filter_number, r };
+    /* A ConfigMap's data holds only strings, so its numbers are in parts that are not imported. */
+    const struct yaml_number_filter *filter = r->options.format == DOCFILE_YAML ? &all : NULL;
+    char why[YAML_WHY_MAX];
+    size_t n = 1;
+    enum err e = yaml_json_documents(r->text, filter, json, r->options.combines ? &n : NULL, why);
+    r->out->why = e == ERR_BODY_NOT_JSON ? arena_text(r->arena, span_text(why)) : NULL;
+    return e == ERR_OK && (n > 1 || r->options.select.len) ? combine(r, json) : e;
 }
 
 static enum err convert(struct docfile_reader *r, enum docfile_format format, struct buf *json)
 {
-    struct docfile_node root = { .names.type = &node_type };
-    const struct yaml_number_filter filter = { filter_number, r };
-    char why[YAML_WHY_MAX];
+    struct docfile_node root = docfile_new_root();
     enum err e;
     if (format == DOCFILE_JSON) {
         buf_span(json, r->text);
         blank_comments(json->data, json->len);
         return ERR_OK;
     }
-    if (format == DOCFILE_YAML) {
-        e = yaml_json(r->text, &filter, json, why);
-        r->out->why = e == ERR_BODY_NOT_JSON ? arena_text(r->arena, span_text(why)) : NULL;
-        return e;
-    }
+    if (format == DOCFILE_YAML)
+        return read_yaml(r, json);
     if (format == DOCFILE_ENV) {
         e = read_env(r, &root);
     } else {
-        bool good = format == DOCFILE_TOML  ? docfile_read_toml(r, &root)
-                    : format == DOCFILE_INI ? docfile_read_ini(r, &root)
-                    : format == DOCFILE_XML ? docfile_read_xml(r, &root)
-                                            : read_properties(r, &root);
+        bool good = format == DOCFILE_TOML         ? docfile_read_toml(r, &root)
+                    : format == DOCFILE_XML        ? docfile_read_xml(r, &root)
+                    : format == DOCFILE_PROPERTIES ? read_properties(r, &root)
+                                                   : docfile_read_ini(r, &root);
         e = good ? ERR_OK : ERR_BODY_NOT_JSON;
     }
     if (e == ERR_OK)
-        write_node(&root, json);
+        docfile_write_node(&root, json);
     return e;
 }
 
@@ -478,6 +542,17 @@ static void mention_no_break_space(struct docfile_reader *r)
                                r->out->why, line, column);
 }
 
+static void count_omitted_warnings(struct docfile_reader *r)
+{
+    struct docfile *out = r->out;
+    size_t numbers =
+        out->n_respelled > DOCFILE_WARNINGS_MAX ? out->n_respelled - DOCFILE_WARNINGS_MAX : 0;
+    if (numbers || r->n_omitted)
+        out->warnings[out->n_warnings++] =
+            arena_format(r->arena, "%zu more %s", numbers + r->n_omitted,
+                         numbers ? "numbers lose their spelling" : "warnings are not shown");
+}
+
 enum err docfile_read(struct span file, struct docfile_options options, struct arena *arena,
                       struct docfile *out)
 {
@@ -486,7 +561,8 @@ enum err docfile_read(struct span file, struct docfile_options options, struct a
     struct buf converted, json;
     *out = (struct docfile){ 0 };
     if (options.format == DOCFILE_CONFIGMAP)
-        syntax = docfile_detect_json_or_yaml_format(file, arena->alloc);
+        syntax = options.select.len ? DOCFILE_YAML
+                                    : docfile_detect_json_or_yaml_format(file, arena->alloc);
     arena_open(&r.scratch, arena->alloc);
     buf_open(&converted, arena->alloc);
     buf_open(&json, arena->alloc);
@@ -500,14 +576,13 @@ enum err docfile_read(struct span file, struct docfile_options options, struct a
         e = parse(&r, text, syntax == DOCFILE_JSON);
     if (e == ERR_BODY_NOT_JSON && decoded)
         mention_no_break_space(&r);
+    out->has_configmap |= e == ERR_OK && docfile_is_configmap(out->root);
     if (e == ERR_OK && options.format == DOCFILE_CONFIGMAP)
         e = unwrap_configmap(&r);
     buf_close(&converted);
     if (e == ERR_OK && options.references_as_text && options.format != DOCFILE_ENV)
         escape_references(out->root, arena);
-    if (out->n_respelled > DOCFILE_WARNINGS_MAX)
-        out->warnings[out->n_warnings++] = arena_format(
-            arena, "%zu more numbers lose their spelling", out->n_respelled - DOCFILE_WARNINGS_MAX);
+    count_omitted_warnings(&r);
     return e;
 }
 

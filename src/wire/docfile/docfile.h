@@ -1,9 +1,9 @@
 /* docfile: reads a configuration file of any supported format as a JSON tree.
  *
  * The server and the command line both read files here, so that they agree on every value. A file
- * that two common parsers of its format read differently is refused. The text is UTF-8, or UTF-16
- * with a byte order mark; a .properties or XML file may also be ISO 8859-1. docs/configs/files.md
- * states the rules of each format. */
+ * that common parsers read differently gets a warning, or is refused if no reading is likely. The
+ * text is UTF-8, or UTF-16 with a byte order mark; a .properties or XML file may also be ISO
+ * 8859-1. docs/configs/files.md states the rules of each format. */
 #pragma once
 #include "base/arena.h"
 #include "base/err.h"
@@ -18,9 +18,16 @@ enum docfile_format {
     DOCFILE_INI,
     DOCFILE_XML,
     DOCFILE_CONFIGMAP, /* the data of a Kubernetes ConfigMap, in YAML or JSON */
+    DOCFILE_INI_PHP,   /* this and the following are dialects of INI */
+    DOCFILE_INI_MYSQL,
+    DOCFILE_INI_UWSGI,
+    DOCFILE_INI_SUPERVISORD,
+    DOCFILE_INI_PYTHON,
     DOCFILE_FORMAT_COUNT
 };
-#define DOCFILE_FORMAT_NAMES "json, yaml, env, properties, toml, ini, xml or configmap"
+#define DOCFILE_FORMAT_NAMES                                                                       \
+    "json, yaml, env, properties, toml, xml, configmap, ini, ini-php, ini-mysql, ini-uwsgi, "      \
+    "ini-supervisord or ini-python"
 
 enum {
     DOCFILE_WARNINGS_MAX = 10,
@@ -34,6 +41,9 @@ struct docfile_options {
     /* Read a number as a string if converting it would change how it is written, as with 1.10. */
     bool numbers_as_text;
     bool references_as_text; /* "${" in strings becomes "$${", which is not a reference */
+    bool combines;           /* a YAML file may have several documents, which become one */
+    /* With `combines`: Spring profiles, a Kubernetes object's name, or a document's number. */
+    struct span select;
 };
 
 struct docfile {
@@ -43,6 +53,7 @@ struct docfile {
     const char *warnings[DOCFILE_WARNINGS_MAX + 1];
     size_t n_warnings;
     size_t n_respelled; /* how many numbers are written differently after conversion */
+    bool has_configmap; /* a selected document is a ConfigMap; may be set despite an error */
 };
 
 /* Parses a configuration file into *out. The result is in the arena, and does not point into

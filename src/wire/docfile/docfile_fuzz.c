@@ -10,7 +10,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct alloc heap;
     alloc_heap(&heap);
     for (enum docfile_format f = DOCFILE_JSON; f < DOCFILE_FORMAT_COUNT; f++) {
-        struct docfile_options options = { f, size & 1, size & 2 };
+        struct docfile_options options = { f, size & 1, size & 2, size & 12,
+                                           (size & 12) == 12 ? SPAN("a,b") : SPAN_NONE };
         struct docfile file;
         struct arena arena;
         arena_open(&arena, &heap);

@@ -14,6 +14,11 @@ static const struct {
     [DOCFILE_INI] = { "ini", { ".ini" }, true },
     [DOCFILE_XML] = { "xml", { ".xml" }, true },
     [DOCFILE_CONFIGMAP] = { "configmap", { NULL }, true },
+    [DOCFILE_INI_PHP] = { "ini-php", { NULL }, true },
+    [DOCFILE_INI_MYSQL] = { "ini-mysql", { NULL }, true },
+    [DOCFILE_INI_UWSGI] = { "ini-uwsgi", { NULL }, true },
+    [DOCFILE_INI_SUPERVISORD] = { "ini-supervisord", { NULL }, true },
+    [DOCFILE_INI_PYTHON] = { "ini-python", { NULL }, true },
 };
 
 const char *docfile_format_name(enum docfile_format format)

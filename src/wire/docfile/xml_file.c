@@ -1,7 +1,7 @@
 /* Reads an XML configuration file with expat.
  *
  * An element with only text becomes a string. Any other element becomes an object with its
- * children, its attributes as "@name" and its text as "$". Adjacent elements with the same name
+ * children, its attributes as "@name" and its text as "$". Elements with the same name
  * become an array. XML that does not fit this mapping is refused. White space in text is kept,
  * unlike in wire/xml, which follows Eureka's protocol. */
 #include <expat.h>
@@ -15,6 +15,7 @@ struct xml_file {
     size_t depth;
     struct buf text;    /* the text read since the last tag */
     bool after_end_tag; /* the last tag closed an element */
+    bool warned_of_order;
 };
 
 static const uint8_t *position(const struct xml_file *f)
@@ -45,29 +46,20 @@ static bool drop_indentation(struct xml_file *f)
     return true;
 }
 
-/* Adds a node for an XML element under the currently open element. Adjacent elements with the same
+/* Adds a node for an XML element under the currently open element. Elements with the same
  * name become an array. Returns NULL on error. */
 static struct docfile_node *add_element(struct xml_file *f, struct span name)
 {
     struct docfile_node *parent = f->open[f->depth], *node = docfile_find_child(parent, name);
     if (!node)
         return docfile_add_child(f->r, parent, name, position(f));
-    if (node != parent->last) {
-        docfile_fail(f->r, position(f),
-                     "elements of one name must be adjacent, or their order would be lost: %.*s",
+    if (node != parent->last && !f->warned_of_order) {
+        docfile_warn(f->r, position(f),
+                     "the elements %.*s become one list, so their order among the others is lost",
                      SPAN_ARG(utf8_truncate(name, DOCFILE_QUOTED_BYTES_MAX)));
-        return NULL;
+        f->warned_of_order = true;
     }
-    if (node->kind != NODE_ARRAY) {
-        struct docfile_node single = *node;
-        node->kind = NODE_ARRAY;
-        node->first = node->last = NULL;
-        struct docfile_node *item = docfile_add_child(f->r, node, SPAN_NONE, position(f));
-        if (!item)
-            return NULL;
-        *item = single;
-    }
-    return docfile_add_child(f->r, node, SPAN_NONE, position(f));
+    return docfile_repeat(f->r, node, position(f));
 }
 
 static void add_text(struct xml_file *f, struct docfile_node *element, struct span name,

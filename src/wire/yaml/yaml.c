@@ -49,6 +49,7 @@ struct reading {
     struct level levels[YAML_DEPTH_MAX];
     struct tree anchors;
     size_t copied_bytes, copied_bytes_max;
+    size_t *n_documents; /* NULL if there may be only one */
     bool has_document, version_1_1;
 };
 
@@ -464,8 +465,14 @@ static enum err begin_document(struct reading *r, yaml_mark_t at, bool mapping)
     if (r->dialect && !mapping)
         return refuse(r, at,
                       "the document is not a mapping; it must consist of \"name: value\" lines");
-    if (r->has_document)
+    if (r->has_document && !r->n_documents)
         return refuse(r, at, "there is more than one document; put each into its own file");
+    if (r->has_document) {
+        buf_u8(r->w.out, ',');
+        jsonw_open(&r->w, r->w.out);
+    }
+    if (r->n_documents)
+        ++*r->n_documents;
     r->has_document = true;
     return ERR_OK;
 }
@@ -676,8 +683,17 @@ static enum err convert(struct reading *r, struct span text, struct buf *json)
 enum err yaml_json(struct span text, const struct yaml_number_filter *filter, struct buf *json,
                    char *why)
 {
+    return yaml_json_documents(text, filter, json, NULL, why);
+}
+
+enum err yaml_json_documents(struct span text, const struct yaml_number_filter *filter,
+                             struct buf *json, size_t *n, char *why)
+{
     struct yaml_error error;
+    if (n)
+        *n = 0;
     struct reading r = { .error = &error,
+                         .n_documents = n,
                          .filter = filter,
                          .copied_bytes_max = YAML_COPY_BYTES + YAML_COPY_FACTOR * text.len };
     enum err e = convert(&r, text, json);

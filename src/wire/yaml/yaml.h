@@ -40,6 +40,11 @@ struct yaml_number_filter {
 enum err yaml_json(struct span text, const struct yaml_number_filter *filter, struct buf *json,
                    char *why) MUST_CHECK;
 
+/* The same for a text that may have several documents. Separates them by commas, and counts them
+ * in *n. If n is NULL, a second document is refused. */
+enum err yaml_json_documents(struct span text, const struct yaml_number_filter *filter,
+                             struct buf *json, size_t *n, char *why) MUST_CHECK;
+
 /* Follows a JSON Pointer into the text as far as it can, and returns the position of the last key
  * or list item that it has found. Both numbers count from 1. */
 void yaml_locate_json_pointer(struct span text, struct span pointer, size_t *line, size_t *column);

@@ -6,6 +6,17 @@
 
 /* ---- what is asked ---- */
 
+/* An import with what only the reader of its file needs. change_set.import points to it. */
+struct file_import {
+    struct import import;
+    struct span select;
+};
+
+static struct span *selection_of(struct import *import)
+{
+    return &((struct file_import *)import)->select;
+}
+
 struct asking {
     struct rest_call *call;
     struct import *import;
@@ -51,7 +62,7 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
     }
     *a->detail =
         "unknown query parameter; known are: format environment prefix change_log dry_run "
-        "partial nested numbers_as_text references_as_text replace keep confirm force wait";
+        "partial nested numbers_as_text references_as_text select replace keep confirm force wait";
     return ERR_BAD_REQUEST;
 }
 
@@ -77,6 +88,11 @@ static enum err take_pair(void *context, struct span name, struct span value)
         *(span_is(name, "keep") ? &a->import->keep : &a->import->prefix) = value;
         *a->detail = "the prefix is longer than 256 bytes";
         return value.len <= CONFIG_KEY_MAX ? ERR_OK : ERR_BAD_REQUEST;
+    }
+    if (span_is(name, "select")) {
+        *selection_of(a->import) = value;
+        *a->detail = "select must have 1 to 256 bytes";
+        return value.len && value.len <= CONFIG_KEY_MAX ? ERR_OK : ERR_BAD_REQUEST;
     }
     if (span_is(name, "change_log")) {
         c->log = value;
@@ -119,7 +135,9 @@ static enum err read_document(const struct rest_call *call, struct span body, st
     struct import *m = call->change->import;
     struct docfile_options options = { .format = (enum docfile_format)call->format,
                                        .numbers_as_text = m->numbers_as_text,
-                                       .references_as_text = m->references_as_text };
+                                       .references_as_text = m->references_as_text,
+                                       .combines = true,
+                                       .select = *selection_of(m) };
     struct docfile file;
     enum err e = docfile_read(body, options, arena, &file);
     *detail = file.why;
@@ -165,11 +183,22 @@ static void read_first(struct rest_call *c, struct arena *arena)
     c->request.txn = (struct kv_txn){ .success = look, .n_success = 1 };
 }
 
+static const char *find_unfit_option(struct import *m, enum docfile_format format)
+{
+    if (m->flags && (m->prefix.len || m->keep.len || m->nested || m->references_as_text))
+        return "prefix, keep, nested and references_as_text are not for flags";
+    if (m->numbers_as_text && format != DOCFILE_YAML && format != DOCFILE_TOML)
+        return "numbers_as_text applies only to yaml and toml";
+    if (selection_of(m)->len && format != DOCFILE_YAML && format != DOCFILE_CONFIGMAP)
+        return "select applies only to yaml and configmap";
+    return NULL;
+}
+
 enum err rest_parse_import_request(const struct http_request *http, struct arena *arena,
                                    struct rest_call *c, const char **detail)
 {
     struct change_set *x = change_begin(c, arena);
-    struct import *m = x->import = ARENA_NEW(arena, struct import);
+    struct import *m = x->import = &ARENA_NEW(arena, struct file_import)->import;
     struct asking a = { .call = c, .import = m, .detail = detail };
     x->environment = SPAN("default");
     *detail = "a percent escape in the query is not valid";
@@ -179,11 +208,8 @@ enum err rest_parse_import_request(const struct http_request *http, struct arena
     *detail = "format says what the file is: " DOCFILE_FORMAT_NAMES "; or flags, of feature flags";
     if (!a.has_format)
         return ERR_BAD_REQUEST;
-    *detail = "prefix, keep, nested and references_as_text are not for flags";
-    if (m->flags && (m->prefix.len || m->keep.len || m->nested || m->references_as_text))
-        return ERR_BAD_REQUEST;
-    *detail = "numbers_as_text applies only to yaml and toml";
-    if (m->numbers_as_text && a.format != DOCFILE_YAML && a.format != DOCFILE_TOML)
+    *detail = find_unfit_option(m, a.format);
+    if (*detail)
         return ERR_BAD_REQUEST;
     c->format = (int)a.format;
     m->texts = docfile_format_has_only_strings(a.format);
