@@ -48,7 +48,8 @@ type Registration struct {
 // Client is closed. ttl is a whole number of seconds; 0 means 30 s. ctx limits only this call.
 func (c *Client) Register(ctx context.Context, service string, instance Instance, ttl time.Duration,
 ) (*Registration, error) {
-	return c.register(service, instance, ttl, func(r *Registration) error { return r.register(ctx) })
+	start := func(r *Registration) error { return r.register(ctx) }
+	return c.register(service, instance, ttl, start)
 }
 
 // RegisterInBackground is like Register, but returns at once, and keeps trying until a server
