@@ -370,6 +370,30 @@ class UpgradeTest(Case):
         self.root.native("POST", "users/root?action=password", password="new")
         self.assert_valid([orphan])
 
+    def test_old_tokens_survive_a_rotation_but_no_revocation(self):
+        def rotate(account, **options):
+            path = f"service-accounts/{account}?action=rotate"
+            return self.root.native("POST", path, **options)["key"]
+
+        self.start(args=["--hold-level", "9"])
+        keys = {name: self.key(name) for name in ("ci", "leaked")}
+        old = {name: [self.using(key).login("token/create")] for name, key in keys.items()}
+        self.root.node.args[self.root.node.args.index("--hold-level") + 1] = "0"
+        self.restart()
+        wait_until(lambda: 2 not in self.formats(), 60, "the tokens get their origins")
+        new = [self.using(keys["ci"]).login("token/create")]
+        rotate("ci")
+        key = rotate("ci")
+        self.restart()
+        self.assert_valid(old["ci"])
+        self.assert_revoked(new)
+        self.key("ci")
+        self.revoke_key(key)
+        self.assert_revoked(old["ci"])
+        rotate("leaked", grace_s=600)
+        self.revoke_key(keys["leaked"])
+        self.assert_revoked(old["leaked"])
+
     def formats(self):
         stored = self.root.native("POST", "/v3/kv/range",
                                   key=base64.b64encode(b"confman/token/").decode(),

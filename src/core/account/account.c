@@ -45,6 +45,7 @@ static bool read_key(const json_t *v, struct arena *arena, struct account_key *o
     buf_close(&hash);
     out->created_ms = jsonr_get_integer(v, "created_ms");
     out->expires_ms = jsonr_get_integer(v, "expires_ms");
+    out->inherits_ms = jsonr_get_integer(v, "inherits_ms");
     return ok && out->created_ms >= 0 && out->expires_ms >= 0;
 }
 
@@ -92,6 +93,7 @@ void account_write(const struct account *a, struct buf *out)
         jsonw_put_text(&w, "sha256", buf_all(&hash));
         jsonw_put_number(&w, "created_ms", k->created_ms);
         jsonw_put_number(&w, "expires_ms", k->expires_ms);
+        jsonw_put_number_if_set(&w, "inherits_ms", k->inherits_ms);
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
@@ -100,6 +102,11 @@ void account_write(const struct account *a, struct buf *out)
 }
 
 /* ---- tokens ---- */
+
+int64_t account_key_since_ms(const struct account_key *k)
+{
+    return k->inherits_ms ? k->inherits_ms : k->created_ms;
+}
 
 bool account_token_split(struct span token, struct span *name, struct span *id, struct span *secret)
 {

@@ -29,6 +29,9 @@ struct account_key {
     uint8_t id[ACCOUNT_ID];
     uint8_t hash[ACCOUNT_HASH];
     int64_t created_ms, expires_ms; /* since 1970; expires 0: never */
+    /* Vault tokens from release 0.1 or 0.2 record no key, and pass from key to key at a rotation.
+     * This key has taken over those that were created from this time on; 0: none. */
+    int64_t inherits_ms;
 };
 
 struct account {
@@ -46,6 +49,8 @@ bool account_is_disabled(struct span value, struct arena *arena);
 struct span account_place(struct span name, struct arena *arena); /* its key of the store */
 struct span account_user(struct span name, struct arena *arena);
 
+/* A Vault token that records no key depends on this one if it was created at or after this time. */
+int64_t account_key_since_ms(const struct account_key *k);
 /* The parts of a token; false: it is none. */
 bool account_token_split(struct span token, struct span *name, struct span *id,
                          struct span *secret);

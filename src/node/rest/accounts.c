@@ -72,6 +72,20 @@ static void commit(struct call_request *request, const struct account *a, int64_
     call_commit(request, &r);
 }
 
+/* Returns inherits_ms for the key that a rotation adds. An expired key passes nothing on, because
+ * its tokens have ended. */
+static int64_t inherited_ms(struct node *n, struct span name, const struct account *a)
+{
+    const struct kv_version *v = kv_get(n->machine.kv, account_place(name, &n->turn), 0);
+    int64_t since_ms = 0;
+    if (!v || !machine_is_legacy(&n->machine, kv_create_revision(v)))
+        return 0;
+    for (const struct account_key *k = a->keys; k < a->keys + a->n; k++)
+        if (!bearer_has_ended(k->expires_ms, loop_wall_ms(n->loop)))
+            since_ms = bearer_sooner(since_ms, account_key_since_ms(k));
+    return since_ms;
+}
+
 /* Appends a new key and removes the expired ones. */
 static enum err add_key(struct node *n, struct access_request *request, struct account *a)
 {
@@ -79,6 +93,7 @@ static enum err add_key(struct node *n, struct access_request *request, struct a
     int64_t now = loop_wall_ms(n->loop);
     struct buf b;
     size_t kept = 0;
+    int64_t inherits_ms = request->rotates ? inherited_ms(n, request->name, a) : 0;
     /* On a rotation without a grace period, delete the old keys. If they were only marked as
      * expired, setting the clock back would make them valid again. */
     if (request->rotates && !request->grace_s)
@@ -95,6 +110,7 @@ static enum err add_key(struct node *n, struct access_request *request, struct a
         return ERR_ACCOUNT_KEYS;
     struct account_key *k = &a->keys[a->n++];
     *k = (struct account_key){ .created_ms = now,
+                               .inherits_ms = inherits_ms,
                                .expires_ms = request->ttl_s ? now + request->ttl_s * 1000 : 0 };
     cipher_random(id, sizeof(id));
     cipher_random(secret, sizeof(secret));
@@ -118,6 +134,9 @@ static enum err drop_key(struct account *a, struct span id)
         if (!span_equal(span_of(a->keys[i].id, ACCOUNT_ID), id))
             continue;
         memmove(&a->keys[i], &a->keys[i + 1], (--a->n - i) * sizeof(a->keys[0]));
+        /* The tokens of a revoked key end even if a later key has taken them over. */
+        for (size_t later = i; later < a->n; later++)
+            a->keys[later].inherits_ms = 0;
         return ERR_OK;
     }
     return ERR_NOT_FOUND;
