@@ -115,7 +115,9 @@ class VaultFieldsTest(unittest.TestCase):
 
     def test_a_mount_keeps_its_settings(self):
         mount = "sys/mounts/kept"
-        self.refused(self.root, mount, "max_versions", type="kv-v2", options=dict(max_versions=50))
+        self.refused(self.root, mount, "max_versions", type="kv", options=dict(max_versions=50))
+        self.root.write(mount + "2", type="kv-v2", options=dict(team="a"))
+        self.assert_has(mount + "2/tune", options=dict(team="a", version="2"))
         self.root.write(mount, type="kv-v2", description="d", options=dict(type="kv-v2"),
                         config=dict(description="", force_no_cache=True))
         self.root.write(mount + "/tune", options=None, force_no_cache=False)

@@ -127,9 +127,6 @@ static const char *why_unsupported(enum vault_method method, struct span name)
     /* Vault ignores these parameters, and so deletes versions that the caller meant to keep. */
     if (method == VAULT_DEL && is_one_of(SPAN("version|versions"), name))
         return "DELETE cannot select versions: POST them to MOUNT/delete/PATH";
-    /* Vault ignores this one too, and so writes although the version differs. */
-    if (method >= VAULT_POST && span_is(name, "cas"))
-        return "cas is not a query parameter: put it in the body's \"options\"";
     return NULL;
 }
 
@@ -140,10 +137,10 @@ static enum err take_query(void *context, struct span name, struct span value)
     bool yes = is_true(value);
     if (span_is(name, "list") && yes && r->method == VAULT_GET)
         r->method = VAULT_LIST;
-    /* The command line adds its --consistency to every request, also to the native routes. */
-    if (span_is(name, "consistency") && (!r->native || cannot_meet_consistency(r, value)))
+    /* Requests are linearizable within the region, which meets the other levels. */
+    if (span_is(name, "consistency") && cannot_meet_consistency(r, value))
         return http_refuse(&q->why, ERR_BAD_REQUEST,
-                           "consistency is not offered by Vault's API: use /v1/secrets");
+                           "this consistency is not offered by Vault's API: use /v1/secrets");
     if (span_is(name, "max_staleness_ms"))
         return http_refuse(&q->why, ERR_BAD_REQUEST,
                            "max_staleness_ms is not offered by Vault's API: use /v1/secrets");

@@ -376,6 +376,30 @@ static enum err add_query_param(void *context, struct span name, struct span val
     return ERR_OK;
 }
 
+static bool is_unset(const json_t *value)
+{
+    return !value || json_is_null(value);
+}
+
+/* Moves ?cas= into the options of a write, unless they have their own. Vault ignores the parameter,
+ * and so writes although the version differs. Returns false if the write has no such option. */
+static bool adopt_cas(const struct http_request *http, bool has_options, json_t *body,
+                      struct arena *arena)
+{
+    struct span cas;
+    bool given;
+    if (http_query(http->query, "cas", arena, &cas, &given) != ERR_OK || !given || !cas.len)
+        return true;
+    if (!has_options)
+        return false;
+    if (is_unset(json_object_get(body, "options")))
+        json_object_set_new(body, "options", json_object());
+    json_t *options = json_object_get(body, "options");
+    if (json_is_object(options) && is_unset(json_object_get(options, "cas")))
+        json_object_set_new(options, "cas", vault_json_string_from_span(cas));
+    return true;
+}
+
 json_t *vault_parse_params(const struct http_request *http, enum vault_method method,
                            const struct vault_route *route, struct arena *arena, const char **why)
 {
@@ -394,11 +418,14 @@ json_t *vault_parse_params(const struct http_request *http, enum vault_method me
     }
     /* Treat the body `null`, which `vault write -f` sends, as an empty object. */
     if (e == ERR_OK && (!q.out || json_is_null(q.out)))
-        return json_object();
-    if (e == ERR_OK && json_is_object(q.out))
+        q.out = json_object();
+    bool has_options = route->op == VAULT_DATA && method != VAULT_DEL;
+    bool parsed = e == ERR_OK && json_is_object(q.out);
+    if (parsed && (method < VAULT_POST || adopt_cas(http, has_options, q.out, arena)))
         return q.out;
     json_decref(q.out);
-    *why = e == ERR_BODY_TOO_LARGE
+    *why = parsed ? "cas applies only to a write of MOUNT/data/PATH in KV version 2"
+           : e == ERR_BODY_TOO_LARGE
                ? "error parsing JSON: the body has too many bytes or values; send smaller requests"
                : "error parsing JSON: failed to parse JSON input: the body must be one JSON object";
     return NULL;

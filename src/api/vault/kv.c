@@ -19,10 +19,10 @@ static const char *parse_versions(json_t *list, struct secret_ask *a)
     return NULL;
 }
 
-/* True if `options` has an unknown field whose value is 0. Elsewhere, such a field counts as empty
- * and is ignored. Here it may be a misspelling of "cas": 0, which means "create only", so ignoring
- * it could overwrite an existing secret. */
-static bool has_unknown_zero_option(json_t *options)
+/* True if `options` has a field like "CAS" whose value is 0. Other unknown fields with that value
+ * count as empty and are ignored. But "cas": 0 means "create only", so ignoring a misspelling could
+ * overwrite an existing secret. */
+static bool has_misspelled_cas(json_t *options)
 {
     const char *name;
     json_t *value;
@@ -30,7 +30,8 @@ static bool has_unknown_zero_option(json_t *options)
     {
         bool zero = json_is_number(value) ? json_number_value(value) == 0
                                           : span_is(jsonr_string_to_span(value), "0");
-        if (zero && strcmp(name, "cas") != 0)
+        if (zero && http_is_word(span_of(name, strnlen(name, 3)), "cas") &&
+            strcmp(name, "cas") != 0 && strcmp(name, "cas_required") != 0)
             return true;
     }
     return false;
@@ -39,7 +40,7 @@ static bool has_unknown_zero_option(json_t *options)
 static const char *parse_options(json_t *given, struct arena *arena, struct secret_ask *a)
 {
     const char *why = NULL;
-    if (has_unknown_zero_option(given))
+    if (has_misspelled_cas(given))
         return "options has a field that is not supported; the only option is cas";
     json_t *options = vault_validate_and_convert_param_types("cas:s", given, arena, &why);
     const char *cas = jsonr_get_string(options, "cas");

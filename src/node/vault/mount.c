@@ -557,8 +557,13 @@ static bool enable(struct vault_work *w, const char *path)
         vault_set_string(tuning, "description", jsonr_get_string(w->in, "description"));
     json_object_set(tuning, "options", json_object_get(w->in, "options"));
     json_t *options = vault_copy_json(w, json_object_get(tuning, "options"));
-    if (names_version)
+    if (names_version) {
+        /* Such a mount takes any option. As in Vault, it is stored and has no effect. */
+        json_object_del(options, "version");
+        json_object_set(record, "options", options);
+        options = vault_copy_json(w, NULL);
         vault_set_string(options, "version", type + strlen("kv-v"));
+    }
     json_object_set(tuning, "options", options);
     if (!apply_tuning(w, record, tuning))
         return false;
