@@ -254,7 +254,7 @@ class NodesTest(DiscoveryTest):
         self.must("PUT", "catalog/register", {"Node": "a", "Address": "192.0.2.1", "Service": web},
                   token)
 
-    def test_a_token_in_the_body_must_be_that_of_the_request(self):
+    def test_a_token_in_the_body_is_ignored_as_in_consul(self):
         def statuses(token):
             check = {"Name": "c", "TTL": "1h", "Token": token}
             return [self.call("PUT", "agent/%s/register" % kind, body)[0] for kind, body in (
@@ -263,13 +263,15 @@ class NodesTest(DiscoveryTest):
         self.assertEqual(statuses("without authentication"), [200] * 3)
         self.enable_auth()
         self.assertEqual(statuses(self.root), [200] * 3)
-        self.assertEqual(statuses("other"), [400] * 3)
+        self.assertEqual(statuses("other"), [200] * 3)
+        root, self.root = self.root, self.add_reader("ann", "confman/service/")
+        self.assertEqual(statuses(root), [403] * 3)
 
     def test_a_check_uses_its_first_target_as_in_consul(self):
         self.must("PUT", "agent/check/register", {
             "Name": "c", "Interval": "1h", "GRPC": "localhost:%d" % self.node.port,
             "GRPCUseTLS": True, "TCP": self.node.endpoint, "Shell": "/bin/sh",
-            "OutputMaxSize": 8192})
+            "OutputMaxSize": 100, "Args": ["a", "b"], "ProxyHTTP": "http://localhost/"})
         check = self.must("GET", "agent/checks")["c"]
         self.assertEqual(check["Type"], "tcp")
         self.assertNotIn("TCPUseTLS", check["Definition"])

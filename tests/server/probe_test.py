@@ -236,7 +236,7 @@ class ProbeTest(unittest.TestCase):
         for check in ({"HTTP": "ftp://a/"}, {"HTTP": "http://a/", "Method": "G T"},
                       {"GRPC": "a"}, {"OSService": "nginx"}, {"Args": ["/bin/sh"]},
                       {"Args": ["a", "b"]}, {"AliasNode": "other"},
-                      {"Args": ["a"], "TCP": "a:1"}, {"TCP": "a:1", "OutputMaxSize": 9},
+                      {"AliasService": "a", "TCP": "a:1"},
                       {"HTTP": "http://a/", "Header": {"A": ["b\r\nc: d"]}}):
             answer = self.register("none", 80, **check)
             self.assertEqual(answer.status, 400, check)

@@ -63,8 +63,35 @@ class ScopeTest(unittest.TestCase):
     def test_consul_event_filters(self):
         for name in ("node", "service", "tag"):
             self.assertEqual(self.consul("PUT", "event/fire/e?%s=x" % name).status, 400)
-        for path in ("event/list", "agent/members"):
-            self.assertEqual(self.consul("GET", path + "?filter=Name==x").status, 400)
+
+    def test_consul_filters_of_events_and_members(self):
+        for name in ("deploy", "restart"):
+            self.consul("PUT", "event/fire/" + name, "x" * 60000)
+        for path, query, count in (("event/list", "Name==deploy", 1), ("event/list", "Name==x", 0),
+                                   ("agent/members", "Tags.role==consul", 1),
+                                   ("agent/members", "Name==x", 0)):
+            self.assertEqual(len(self.consul("GET", path + "?filter=" + query).json), count, query)
+            self.assertEqual(self.consul("GET", path + "?filter=Odd==x").status, 500)
+
+    def test_consistency_levels_that_are_met(self):
+        self.consul("PUT", "kv/level", "v")
+        request(self.node.vault_port, "PUT", "/v1/secret/data/level", dict(data=dict(a=1)))
+        for level in ("linearizable", "serializable", "default"):
+            query = "level?consistency=" + level
+            self.assertEqual(self.consul("GET", "kv/" + query + "&raw").body, b"v")
+            a = request(self.node.vault_port, "GET", "/v1/secret/data/" + query)
+            self.assertEqual(a.json["data"]["data"], dict(a=1))
+        a = self.consul("GET", "catalog/nodes?consistency=linearizable")
+        self.assertEqual(a.headers["x-consul-effective-consistency"], "consistent")
+
+    def test_vault_cas_in_the_query(self):
+        for method, path, options, status in (
+                ("PUT", "data/c?cas=0", None, 200), ("PUT", "data/c?cas=0", {}, 400),
+                ("PUT", "data/c?cas=1", dict(cas=None, max_versions=0), 200),
+                ("PUT", "data/c?cas=7", dict(cas=2), 200), ("DELETE", "data/c?cas=3", None, 400)):
+            a = request(self.node.vault_port, method, "/v1/secret/" + path,
+                        dict(data=dict(a=1), options=options))
+            self.assertEqual(a.status, status, (path, a))
 
     def test_consul_segments(self):
         for segment, status in (("", 200), ("_all", 200), ("alpha", 400)):

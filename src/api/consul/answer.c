@@ -726,8 +726,11 @@ static void write_member(struct consul_response_writer *t, const struct consul_m
 static void answer_members(struct consul_response_writer *t)
 {
     jsonw_array(&t->w);
-    for (size_t i = 0; i < t->view->n_members; i++)
+    for (size_t i = 0; i < t->view->n_members; i++) {
+        struct list_item_start mark = consul_begin_list_item(t);
         write_member(t, &t->view->members[i], t->view->members[i].place.address, true);
+        (void)consul_apply_filter_to_last_json_item(t, mark, false);
+    }
     jsonw_array_end(&t->w);
 }
 

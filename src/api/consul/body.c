@@ -117,7 +117,7 @@ static const struct member service_members[] = {
     { "Kind", SHAPE_TEXT, SERVICE_AT(kind), NULL },
     { "Check", SHAPE_CUSTOM, 0, save_check },
     { "Checks", SHAPE_ARRAY, SERVICE_AT(checks), NULL },
-    { "Token", SHAPE_CUSTOM, 0, consul_check_body_token_matches_request },
+    { "Token", SHAPE_IGNORED, 0, NULL }, /* As in Consul, the request's token counts. */
     { "Connect", SHAPE_CUSTOM, 0, reject_connect },
     { "Proxy", SHAPE_EMPTY, 0, NULL },
     { "Namespace", SHAPE_EMPTY, 0, NULL },

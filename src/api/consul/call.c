@@ -117,13 +117,11 @@ static void note_unsupported(struct consul_request_parser *r, struct span name, 
         const char *name;
         enum consul_op op; /* the route that rejects the parameter, or CONSUL_OPS for all routes */
     } rows[] = {
-        { "partition", CONSUL_OPS },         { "peer", CONSUL_OPS },
-        { "sameness-group", CONSUL_OPS },    { "consistency", CONSUL_OPS },
-        { "node", CONSUL_EVENT_FIRE },       { "service", CONSUL_EVENT_FIRE },
-        { "tag", CONSUL_EVENT_FIRE },        { "filter", CONSUL_EVENT_LIST },
-        { "filter", CONSUL_AGENT_MEMBERS },  { "near", CONSUL_QUERY_EXECUTE },
-        { "filter", CONSUL_QUERY_EXECUTE },  { "filter", CONSUL_QUERIES },
-        { "segment", CONSUL_AGENT_MEMBERS },
+        { "partition", CONSUL_OPS },      { "peer", CONSUL_OPS },
+        { "sameness-group", CONSUL_OPS }, { "node", CONSUL_EVENT_FIRE },
+        { "service", CONSUL_EVENT_FIRE }, { "tag", CONSUL_EVENT_FIRE },
+        { "near", CONSUL_QUERY_EXECUTE }, { "filter", CONSUL_QUERY_EXECUTE },
+        { "filter", CONSUL_QUERIES },     { "segment", CONSUL_AGENT_MEMBERS },
     };
     bool partition = span_is(name, "partition");
     bool all_segments = span_is(name, "segment") && span_is(value, "_all");
@@ -132,6 +130,17 @@ static void note_unsupported(struct consul_request_parser *r, struct span name, 
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++)
         if (span_is(name, rows[i].name) && (rows[i].op == CONSUL_OPS || rows[i].op == r->call->op))
             r->unsupported = rows[i].name;
+}
+
+/* Consul ignores ?consistency=, which belongs to confman's other APIs. A level that asks for more
+ * than Consul's default mode is met or refused. */
+static void read_consistency_level(struct consul_request_parser *r, struct span level)
+{
+    if (http_is_word(level, "global_quorum") || http_is_word(level, "home") ||
+        http_is_word(level, "bounded"))
+        r->unsupported = "consistency";
+    r->linearizable = r->linearizable || http_is_word(level, "linearizable") ||
+                      http_is_word(level, "local_quorum") || http_is_word(level, "local");
 }
 
 /* Returns the canonical name of a query parameter that has two names in Consul, such as "dc" for
@@ -167,6 +176,8 @@ static enum err read_parameter(void *context, struct span name, struct span valu
         if (c->n_node_meta == CONSUL_TAGS_MAX)
             return ERR_TOO_MANY_OPS;
         read_node_meta(r, value);
+    } else if (span_is(name, "consistency")) {
+        read_consistency_level(r, value);
     } else if (span_is(name, "dc") && !c->datacenter.len) {
         c->datacenter = value;
     } else if (span_is(name, "ns") && !c->name_space.len) {
@@ -230,6 +241,7 @@ static bool read_consistency(struct consul_request_parser *r)
     if (r->stale && r->consistent)
         return consul_reject_request(
             r, 400, "Cannot specify ?stale with ?consistent, conflicting semantics.");
+    r->consistent = r->consistent || (r->linearizable && !r->stale);
     c->consistency = r->stale ? CONSUL_STALE : r->consistent ? CONSUL_CONSISTENT : CONSUL_DEFAULT;
     if (r->consistent || c->kind == CONSUL_LOCAL || c->kind == CONSUL_WRITE)
         return true;
@@ -374,6 +386,8 @@ static bool require_name(struct consul_request_parser *r, const char *what)
     }
 READ_FILTERED(agent_services, NULL, consul_instance_fields)
 READ_FILTERED(agent_checks, NULL, consul_check_fields)
+READ_FILTERED(members, NULL, consul_member_fields)
+READ_FILTERED(events, NULL, consul_event_fields)
 READ_FILTERED(nodes, NULL, consul_node_fields)
 READ_FILTERED(services, NULL, consul_flat_fields)
 READ_FILTERED(catalog_service, "service name", consul_flat_fields)

@@ -80,29 +80,32 @@ static const struct member members[] = {
     { "FailuresBeforeWarning", SHAPE_INTEGER, AT(warnings), NULL },
     { "FailuresBeforeCritical", SHAPE_INTEGER, AT(failures), NULL },
     { "DisableRedirects", SHAPE_BOOLEAN, AT(no_redirects), NULL },
-    { "OutputMaxSize", SHAPE_INTEGER, AT(output_max), NULL },
+    { "OutputMaxSize", SHAPE_IGNORED, 0, NULL }, /* The limit is always CATALOG_OUTPUT_MAX. */
     { "AgentCheckType", SHAPE_TEXT, AT(agent_type), NULL },
-    /* Shell is ignored: Consul uses it only for Docker checks, which confman rejects. */
+    /* Shell is ignored: Consul uses it only for Docker checks, which confman rejects. So are
+     * ProxyHTTP and ProxyGRPC, which only Consul's mesh uses. */
     { "Shell", SHAPE_IGNORED, 0, NULL },
-    { "ProxyHTTP", SHAPE_EMPTY, 0, NULL },
-    { "ProxyGRPC", SHAPE_EMPTY, 0, NULL },
-    { "Token", SHAPE_CUSTOM, 0, consul_check_body_token_matches_request },
+    { "ProxyHTTP", SHAPE_IGNORED, 0, NULL },
+    { "ProxyGRPC", SHAPE_IGNORED, 0, NULL },
+    { "Token", SHAPE_IGNORED, 0, NULL }, /* As in Consul, the request's token counts. */
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-/* If a check has several network targets, keeps only the first in the order below, because Consul
+/* If a check has several targets, keeps only the first in the order below, because Consul
  * probes only that one. */
 static void keep_first_target(struct parsed_check *c)
 {
-    struct span *targets[] = { &c->http, &c->tcp, &c->udp, &c->grpc, &c->h2ping };
+    struct span *targets[] = { &c->http, &c->tcp, &c->udp, &c->grpc, &c->h2ping, &c->script };
     bool found = false;
     for (size_t i = 0; i < sizeof(targets) / sizeof(targets[0]); i++) {
         if (found)
             *targets[i] = SPAN_NONE;
         found = found || targets[i]->len;
     }
+    if (found && !c->script.len)
+        c->args.n = 0;
 }
 
 bool consul_decode_check_fields(struct consul_request_parser *r, const struct jdoc *v,
@@ -111,9 +114,9 @@ bool consul_decode_check_fields(struct consul_request_parser *r, const struct jd
     *c = (struct parsed_check){ .ttl_ms = 0 };
     if (!consul_decode_object(r, v, "Check", members, c))
         return false;
-    keep_first_target(c);
     if (c->args.n && !c->script.len)
         c->script = c->args.items[0];
+    keep_first_target(c);
     if (c->no_redirects && c->http.len)
         c->http = ARENA_JOIN(r->arena, c->http, SPAN(CATALOG_NO_REDIRECTS));
     return true;
@@ -178,11 +181,7 @@ static const char *unsupported_error(const struct consul_request_parser *r,
     if (c->alias_node.len)
         return "AliasNode is not supported: AliasService names another service of the same host";
     if (count_targets(c) > 1)
-        return "a script or alias check has no other target: register a check for each";
-    /* The limit on a check's output is fixed at 4096 bytes, which is Consul's default. Reject a
-     * lower limit, because it would not be enforced. */
-    if (c->output_max && c->output_max < CATALOG_OUTPUT_MAX)
-        return "OutputMaxSize cannot be below 4096 here: leave it out";
+        return "an alias check has no other target: register a check for each";
     if (c->args.n > 1 && !r->for_agent)
         return "script arguments are not supported: Args must be the name of a file in "
                "check-scripts";

@@ -184,6 +184,7 @@ struct consul_view {
     const struct catalog_regions *regions; /* the other datacenters; may be NULL */
     const struct consul_member *members;
     size_t n_members, self;
+    int64_t legacy_revision; /* records created up to this revision are from release 0.1 or 0.2 */
     /* True while the response is built on the core thread, where ?filter= gets only a small CPU
      * budget. If the budget runs out, a worker thread makes a second attempt. */
     bool first_attempt;
@@ -235,6 +236,9 @@ void consul_encode_event(struct span id, struct span name, struct span payload, 
 bool consul_is_valid_user_event_with_name(struct span event, struct span name, struct alloc *alloc);
 /* Returns the X-Consul-Index of an event list whose newest event is the given event. */
 uint64_t consul_blocking_index_for_event(struct span event);
+/* Keeps the stored events that match. Returns false if the filter is too expensive. */
+bool consul_filter_events(const struct filter *f, struct kv_range_result *events,
+                          struct arena *arena) MUST_CHECK;
 
 /* ---- prepared queries ---- */
 

@@ -22,13 +22,10 @@ struct consul_request_parser {
     /* The name of an unsupported query parameter in the request, or NULL. */
     const char *unsupported;
     bool stale, consistent, leader, has_replace, has_index, has_passing, has_enable;
+    bool linearizable; /* ?consistency= asks for what ?consistent does */
     bool has_cas, has_flags, has_acquire, has_release;
     /* True if `confman agent` is parsing a definition whose checks it will run itself. */
     bool for_agent;
-    struct {
-        bool parsed, given;
-        struct span value;
-    } query_token;            /* ?token=, parsed once for all Token fields of the body */
     const struct jdoc *field; /* the field that could not be decoded, or NULL */
 };
 
@@ -69,4 +66,5 @@ bool consul_parse_catalog_deregister(struct consul_request_parser *r) MUST_CHECK
 /* ---- fields.c ---- */
 
 extern const struct filter_field consul_instance_fields[], consul_check_fields[],
-    consul_node_fields[], consul_flat_fields[], consul_entry_fields[];
+    consul_node_fields[], consul_flat_fields[], consul_entry_fields[], consul_member_fields[],
+    consul_event_fields[];

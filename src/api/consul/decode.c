@@ -82,39 +82,6 @@ bool consul_decode_string_map(struct consul_request_parser *r, const struct jdoc
     return true;
 }
 
-/* True if the request carries this token, or carries no token at all. */
-static bool is_request_token(struct consul_request_parser *r, struct span token)
-{
-    struct span bearer = ARENA_JOIN(r->arena, SPAN("Bearer "), token);
-    if (!r->query_token.parsed &&
-        http_query(r->http->query, "token", r->arena, &r->query_token.value,
-                   &r->query_token.given) != ERR_OK)
-        return false;
-    r->query_token.parsed = true;
-    bool any = r->query_token.given;
-    if (any && span_equal(r->query_token.value, token))
-        return true;
-    for (size_t i = 0; i < r->http->header_count; i++) {
-        const struct http_header *h = &r->http->headers[i];
-        if (!http_is_word(h->name, "x-consul-token") && !http_is_word(h->name, "authorization"))
-            continue;
-        if (span_equal(h->value, token) || span_equal(h->value, bearer))
-            return true;
-        any = any || h->value.len;
-    }
-    return !any;
-}
-
-bool consul_check_body_token_matches_request(struct consul_request_parser *r, const struct jdoc *v,
-                                             void *into)
-{
-    (void)into;
-    if (r->for_agent || v->type != JDOC_STRING || !v->text.len || is_request_token(r, v->text))
-        return true;
-    return consul_reject_request(
-        r, 400, "Invalid Token: it is not the request's; send it in X-Consul-Token");
-}
-
 bool consul_json_is_empty_or_default(const struct jdoc *v)
 {
     if (v->type == JDOC_BOOL)

@@ -48,10 +48,6 @@ bool consul_decode_int(struct consul_request_parser *r, const struct jdoc *v, co
 bool consul_decode_string_map(struct consul_request_parser *r, const struct jdoc *v,
                               const char *name, const struct catalog_pair **out,
                               size_t *n) MUST_CHECK;
-/* Checks the field "Token", which takes effect only in an agent's definition files. Over HTTP only
- * the request's own token is used, so a different token in the body is rejected. */
-bool consul_check_body_token_matches_request(struct consul_request_parser *r, const struct jdoc *v,
-                                             void *into);
 bool consul_reject_wrong_json_type(struct consul_request_parser *r, const struct jdoc *v,
                                    const char *name, const char *expected_type);
 /* True for null, false, 0, "" and "default", and for arrays and objects that hold only such

@@ -73,3 +73,29 @@ uint64_t consul_blocking_index_for_event(struct span event)
     }
     return halves[0] ^ halves[1];
 }
+
+bool consul_filter_events(const struct filter *f, struct kv_range_result *events,
+                          struct arena *arena)
+{
+    const struct kv_version **kept = ARENA_ARRAY(arena, const struct kv_version *, events->n + 1);
+    struct consul_filter_state run;
+    struct arena scratch;
+    size_t count = 0;
+    arena_open(&scratch, arena->alloc);
+    consul_filter_state_init(&run, arena->alloc);
+    run.steps_left = FILTER_FIRST_ATTEMPT_STEPS;
+    for (size_t i = 0; i < events->n && !run.exhausted; i++) {
+        struct jdoc *doc;
+        struct jdoc_fault error;
+        arena_reset(&scratch);
+        if (jdoc_read(kv_value(events->items[i]), &scratch, &doc, &error) == ERR_OK &&
+            doc->type == JDOC_OBJECT && consul_filter_matches(f, doc, &run))
+            kept[count++] = events->items[i];
+    }
+    bool complete = !run.exhausted;
+    consul_filter_state_free(&run);
+    arena_close(&scratch);
+    events->items = kept;
+    events->n = count;
+    return complete;
+}

@@ -99,6 +99,19 @@ const struct filter_field consul_node_fields[] = {
     END,
 };
 
+const struct filter_field consul_member_fields[] = {
+    { "Name", FILTER_TEXT, NULL },     { "Addr", FILTER_TEXT, NULL },
+    { "Port", FILTER_NUMBER, NULL },   { "Tags", FILTER_TEXT_MAP, NULL },
+    { "Status", FILTER_NUMBER, NULL }, END,
+};
+
+const struct filter_field consul_event_fields[] = {
+    { "ID", FILTER_TEXT, NULL },         { "Name", FILTER_TEXT, NULL },
+    { "NodeFilter", FILTER_TEXT, NULL }, { "ServiceFilter", FILTER_TEXT, NULL },
+    { "TagFilter", FILTER_TEXT, NULL },  { "Version", FILTER_NUMBER, NULL },
+    { "LTime", FILTER_NUMBER, NULL },    END,
+};
+
 const struct filter_field consul_flat_fields[] = {
     { "ID", FILTER_TEXT, NULL },
     { "Node", FILTER_TEXT, NULL },

@@ -14,6 +14,7 @@ struct element {
 struct consul_snapshot {
     struct consul_call call; /* has the filter's text, but not the compiled filter */
     struct span datacenter;
+    int64_t legacy_revision;
     struct element *first; /* the first element, if the response lists the whole catalog */
     const struct catalog_service *service; /* for the lookup of one service */
     /* For a list of one node's services or checks; NULL if the node was not found. */
@@ -225,6 +226,7 @@ const struct consul_snapshot *consul_snapshot_create_from_catalog(const struct c
     struct snapshot_builder b = { .reader = { .call = c, .view = view }, .end = &s->first };
     s->call = copy_request(c, arena);
     s->datacenter = arena_copy(arena, view->datacenter);
+    s->legacy_revision = view->legacy_revision;
     catalog_copier_open(&b.copier, arena);
     map_open(&b.readable, arena->alloc);
     if (is_lookup(c->op)) {
@@ -322,9 +324,11 @@ void consul_snapshot_write_list_response(const struct consul_snapshot *s, size_t
     struct snapshot_writer w = { .first = s->first,
                                  .bytes_max = bytes_max,
                                  .may_read_node = s->may_read_node };
-    struct consul_view view = {
-        .datacenter = s->datacenter, .may_read = may_read, .charge = check_size, .context = &w
-    };
+    struct consul_view view = { .datacenter = s->datacenter,
+                                .legacy_revision = s->legacy_revision,
+                                .may_read = may_read,
+                                .charge = check_size,
+                                .context = &w };
     if (call.filter_text.len) {
         const char *why;
         call.filter = consul_filter_compile(call.filter_text, filter_fields(call.op), arena, &why);

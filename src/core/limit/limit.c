@@ -10,6 +10,7 @@ struct entry {
     struct limit public;
     struct entry *parent;
     unsigned depth;
+    bool legacy;                   /* see limit_mark_legacy */
     int64_t plan_keys, plan_bytes; /* of the command at hand */
     bool planned;
     int64_t held_keys, held_bytes; /* of a command in steps */
@@ -21,7 +22,7 @@ struct entry {
      * that a flood of reserving requests cannot starve the ordinary ones. */
     int64_t reservable;
     bool reservation_due; /* A refusal found `reservable` at 0, and gets the next one. */
-    uint64_t stamp; /* of the request that looked last */
+    uint64_t stamp;       /* of the request that looked last */
     uint8_t name[];
 };
 
@@ -182,8 +183,15 @@ enum err limit_set(struct limit_table *t, const struct limit_rule *r, bool *fres
     e->public.rule.burst = r->burst;
     e->filled_ms = 0; /* a full bucket */
     e->reserved = e->reservable = 0;
-    e->reservation_due = false;
+    e->reservation_due = e->legacy = false;
     return ERR_OK;
+}
+
+void limit_mark_legacy(struct limit_table *t)
+{
+    for (int kind = LIMIT_PREFIX; kind <= LIMIT_USER; kind++)
+        for (size_t i = 0; i < t->of[kind].n; i++)
+            t->of[kind].items[i]->legacy = true;
 }
 
 enum err limit_delete(struct limit_table *t, uint8_t kind, struct span name)
@@ -346,6 +354,7 @@ enum { TOKEN = 1000 };
 
 enum take_mode {
     TAKE_KEYS,
+    TAKE_LOGIN,
     TAKE_TREES,      /* the keys are prefixes */
     TAKE_OR_RESERVE, /* may use reserved tokens */
 };
@@ -407,9 +416,9 @@ static void take_token(struct entry *e, enum take_mode mode)
 }
 
 /* Adds the limit to those of the current request, unless it has the current stamp. */
-static void look(struct limit_table *t, struct entry *e)
+static void look(struct limit_table *t, struct entry *e, bool with_legacy)
 {
-    if (!e || e->stamp == t->stamp || !e->public.rule.rate)
+    if (!e || e->stamp == t->stamp || !e->public.rule.rate || (e->legacy && !with_legacy))
         return;
     e->stamp = t->stamp;
     VEC_PUSH(&t->looked, t->alloc, e);
@@ -421,7 +430,7 @@ static void look_below(struct limit_table *t, struct span prefix)
     const struct entries *v = &t->of[LIMIT_PREFIX];
     for (size_t i = upto(v, prefix); i < v->n && span_starts(v->items[i]->public.rule.name, prefix);
          i++)
-        look(t, v->items[i]);
+        look(t, v->items[i], false);
 }
 
 static int64_t take(struct limit_table *t, const struct span *users, size_t n_users,
@@ -430,10 +439,10 @@ static int64_t take(struct limit_table *t, const struct span *users, size_t n_us
     int64_t wait = 0;
     t->looked.n = 0;
     for (size_t i = 0; i < n_users; i++)
-        look(t, find(&t->of[LIMIT_USER], users[i]));
+        look(t, find(&t->of[LIMIT_USER], users[i]), mode != TAKE_LOGIN);
     for (size_t i = 0; i < n; i++)
         for (struct entry *e = longest(t, keys[i]); e; e = e->parent)
-            look(t, e);
+            look(t, e, mode != TAKE_LOGIN);
     for (size_t i = 0; mode == TAKE_TREES && i < n; i++)
         look_below(t, keys[i]);
     for (size_t i = 0; i < t->looked.n; i++) {
@@ -454,6 +463,13 @@ int64_t limit_take(struct limit_table *t, struct span user, const struct span *k
 {
     t->stamp++;
     return take(t, &user, 1, keys, n, TAKE_KEYS, now_ms);
+}
+
+int64_t limit_take_login(struct limit_table *t, struct span user, const struct span *keys, size_t n,
+                         int64_t now_ms)
+{
+    t->stamp++;
+    return take(t, &user, 1, keys, n, TAKE_LOGIN, now_ms);
 }
 
 int64_t limit_take_or_reserve(struct limit_table *t, struct span user, const struct span *keys,
@@ -489,12 +505,15 @@ int64_t limit_take_more(struct limit_table *t, const struct span *counted, size_
 
 /* ---- checkpoint: varint count; then each: kind, name, keys, bytes, rate, burst ---- */
 
+enum { SAVED_LEGACY = 0x80 }; /* added to the kind */
+
 void limit_save(const struct limit_table *t, struct buf *out)
 {
     buf_varint(out, limit_count(t));
     for (size_t i = 0; i < limit_count(t); i++) {
         const struct limit_rule *r = &limit_at(t, i)->rule;
-        buf_u8(out, r->kind);
+        bool legacy = find(&t->of[r->kind], r->name)->legacy;
+        buf_u8(out, r->kind | (legacy ? SAVED_LEGACY : 0));
         buf_varint(out, r->name.len);
         buf_span(out, r->name);
         buf_varint(out, (uint64_t)r->keys_max);
@@ -504,7 +523,7 @@ void limit_save(const struct limit_table *t, struct buf *out)
     }
 }
 
-static bool load_rule(struct span *s, struct limit_rule *out)
+static bool load_rule(struct span *s, struct limit_rule *out, bool *legacy)
 {
     int64_t *const numbers[] = { &out->keys_max, &out->bytes_max, &out->rate, &out->burst };
     uint64_t len, number;
@@ -517,6 +536,8 @@ static bool load_rule(struct span *s, struct limit_rule *out)
             return false;
         *numbers[i] = (int64_t)number;
     }
+    *legacy = out->kind & SAVED_LEGACY;
+    out->kind &= (uint8_t)~SAVED_LEGACY;
     return limit_check(out) == ERR_OK;
 }
 
@@ -528,9 +549,10 @@ enum err limit_load(struct limit_table *t, struct span *s)
         return ERR_CORRUPT;
     for (uint64_t i = 0; i < n; i++) {
         struct limit_rule r;
-        bool fresh;
-        if (!load_rule(s, &r) || limit_set(t, &r, &fresh) != ERR_OK || !fresh)
+        bool fresh, legacy;
+        if (!load_rule(s, &r, &legacy) || limit_set(t, &r, &fresh) != ERR_OK || !fresh)
             return ERR_CORRUPT;
+        find(&t->of[r.kind], r.name)->legacy = legacy;
     }
     return s->len ? ERR_CORRUPT : ERR_OK;
 }

@@ -58,6 +58,9 @@ enum err limit_check(const struct limit_rule *r) MUST_CHECK;
 enum err limit_set(struct limit_table *t, const struct limit_rule *r, bool *fresh) MUST_CHECK;
 /* ERR_LIMIT_NOT_FOUND. */
 enum err limit_delete(struct limit_table *t, uint8_t kind, struct span name) MUST_CHECK;
+/* Marks every limit as set under release 0.1 or 0.2, until it is set again. Such a limit keeps its
+ * scope: it counts neither logins nor reads of a shorter prefix. */
+void limit_mark_legacy(struct limit_table *t);
 /* To the counts of this prefix alone. */
 void limit_counted(struct limit_table *t, struct span prefix, int64_t keys, int64_t bytes);
 
@@ -103,6 +106,9 @@ void limit_change_held(struct limit_table *t);
  * monotonic. */
 int64_t limit_take(struct limit_table *t, struct span user, const struct span *keys, size_t n,
                    int64_t now_ms);
+/* Like limit_take, for a login. */
+int64_t limit_take_login(struct limit_table *t, struct span user, const struct span *keys, size_t n,
+                         int64_t now_ms);
 /* Like limit_take, but also counts the request for `owner`, who created the user's token. */
 int64_t limit_take_with_owner(struct limit_table *t, struct span user, struct span owner,
                               const struct span *keys, size_t n, int64_t now_ms);

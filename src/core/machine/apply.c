@@ -471,8 +471,10 @@ bool machine_is_legacy(const struct machine *m, int64_t revision)
 static enum err apply_level(struct apply *a)
 {
     struct machine *m = a->machine;
-    if (is_at_legacy_level(m) && a->request->level >= MACHINE_LEVEL_0_4)
+    if (is_at_legacy_level(m) && a->request->level >= MACHINE_LEVEL_0_4) {
         m->legacy_revision = kv_revision(m->kv);
+        limit_mark_legacy(m->limit);
+    }
     if (m->level < a->request->level)
         m->level = a->request->level;
     machine_level_begins(m);

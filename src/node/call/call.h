@@ -127,6 +127,7 @@ struct call {
      * call, the limiter sets capacity aside for the retry. Otherwise an application's other traffic
      * could keep the limit exhausted, and its failed health checks would never be reported. */
     bool maintains_registry;
+    bool is_login; /* True for a login to Vault's API, which old rate limits do not count. */
     bool admitted; /* True once the call has been counted against the rate limits. */
     /* True if this member has applied every write that was committed before the call arrived. */
     bool current;

@@ -93,10 +93,14 @@ static enum err charge_catalog_response(void *query, size_t bytes)
 
 struct consul_view consul_catalog_view_for_caller(struct consul_query *q, const struct catalog *c)
 {
+    const struct machine *m = &q->owner->node->machine;
     return (struct consul_view){ .catalog = c,
                                  .agent = q->agent,
                                  .datacenter = consul_get_query_datacenter(q),
                                  .regions = registry_remote_catalogs(q->owner->node),
+                                 .legacy_revision = machine_is_legacy(m, INT64_MAX)
+                                                        ? INT64_MAX
+                                                        : m->legacy_revision,
                                  .may_read = !q->request.auth_enabled ? NULL : may_read,
                                  .may_read_record = may_read_record,
                                  .charge = charge_catalog_response,
@@ -110,6 +114,7 @@ void consul_encode_catalog_response(struct consul_query *q, const struct catalog
     struct consul_member members[RAFT_MEMBERS_MAX];
     struct consul_view view = consul_catalog_view_for_caller(q, c);
     view.members = members;
+    view.first_attempt = q->call.op == CONSUL_AGENT_MEMBERS; /* too short for the worker thread */
     view.n_members = members_of(n, members, &view.self);
     consul_build_read_response(&q->call, &view, body, &q->owner->arena, out);
 }
@@ -372,8 +377,8 @@ static void look_at_catalog(struct consul_query *q)
         read_catalog(q, c);
     else if (q->call.kind == CONSUL_PREPARED)
         consul_execute_prepared_query(q, c);
-    else if (q->call.filter) /* An expensive filter may have to run on the worker thread. */
-        consul_respond_from_catalog(q, c);
+    else if (q->call.filter && q->call.op != CONSUL_AGENT_MEMBERS)
+        consul_respond_from_catalog(q, c); /* An expensive filter needs the worker thread. */
     else
         read_agent(q, c);
 }

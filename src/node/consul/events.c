@@ -193,6 +193,13 @@ void consul_list_events(struct consul_query *q)
     }
     if (filtered)
         consul_keep_only_readable_keys(q, &found, LISTED_MAX);
+    if (q->call.filter && !consul_filter_events(q->call.filter, &found, &q->owner->node->turn)) {
+        struct http_answer a;
+        consul_build_text_response(
+            400, SPAN("The filter is too expensive: simplify it, or add ?name="), &a);
+        consul_respond(q->owner, &a);
+        return;
+    }
     uint64_t index = found.n ? consul_blocking_index_for_event(kv_value(found.items[0])) : 1;
     if (q->call.blocks && !q->request.timed_out && q->call.index == index)
         consul_suspend_blocking_query(q, CONSUL_OF_TREE, SPAN_NONE, root,

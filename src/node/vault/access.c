@@ -555,6 +555,7 @@ bool vault_authorize(struct vault_work *w, json_t *given)
         /* For rate limits, a LIST counts as a request for the folder's key prefix, which ends with
          * a slash. */
         w->resource.key = span_text(VAULT_TEXT(w, "%s/", w->key));
+    w->call->is_login = w->route->access & VAULT_OPEN && w->route->engine != VAULT_ENGINE_SYS;
     /* Clients retry a rate-limited request, so it must not count as a use of the token. */
     if (is_metered(w->route) && !vault_check_err(w, call_apply_rate_limits(&w->pipeline)))
         return false;
