@@ -117,7 +117,12 @@ static void commit(struct fixture *w, struct kv *kv, struct catalog *c, const st
  * deregistered. The VIP address "a0" belongs to the first application. */
 static void fill_catalog(struct fixture *w, struct kv *kv, struct catalog *c)
 {
-    struct catalog_write_context x = { c, kv, SPAN(CATALOG_NS), SPAN("10.0.0.5"), 1, &w->arena };
+    struct catalog_write_context x = { .catalog = c,
+                                       .kv = kv,
+                                       .ns = SPAN(CATALOG_NS),
+                                       .agent = SPAN("10.0.0.5"),
+                                       .now_ms = 1,
+                                       .arena = &w->arena };
     for (int k = 0; k < 15; k++) {
         struct catalog_record r;
         struct txn plan;
@@ -287,7 +292,12 @@ TEST(eureka_delta_reports_host_changes_and_hidden_services)
     setup(&w);
     struct kv *kv = kv_open(&w.heap);
     struct catalog *c = catalog_open(&w.heap);
-    struct catalog_write_context x = { c, kv, SPAN(CATALOG_NS), SPAN("10.0.0.5"), 1, &w.arena };
+    struct catalog_write_context x = { .catalog = c,
+                                       .kv = kv,
+                                       .ns = SPAN(CATALOG_NS),
+                                       .agent = SPAN("10.0.0.5"),
+                                       .now_ms = 1,
+                                       .arena = &w.arena };
     struct eureka_view view = { .catalog = c, .kv = kv };
     struct catalog_record r = { .name = SPAN("web"), .passing = 1, .warning = 1 };
     EXPECT(catalog_build_overwrite_instance_txn(&x, SPAN("1"), &r, &plan) == ERR_OK);
