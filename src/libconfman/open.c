@@ -31,10 +31,11 @@ static enum confman_code take_endpoints(struct opening *p, const char *list)
                              "endpoint \"%.100s\" is not HOST:PORT, "
                              "https://HOST:PORT or unix:PATH",
                              address);
-        if (tls != c->secure && c->n_endpoints && !p->o->ca_file)
+        tls = tls || p->o->ca_file || p->o->insecure_skip_verify;
+        if (tls != c->secure && c->n_endpoints)
             return error_set(p->error, CONFMAN_INVALID,
                              "some endpoints are https and some are not");
-        c->secure = tls || p->o->ca_file || p->o->insecure_skip_verify;
+        c->secure = tls;
         c->n_endpoints++;
         c->n_preferred += !fallback;
         fallback = fallback || list[n] == ';';
