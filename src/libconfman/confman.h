@@ -503,6 +503,12 @@ CONFMAN_API int64_t confman_copy_revision(struct confman_copy *copy);
  * on_change. CONFMAN_MISUSE (no copy, no revision), CONFMAN_INVALID: an empty text, or no UTF-8. */
 CONFMAN_API enum confman_code confman_report(struct confman_copy *copy, int64_t revision,
                                              const char *problem);
+/* Like confman_report, for a revision that the program cannot apply without a restart. `what` names
+ * what needs the restart, such as the keys. The program is listed as needs_restart until its next
+ * report, and rollouts wait for it. A server before 0.4 lists it as behind. The revision is not
+ * written to the cache file. CONFMAN_MISUSE also if `what` is NULL. */
+CONFMAN_API enum confman_code confman_report_restart(struct confman_copy *copy, int64_t revision,
+                                                     const char *what);
 /* Announces that this process shuts down in an orderly way, so that rollouts do not count it as
  * lost. Call it before closing the copy, and not if the process ends because of a failure. It
  * applies to all copies of the client; their later reports are not recorded. Waits up to timeout_ms

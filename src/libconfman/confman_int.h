@@ -306,6 +306,7 @@ struct confman {
     char name[NAME_MAX_BYTES + 1], instance[NAME_MAX_BYTES + 1];
     struct buf labels;   /* X-Confman-Client */
     bool tracks_secrets; /* the server of the stream accepts secrets and uses_secrets */
+    bool takes_restart;  /* the server of the stream accepts restart in an ack */
     bool sends_views;    /* the server of the stream accepts resolve */
     bool waves;          /* the server of the stream has rollouts */
     bool stream_stale;   /* the next copy needs another stream */
@@ -436,6 +437,7 @@ struct confman_copy {
     int64_t runs, failed;            /* what was reported last: revisions; 0 none */
     int64_t changed_at, compared_at; /* the values are the same from one revision to the other */
     char problem[PROBLEM_MAX + 1];
+    bool needs_restart;        /* `failed` and `problem` describe a needed restart, not an error */
     bool report_due, reported; /* to be said; the program has reported since the last change */
     enum { GOODBYE_NONE, GOODBYE_DUE, GOODBYE_SENT, GOODBYE_ANSWERED } goodbye;
     /* the client's thread's: */

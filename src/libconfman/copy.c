@@ -225,7 +225,7 @@ static void end(struct confman_copy *copy)
     /* A program may end because of its configs. Its error has to stay with the server, which would
      * forget it with the subscription. */
     follow_report(copy);
-    if (copy->failed && !c->copies) {
+    if (copy->failed && !copy->needs_restart && !c->copies) {
         c->stream_stale = true;
     } else {
         follow_cancel(copy);
@@ -590,7 +590,8 @@ int confman_copy_stagger(struct confman_copy *copy)
     return out;
 }
 
-enum confman_code confman_report(struct confman_copy *copy, int64_t revision, const char *problem)
+static enum confman_code report_from_caller(struct confman_copy *copy, int64_t revision,
+                                            const char *problem, bool needs_restart)
 {
     if (!copy || revision <= 0)
         return CONFMAN_MISUSE;
@@ -599,11 +600,23 @@ enum confman_code confman_report(struct confman_copy *copy, int64_t revision, co
     struct confman *c = copy->client;
     monitor_enter(c->monitor);
     report(copy, revision, problem);
+    copy->needs_restart = needs_restart;
     copy->reported = client_inside(c); /* else it is about what was before */
     if (!c->broken)
         loop_wake(c->loop);
     monitor_leave(c->monitor);
     return CONFMAN_OK;
+}
+
+enum confman_code confman_report(struct confman_copy *copy, int64_t revision, const char *problem)
+{
+    return report_from_caller(copy, revision, problem, false);
+}
+
+enum confman_code confman_report_restart(struct confman_copy *copy, int64_t revision,
+                                         const char *what)
+{
+    return what ? report_from_caller(copy, revision, what, true) : CONFMAN_MISUSE;
 }
 
 enum confman_code confman_goodbye(struct confman_copy *copy, int64_t timeout_ms)

@@ -1,6 +1,7 @@
 /* A live copy's file: the last known good. */
 #include <stdio.h>
 #include <stdlib.h>
+#include "libconfman/cache_file.h"
 #include "libconfman/confman_int.h"
 #include "io/file/file.h"
 
@@ -170,6 +171,23 @@ static bool take_cached(struct confman_copy *copy, const struct cached *c,
     copy->revision = c->revision;
     copy->state = CONFMAN_STALE;
     return true;
+}
+
+bool cache_file_list(const char *path, const char *environment, const char *prefix,
+                     struct confman_list **out)
+{
+    struct alloc heap;
+    struct arena arena;
+    struct cached c;
+    struct span text;
+    char why[CONFMAN_TEXT_MAX];
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    bool ok = kept_read(path, &arena, &text, why) && text.data &&
+              cache_read(text, &arena, &c, why) && span_is(c.environment, environment) &&
+              span_is(c.prefix, prefix) && config_list(c.items, c.n_items, c.revision, out);
+    arena_close(&arena);
+    return ok;
 }
 
 bool copy_restore(struct confman_copy *copy, struct confman_error *error)

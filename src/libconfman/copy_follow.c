@@ -194,14 +194,15 @@ static void on_ack_answered(struct confman *c, struct rpc *call)
     said(c, call);
 }
 
-static bool say_ran(struct confman_copy *copy, int kind, int64_t revision, const char *problem)
+static bool say_ran(struct confman_copy *copy, int kind, int64_t revision, const char *field,
+                    const char *problem)
 {
     struct buf b;
     buf_open(&b, &copy->alloc);
     buf_format(&b, "{\"type\":\"ack\",\"id\":%lld,\"revision\":%lld", (long long)id_of(copy, kind),
                (long long)(revision < copy->shown[kind] ? revision : copy->shown[kind]));
     if (problem) {
-        buf_text(&b, ",\"error\":");
+        buf_format(&b, ",\"%s\":", field);
         jdoc_write_text(span_text(problem), &b);
     }
     buf_text(&b, "}");
@@ -249,14 +250,17 @@ void follow_report(struct confman_copy *copy)
     if (!copy->watching || c->say_not_before_ms > client_now(c))
         return;
     monitor_enter(c->monitor);
-    bool due = copy->report_due;
+    bool restart = copy->failed && copy->needs_restart;
+    /* An older server refuses the field. Without any report, it lists the client as behind. */
+    bool due = copy->report_due && (!restart || c->takes_restart);
     int64_t failed = copy->failed, revision = failed ? failed : copy->runs;
     memcpy(problem, copy->problem, sizeof(problem));
     copy->report_due = false;
     monitor_leave(c->monitor);
     for (int kind = 0; kind < OF_KINDS && due; kind++)
         if (copy->wants[kind] && sent)
-            sent = say_ran(copy, kind, revision, failed ? problem : NULL);
+            sent = say_ran(copy, kind, revision, restart ? "restart" : "error",
+                           failed ? problem : NULL);
     if (sent) {
         send_goodbye(copy);
         return;
@@ -431,6 +435,7 @@ static void welcomed(struct confman *c, const struct told *t)
     c->waves = jdoc_member(t->root, SPAN("waves")) != NULL;
     c->tracks_secrets = jdoc_member(t->root, SPAN("secrets")) != NULL;
     c->sends_views = jdoc_get_bool(t->root, "resolve");
+    c->takes_restart = jdoc_get_bool(t->root, "restart");
     const struct jdoc *labels = jdoc_member(t->root, SPAN("labels"));
     if (!jdoc_is(labels, JDOC_STRING) || !labels_merge_from_server(c, labels->text))
         return;

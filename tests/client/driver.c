@@ -4,7 +4,7 @@
  *   request METHOD PATH REPEAT [BODY]
  *   copy ENV PREFIX FLAGS [FILE] | wait STATE MS | state | cget KEY | clist PREFIX | uncopy
  *   flag boolean|number|string|json NAME [ATTRIBUTE=VALUE...] | fork | misuse
- *   token TEXT | session [TOKEN|new] | report REVISION [PROBLEM] | goodbye MS
+ *   token TEXT | session [TOKEN|new] | report REVISION [PROBLEM] | restart WHAT | goodbye MS
  *   serve SERVICE PORT TTL_MS [HOST] | health 0|1|2 [OUTPUT] | unserve
  *   service NAME WAY [ZONE] [FILE] | swait MS | pick [HASH] | again | done OUTCOME US | unservice
  *   may PEER METHOD PATH
@@ -231,6 +231,11 @@ static void do_report(char **w)
 {
     int64_t revision = strcmp(w[1], "now") ? atoll(w[1]) : confman_copy_revision(copy);
     answer(confman_report(copy, revision, w[2]), NULL);
+}
+
+static void do_restart(char **w)
+{
+    answer(confman_report_restart(copy, confman_copy_revision(copy), w[1]), NULL);
 }
 
 static void do_goodbye(char **w)
@@ -798,6 +803,7 @@ static void run(char **w, int n)
                      { "wait", 3, do_wait },        { "state", 1, do_state },
                      { "cget", 2, do_cget },        { "clist", 2, do_clist },
                      { "token", 2, do_token },      { "report", 2, do_report },
+                     { "restart", 2, do_restart },
                      { "goodbye", 2, do_goodbye },  { "uncopy", 1, do_uncopy },
                      { "flag", 3, do_flag },        { "fork", 1, do_fork },
                      { "misuse", 1, do_misuse },    { "serve", 4, do_serve },

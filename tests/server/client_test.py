@@ -304,6 +304,8 @@ class ClientTest(ServerTest):
         self.runs(name + "3", state="silent")
         self.assertEqual(asks.ask("report", "now", "bad"), OK)
         self.runs(name + "3", state="failed", error="bad")
+        self.assertEqual(asks.ask("restart", "k"), OK)
+        self.runs(name + "3", state="needs_restart", restart="k")
         self.assertEqual(asks.ask("report", "now", "\udcff"), "CONFMAN_INVALID")
         self.assertEqual(asks.ask("report", "now"), OK)
         self.runs(name + "3", state="running")

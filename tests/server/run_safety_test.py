@@ -180,7 +180,7 @@ class RunSafetyTest(SecretsCase):
         file = "%s/a=" % self.id_
         for options, status, message in (
                 (("--file", file + pipe), 2, "name a regular file"),
-                (("--cache-file", pipe), 2, "name a regular file"),
+                (("--cache-file", pipe), 0, "nothing is cached"),
                 (("--file", file + path, "--cache-file", path), 2, "is also the --cache-file"),
                 (("--file", file + path, "--file", file + path + "2"), 0, "file2 has no effect"),
                 (("--file", file + path, "--file", "b=" + path), 0, "is named twice"),

@@ -282,7 +282,7 @@ class RunTest(SecretsCase):
         self.await_line("hup")
         self.config("host", "db")
         wait_until(lambda: read_lines(self.log).count("hup") == 2, 60, "the second signal")
-        self.assertEqual(self.states(), [("behind", True)])
+        self.await_states(("needs_restart", True))
         self.assertIn("a signal cannot deliver it", process.stderr.readline())
 
     def test_a_version_with_the_same_value_restarts_nothing(self):

@@ -3,8 +3,12 @@
  * The file given by --cache-file holds libconfman's snapshot of the configs, without secrets. If
  * the values contain secrets and --cache-key-file is given, a second, encrypted file holds all of
  * the child's variables and files. The encrypted file is replaced or removed before the snapshot is
- * written, so it is never the older of the two. */
+ * written, so it is never the older of the two.
+ *
+ * A third file has the hash of configs that the program has refused, so that its next start does
+ * not use them. The hash does not depend on the values of secrets. */
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 #include "agent/run/run.h"
 #include "base/format.h"
@@ -12,7 +16,7 @@
 #include "cli/output.h"
 #include "io/cipher/cipher.h"
 #include "io/file/file.h"
-#include "libconfman/confman.h"
+#include "libconfman/cache_file.h"
 
 enum { ENCRYPTED_BYTES_MAX = 64 << 20 };
 
@@ -45,8 +49,16 @@ int last_good_cache_open(struct last_good_cache *cache, const struct options *o)
 {
     char why[CIPHER_WHY_MAX];
     const char *key_file = option_text(o, "cache-key-file");
-    *cache = (struct last_good_cache){ .o = o, .has_key = key_file != NULL };
-    if (key_file && !option_text(o, "cache-file"))
+    const char *path = option_text(o, "cache-file");
+    struct stat s;
+    *cache = (struct last_good_cache){ .o = o, .path = path, .has_key = key_file != NULL };
+    /* The file is replaced by renaming, which would remove a device such as /dev/null. */
+    if (path && stat(path, &s) == 0 && !S_ISREG(s.st_mode) && !S_ISDIR(s.st_mode)) {
+        cli_error(EXIT_DONE, "run: %s is a device, pipe or socket, so nothing is cached", path);
+        cache->path = NULL;
+        cache->has_key = false;
+    }
+    if (key_file && !path)
         return cli_error(EXIT_USAGE, "run: --cache-key-file needs --cache-file");
     if (key_file && cipher_key_file(key_file, cache->key, why) != ERR_OK)
         return cli_error(EXIT_USAGE, "run: --cache-key-file: %s", why);
@@ -77,7 +89,7 @@ static enum err save_encrypted(const struct last_good_cache *cache, const struct
     buf_room(&plain, 5 * sizeof(uint64_t) + r->variables.len + r->files.len);
     buf_u64(&plain, (uint64_t)r->revision);
     buf_u64(&plain, r->configs_hash);
-    buf_u64(&plain, r->secret_variables_hash);
+    buf_u64(&plain, 0); /* Release 0.3 expects a number here. */
     buf_u64(&plain, r->n_variables);
     buf_u64(&plain, r->variables.len);
     buf_span(&plain, buf_all(&r->variables));
@@ -96,15 +108,14 @@ void last_good_cache_save(const struct last_good_cache *cache, const struct rend
     arena_open(&arena, &cli_heap);
     enum err e = save_encrypted(cache, r, &arena);
     if (e == ERR_OK)
-        e = write_private_file(option_text(cache->o, "cache-file"),
-                               span_of(r->snapshot->body, r->snapshot->body_size));
+        e = write_private_file(cache->path, span_of(r->snapshot->body, r->snapshot->body_size));
     if (e != ERR_OK)
         cli_error(EXIT_DONE, "run: the cache file is not updated: %s", file_why());
     arena_close(&arena);
 }
 
-/* Returns the content of the encrypted cache file, or an empty span if it cannot be read. */
-static struct span read_encrypted(const char *path, struct arena *arena)
+/* Returns the content of a file, or an empty span if it cannot be read. */
+static struct span read_file(const char *path, struct arena *arena)
 {
     struct file *f;
     struct span bytes = SPAN_NONE;
@@ -123,14 +134,12 @@ static struct span read_encrypted(const char *path, struct arena *arena)
 static bool decode(struct span plain, struct rendered_output *r)
 {
     struct span variables;
-    uint64_t revision, hash, secrets_hash, n, len;
-    if (!span_u64(&plain, &revision) || !span_u64(&plain, &hash) ||
-        !span_u64(&plain, &secrets_hash) || !span_u64(&plain, &n) || !span_u64(&plain, &len) ||
-        !span_take(&plain, len, &variables))
+    uint64_t revision, hash, unused, n, len;
+    if (!span_u64(&plain, &revision) || !span_u64(&plain, &hash) || !span_u64(&plain, &unused) ||
+        !span_u64(&plain, &n) || !span_u64(&plain, &len) || !span_take(&plain, len, &variables))
         return false;
     r->revision = (int64_t)revision;
     r->configs_hash = hash;
-    r->secret_variables_hash = secrets_hash;
     r->n_variables = n;
     r->has_secrets = true;
     buf_span(&r->variables, variables);
@@ -139,7 +148,7 @@ static bool decode(struct span plain, struct rendered_output *r)
 }
 
 bool last_good_cache_load_encrypted(const struct last_good_cache *cache,
-                                    struct rendered_output *out)
+                                    const struct confman_list *list, struct rendered_output *out)
 {
     struct arena arena;
     struct buf plain;
@@ -148,8 +157,8 @@ bool last_good_cache_load_encrypted(const struct last_good_cache *cache,
     arena_open(&arena, &cli_heap);
     buf_open(&plain, &cli_heap);
     const char *path = encrypted_path(cache->o, &arena);
-    bool good = cipher_open(cache->key, associated_data(cache->o, &arena),
-                            read_encrypted(path, &arena), &plain) &&
+    bool good = cipher_open(cache->key, associated_data(cache->o, &arena), read_file(path, &arena),
+                            &plain) &&
                 decode(buf_all(&plain), out);
     if (!good && access(path, F_OK) == 0)
         cli_error(EXIT_DONE,
@@ -160,5 +169,67 @@ bool last_good_cache_load_encrypted(const struct last_good_cache *cache,
         cipher_wipe(plain.data, plain.cap);
     buf_close(&plain);
     arena_close(&arena);
+    for (size_t i = 0; good && i < list->count; i++)
+        if (list->configs[i]->secret)
+            rendered_add_secret_key(out, list->configs[i]->key);
     return good;
+}
+
+bool last_good_cache_load(const struct last_good_cache *cache, struct confman *c,
+                          struct rendered_output *out)
+{
+    const struct options *o = cache->o;
+    struct confman_list *list = NULL;
+    if (!cache->path || !cache_file_list(cache->path, option_text_or(o, "environment", "default"),
+                                         option_text_or(o, "prefix", ""), &list))
+        return false;
+    out->revision = list->revision;
+    bool loaded = last_good_cache_load_encrypted(cache, list, out) ||
+                  (render_configs(o, c, list, out, out) == EXIT_DONE &&
+                   render_secrets(o, c, out) == EXIT_DONE && render_end(out) == EXIT_DONE);
+    confman_list_free(list);
+    if (!loaded) {
+        rendered_close(out);
+        rendered_open(out);
+    }
+    return loaded;
+}
+
+static const char *refusal_path(const struct last_good_cache *cache, struct arena *arena)
+{
+    return arena_format(arena, "%s.refused", cache->path);
+}
+
+static struct span refusal_text(uint64_t templates_hash, struct arena *arena)
+{
+    return span_text(arena_format(arena, "%016llx\n", (unsigned long long)templates_hash));
+}
+
+void last_good_cache_refuse(const struct last_good_cache *cache, uint64_t templates_hash)
+{
+    struct arena arena;
+    arena_open(&arena, &cli_heap);
+    if (cache->path && write_private_file(refusal_path(cache, &arena),
+                                          refusal_text(templates_hash, &arena)) != ERR_OK)
+        cli_error(EXIT_DONE, "run: the next start will try the refused values: %s", file_why());
+    arena_close(&arena);
+}
+
+bool last_good_cache_is_refused(const struct last_good_cache *cache, uint64_t templates_hash)
+{
+    struct arena arena;
+    arena_open(&arena, &cli_heap);
+    bool refused = cache->path && span_equal(read_file(refusal_path(cache, &arena), &arena),
+                                             refusal_text(templates_hash, &arena));
+    arena_close(&arena);
+    return refused;
+}
+
+void last_good_cache_forget_refusal(const struct last_good_cache *cache)
+{
+    struct arena arena;
+    arena_open(&arena, &cli_heap);
+    if (cache->path && remove_if_present(refusal_path(cache, &arena)) != ERR_OK)
+        cli_error(EXIT_DONE, "run: %s", file_why());
+    arena_close(&arena);
 }

@@ -48,6 +48,43 @@ bool rendered_same(const struct rendered_output *a, const struct rendered_output
            span_equal(buf_all(&a->files), buf_all(&b->files));
 }
 
+/* Returns the next "NAME=value", with its NUL. */
+static struct span next_variable(struct span *rest)
+{
+    struct span variable = span_of(rest->data, strlen((const char *)rest->data) + 1);
+    *rest = span_from(*rest, variable.len);
+    return variable;
+}
+
+static bool has_variable_with_prefix(struct span variables, struct span prefix)
+{
+    while (variables.len)
+        if (span_starts(next_variable(&variables), prefix))
+            return true;
+    return false;
+}
+
+/* Lists the variables of `these` that `others` lack, or also those that have another value. */
+static void list_missing(struct span these, struct span others, bool by_value, struct buf *out)
+{
+    enum { LIST_BYTES = 256 };
+    while (these.len && out->len < LIST_BYTES) {
+        struct span variable = next_variable(&these);
+        size_t len = strcspn((const char *)variable.data, "=");
+        if (!has_variable_with_prefix(others,
+                                      by_value ? variable : span_of(variable.data, len + 1)))
+            buf_format(out, "%s%.*s", out->len ? ", " : "", (int)len, (const char *)variable.data);
+    }
+}
+
+void list_changed_variables(struct span before, struct span after, struct buf *out)
+{
+    if (span_equal(before, after))
+        return;
+    list_missing(after, before, true, out);
+    list_missing(before, after, false, out);
+}
+
 /* What stands behind "KEY=", or NULL. */
 static const char *given(const struct option_list *list, const char *key)
 {
@@ -285,6 +322,18 @@ static uint64_t hash_config(const struct confman_config *k, uint64_t hash)
     return hash_bytes(span_text(k->key), hash);
 }
 
+void rendered_hash_configs(const struct confman_list *list, struct rendered_output *out)
+{
+    for (size_t i = 0; i < list->count; i++) {
+        const struct confman_config *k = list->configs[i];
+        struct span value = span_of(k->value, k->value_size);
+        uint64_t hash = hash_bytes(span_text(k->key), out->templates_hash + (uint64_t)k->revision);
+        out->templates_hash =
+            hash_bytes(k->template_hash ? SPAN("") : value, hash + k->template_hash);
+        out->values_hash = hash_bytes(value, out->values_hash);
+    }
+}
+
 static int add_config_file(const struct options *o, struct confman *c,
                            const struct confman_config *k, const char *path,
                            struct rendered_output *r)
@@ -294,15 +343,6 @@ static int add_config_file(const struct options *o, struct confman *c,
     if (!k->secret || in_memory)
         return EXIT_DONE;
     return k->template_hash ? refuse_disk(path) : check_file(o, c, k->key, path);
-}
-
-static int add_config_variable(const struct confman_config *k, const char *name,
-                               struct rendered_output *r)
-{
-    struct span value = span_of(k->value, k->value_size);
-    if (k->template_hash)
-        r->secret_variables_hash = hash_bytes(value, r->secret_variables_hash);
-    return add_variable(r, name, k->key, value);
 }
 
 int render_configs(const struct options *o, struct confman *c, const struct confman_list *list,
@@ -336,7 +376,7 @@ int render_configs(const struct options *o, struct confman *c, const struct conf
                       "--map %s=%s allows it",
                       k->key, usual, k->key, usual);
         else if (status == EXIT_DONE && (name || usual[0]))
-            status = add_config_variable(k, name ? name : usual, r);
+            status = add_variable(r, name ? name : usual, k->key, span_of(k->value, k->value_size));
     }
     return status;
 }
@@ -371,8 +411,6 @@ static int take_member(const char *body, size_t size, const char *spec, const ch
         add_file(r, to, KIND_SECRET, buf_all(&text));
     else
         status = add_variable(r, to, spec, buf_all(&text));
-    if (!strchr(to, '/'))
-        r->secret_variables_hash = hash_bytes(buf_all(&text), r->secret_variables_hash);
     if (text.cap)
         explicit_bzero(text.data, text.cap);
     buf_close(&text);
@@ -480,7 +518,7 @@ static const char **output_paths(const struct options *o, struct arena *arena)
 static int check_replaceable(const char *path)
 {
     struct stat s;
-    if (!path || stat(path, &s) != 0 || S_ISREG(s.st_mode) || S_ISDIR(s.st_mode))
+    if (stat(path, &s) != 0 || S_ISREG(s.st_mode) || S_ISDIR(s.st_mode))
         return EXIT_DONE;
     return cli_error(EXIT_USAGE, "run: %s is a device, pipe or socket; name a regular file", path);
 }
@@ -502,7 +540,7 @@ static int check_output(const struct options *o, const char *const *paths)
 int render_check_options(const struct options *o)
 {
     struct arena arena;
-    int status = check_replaceable(option_text(o, "cache-file"));
+    int status = EXIT_DONE;
     warn_of_repeated_keys(o, "map");
     warn_of_repeated_keys(o, "file");
     arena_open(&arena, &cli_heap);

@@ -27,17 +27,13 @@ enum {
     FIRST_SETTLE_MS = 1000,
     FIRST_RELOAD_GAP_MS = 1000, /* before each attempt of the reload command after a start */
     FIRST_RELOAD_MS = 30000,    /* how long after a start its failure is not reported */
-    RELOAD_S = 60,              /* the default of --reload-timeout */
+    RELOAD_S = 60,              /* without --reload-timeout: how long newer values wait for it */
     SPREAD_S = 60,              /* the default of --spread */
-    SPREAD_MAX_S = 7 * 86400,
-    RELOAD_MAX_S = 86400,
     GAP_MS = 1000,
     GAP_MAX_MS = 60000,
     CALM_MS = 30000,   /* between restarts: doubles, until calm */
     GOODBYE_MS = 4000, /* how long the exit waits for a server to record an orderly shutdown */
 };
-
-enum action { ACTION_RESTART, ACTION_SIGNAL, ACTION_EXEC, ACTION_NONE };
 
 struct running {
     const struct options *o;
@@ -45,11 +41,10 @@ struct running {
     struct confman_copy *copy;
     struct loop *loop;
     struct service_registration *served; /* NULL: it is no service */
-    struct loop_timer due, stop, drain, settle, rotate, first_reload, reload_timeout, access;
+    struct loop_timer due, stop, drain, settle, rotate, first_reload, reload_timeout, access,
+        unready;
     int drained; /* what it is sent when others know that it is not there any more; 0: nothing */
-    enum action action;
-    int signal; /* to tell of changes by */
-    const char *command;
+    struct on_change change;
     int signals, child, status;
     int64_t changes, revision, started_ms, gap_ms; /* revision: of what was read last */
     int reload;     /* process ID of the running --on-change command, or 0 */
@@ -57,7 +52,7 @@ struct running {
     bool deferred;  /* a change waits for that command to end */
     bool unproven;  /* the check or the reload command has not succeeded with the current values */
     bool starting;  /* the reload command is verifying the values of the start */
-    bool unusable;  /* the latest revision could not be rendered */
+    bool unusable;  /* the latest revision could not be rendered, or was refused */
     bool leaving;   /* an orderly shutdown was announced */
     bool stopping;  /* asked to end so that it can be started again */
     bool ending;    /* asked to end for good */
@@ -69,10 +64,19 @@ struct running {
     bool cached;    /* the cache file has usable values */
     bool settling;  /* the timer `settle` is set */
     enum { ROTATION_NONE, ROTATION_WAITING, ROTATION_DUE } rotation; /* of changed secrets */
-    uint64_t started_secrets_hash; /* secret_variables_hash at the program's start */
+    bool settled;       /* the program has run well with the current values for a while */
+    bool changed;       /* the values have changed since the first start */
+    bool reload_failed; /* the reload command has failed with the current values */
+    bool aborted;       /* it had crashed when the ending began, or caused it, as by `kill 0` */
+    /* While the program is back on earlier values: the refusal_hash of the values that it refused,
+     * and why. Otherwise 0. */
+    uint64_t refusal;
+    char refusal_why[96];
+    struct buf started_variables; /* the variables at the program's start */
     struct process_group group;
     struct last_good_cache cache;
     struct rendered_output now;
+    struct rendered_output good; /* the last proven values before `now`; revision 0 if none */
 };
 
 static int64_t drain_seconds(const struct options *o)
@@ -95,24 +99,12 @@ static enum confman_code read_copy(struct running *r, struct rendered_output *ou
         r->changes = confman_copy_changes(r->copy);
         out->revision = confman_copy_revision(r->copy);
         /* Values that came from the cache are not saved again, which could discard its secrets. */
-        if (option_text(r->o, "cache-file") && !r->offline &&
+        if (r->cache.path && !r->offline &&
             confman_copy_snapshot(r->copy, &out->snapshot, &e) != CONFMAN_OK)
             cli_error(EXIT_DONE, "run: the cache file is not updated: %s", e.text);
         code = confman_copy_list(r->copy, NULL, list);
     } while (r->changes != confman_copy_changes(r->copy));
     return code;
-}
-
-static void hash_configs(const struct confman_list *list, struct rendered_output *out)
-{
-    for (size_t i = 0; i < list->count; i++) {
-        const struct confman_config *k = list->configs[i];
-        struct span value = span_of(k->value, k->value_size);
-        uint64_t hash = hash_bytes(span_text(k->key), out->templates_hash + (uint64_t)k->revision);
-        out->templates_hash =
-            hash_bytes(k->template_hash ? SPAN("") : value, hash + k->template_hash);
-        out->values_hash = hash_bytes(value, out->values_hash);
-    }
 }
 
 static int render(struct running *r, struct rendered_output *out)
@@ -124,7 +116,7 @@ static int render(struct running *r, struct rendered_output *out)
                      ? render_configs(r->o, r->client, list, &r->now, out)
                      : cli_error(EXIT_UNREACHABLE, "run: %s", confman_code_name(code));
     if (code == CONFMAN_OK)
-        hash_configs(list, out);
+        rendered_hash_configs(list, out);
     confman_list_free(list);
     if (status == EXIT_DONE)
         status = render_secrets(r->o, r->client, out);
@@ -132,6 +124,45 @@ static int render(struct running *r, struct rendered_output *out)
 }
 
 /* ---- the last known good ---- */
+
+/* It includes the configs' revisions, so writing a refused value again makes another attempt. */
+static uint64_t refusal_hash(const struct rendered_output *values)
+{
+    return hash_bytes(buf_all(&values->files),
+                      hash_bytes(buf_all(&values->variables), values->templates_hash)) |
+           1;
+}
+
+/* Replaces the refused values and their files with the last good ones, which the caller then gives
+ * to the program. Returns false if there are none, or if they are what has failed. */
+static bool fall_back(struct running *r, const char *why)
+{
+    if (r->refusal || r->offline ||
+        (!r->good.revision && !last_good_cache_load(&r->cache, r->client, &r->good)) ||
+        rendered_same(&r->good, &r->now) || rendered_write(&r->good) != EXIT_DONE)
+        return false;
+    /* Otherwise only a secret differs, and the record could not tell when that is repaired. */
+    if (r->now.configs_hash != r->good.configs_hash)
+        last_good_cache_refuse(&r->cache, r->now.templates_hash);
+    r->refusal = refusal_hash(&r->now);
+    snprintf(r->refusal_why, sizeof(r->refusal_why), "%s", why);
+    r->unusable = true;
+    rendered_close(&r->now);
+    r->now = r->good;
+    rendered_open(&r->good);
+    cli_error(
+        EXIT_DONE,
+        "run: back to the last known good, of revision %lld, until a config is written again: %s",
+        (long long)r->now.revision, why);
+    return true;
+}
+
+static void save_cache(struct running *r)
+{
+    last_good_cache_save(&r->cache, &r->now);
+    if (!r->refusal && r->now.snapshot)
+        last_good_cache_forget_refusal(&r->cache);
+}
 
 /* The values are cached if the program still runs well after a while. With an empty cache there are
  * no earlier values to protect, so the wait is shorter. */
@@ -154,25 +185,56 @@ static void on_settled(void *context)
         cache_when_settled(r);
         return;
     }
-    last_good_cache_save(&r->cache, &r->now);
-    r->cached = true;
+    save_cache(r);
+    r->cached = r->settled = true;
 }
 
 /* ---- reports ---- */
 
-/* A signal cannot change the variables of a running process. */
-static bool has_old_secret_variable(const struct running *r)
+/* A signal cannot change the variables of a running process. Returns the names of those that are
+ * out of date, or NULL. A reload command gets the new variables, and can pass them on. */
+static const char *stale_variables(const struct running *r, struct arena *arena)
 {
-    return r->action == ACTION_SIGNAL && r->now.secret_variables_hash != r->started_secrets_hash;
+    struct buf names;
+    if (r->change.action != ACTION_SIGNAL)
+        return NULL;
+    buf_open(&names, &cli_heap);
+    list_changed_variables(buf_all(&r->started_variables), buf_all(&r->now.variables), &names);
+    const char *text = arena_take_text(arena, &names);
+    return text[0] ? text : NULL;
 }
 
 /* Who asks who runs what hears of it. */
 static void tell(struct running *r, const char *problem)
 {
-    if (!problem && (r->unproven || r->unusable || has_old_secret_variable(r)))
+    struct arena arena;
+    if (!problem && (r->unproven || r->unusable))
         return;
-    enum confman_code code = confman_report(r->copy, r->revision, problem);
+    arena_open(&arena, &cli_heap);
+    const char *stale = problem ? NULL : stale_variables(r, &arena);
+    enum confman_code code = stale ? confman_report_restart(r->copy, r->revision, stale)
+                                   : confman_report(r->copy, r->revision, problem);
     CHECK(code == CONFMAN_OK || r->revision == 0);
+    arena_close(&arena);
+}
+
+static void act(struct running *r);
+
+/* The check or the reload command has refused the current values. The program is reloaded or
+ * restarted with the good ones, because the failed attempt may have taken partial effect. */
+static void refuse(struct running *r, const char *why)
+{
+    tell(r, why);
+    if (fall_back(r, why))
+        act(r);
+}
+
+/* Runs from a timer, because a restart must not cancel the check inside its own callback. */
+static void on_unready(void *context)
+{
+    struct running *r = context;
+    if (r->unproven && !r->ending && !r->reload)
+        refuse(r, "its check has not passed since its restart or reload");
 }
 
 /* A rollout restarts the next instances only when this one serves again. */
@@ -180,7 +242,11 @@ static void on_ready(void *context, bool well)
 {
     struct running *r = context;
     r->unproven = !well;
-    tell(r, well ? NULL : "its check has not passed since its restart or reload");
+    if (!well) {
+        loop_timer_set(r->loop, &r->unready, loop_clock_us() / 1000);
+        return;
+    }
+    tell(r, NULL);
     cache_when_settled(r);
 }
 
@@ -201,11 +267,20 @@ static void schedule_first_reload(struct running *r)
     loop_timer_set(r->loop, &r->first_reload, loop_clock_us() / 1000 + FIRST_RELOAD_GAP_MS);
 }
 
+static void forget_started_variables(struct running *r)
+{
+    if (r->started_variables.cap)
+        cipher_wipe(r->started_variables.data, r->started_variables.cap);
+    buf_reset(&r->started_variables);
+}
+
 static int start(struct running *r)
 {
     struct arena arena;
     r->exited = r->signalled = r->killed = false;
-    r->started_secrets_hash = r->now.secret_variables_hash;
+    r->settled = false;
+    forget_started_variables(r);
+    buf_span(&r->started_variables, buf_all(&r->now.variables));
     arena_open(&arena, &cli_heap);
     enum err e = process_spawn(r->o->command, rendered_environment(&r->now, &arena), &r->child);
     arena_close(&arena);
@@ -216,7 +291,7 @@ static int start(struct running *r)
     }
     service_registration_start(r->served);
     /* Without a check, only the reload command can show that a rollout's values work. */
-    if (r->action == ACTION_EXEC && !r->served && r->now.staged)
+    if (r->change.action == ACTION_EXEC && !r->served && r->now.staged)
         schedule_first_reload(r);
     else
         acknowledge_when_ready(r);
@@ -287,8 +362,11 @@ static void on_reload_timeout(void *context)
     r->starting = false;
     if (r->ending)
         return;
-    cli_error(EXIT_DONE, "run: %s; it is killed when newer values arrive", problem);
-    tell(r, problem);
+    bool limited = option_given(r->o, "reload-timeout");
+    cli_error(EXIT_DONE, "run: %s; it is killed when newer values arrive",
+              limited ? problem : "the --on-change command has run for a minute");
+    if (limited)
+        tell(r, problem);
     if (r->deferred)
         defer_change(r);
 }
@@ -316,7 +394,8 @@ static void on_reload_ended(struct running *r, int status)
     }
     snprintf(problem, sizeof(problem), "the --on-change command has ended with status %d", status);
     cli_error(EXIT_DONE, "run: %s", problem);
-    tell(r, problem);
+    r->reload_failed = true;
+    refuse(r, problem);
 }
 
 static void run_reload_command(struct running *r)
@@ -326,7 +405,7 @@ static void run_reload_command(struct running *r)
     int64_t timeout_ms = option_number_or(r->o, "reload-timeout", RELOAD_S) * 1000;
     CHECK(!r->reload);
     arena_open(&arena, &cli_heap);
-    words[2] = arena_text(&arena, span_text(r->command));
+    words[2] = arena_text(&arena, span_text(r->change.command));
     if (process_spawn(words, rendered_environment(&r->now, &arena), &r->reload) != ERR_OK) {
         r->reload = 0;
         cli_error(EXIT_REFUSED, "run: no process can be started");
@@ -340,29 +419,41 @@ static void run_reload_command(struct running *r)
 static void on_first_reload_due(void *context)
 {
     struct running *r = context;
-    if (!r->ending)
+    if (!r->ending && !r->reload)
         run_reload_command(r);
+}
+
+static void warn_of_stale_variables(const struct running *r)
+{
+    struct arena arena;
+    arena_open(&arena, &cli_heap);
+    const char *stale = stale_variables(r, &arena);
+    if (stale)
+        cli_error(EXIT_DONE,
+                  "run: a variable has changed, and a signal cannot deliver it; the program needs "
+                  "a restart for %s. Use --file instead, or omit the config with --map KEY=",
+                  stale);
+    arena_close(&arena);
 }
 
 static void act(struct running *r)
 {
-    r->starting = false;
+    r->changed = true;
+    r->starting = r->settled = r->reload_failed = false;
+    loop_timer_clear(r->loop, &r->unready);
     loop_timer_clear(r->loop, &r->first_reload);
     r->unproven = true;
     r->settling = false;
     loop_timer_clear(r->loop, &r->settle);
     if (r->served)
         service_registration_set_ready_callback(r->served, NULL, NULL);
-    switch (r->action) {
+    switch (r->change.action) {
     case ACTION_RESTART:
         restart(r);
         return;
     case ACTION_SIGNAL:
-        if (has_old_secret_variable(r))
-            cli_error(EXIT_DONE,
-                      "run: a variable with a secret has changed, and a signal cannot deliver "
-                      "it; the program is shown as behind until it is restarted");
-        process_send(r->child, r->signal);
+        warn_of_stale_variables(r);
+        process_send(r->child, r->change.signal);
         acknowledge_when_ready(r);
         return;
     case ACTION_EXEC:
@@ -422,8 +513,41 @@ static void adopt(struct running *r, const struct rendered_output *next)
     r->now = *next;
     r->revision = next->revision;
     r->unusable = r->deferred = false;
+    r->refusal = 0;
     r->rotation = ROTATION_NONE;
     loop_timer_clear(r->loop, &r->rotate);
+}
+
+/* Keeps the current values to fall back on, if they have been proven. */
+static void remember_good(struct running *r)
+{
+    if (r->unproven && !r->refusal)
+        return;
+    rendered_close(&r->good);
+    r->good = r->now;
+    rendered_open(&r->now);
+}
+
+/* With --on-change none, every change of a config waits for the next start. */
+static void report_ignored_change(void *context)
+{
+    struct running *r = context;
+    struct rendered_output next;
+    struct confman_list *list = NULL;
+    rendered_open(&next);
+    /* Values from the encrypted cache have no hash to compare. */
+    bool comparable = r->now.templates_hash || !r->now.has_secrets;
+    if (read_copy(r, &next, &list) == CONFMAN_OK && comparable) {
+        rendered_hash_configs(list, &next);
+        if (next.templates_hash != r->now.templates_hash) {
+            (void)!confman_report_restart(r->copy, next.revision, "its configs (--on-change none)");
+        } else if (next.values_hash == r->now.values_hash && !option_list(r->o, "secret")->n) {
+            r->revision = next.revision;
+            tell(r, NULL);
+        }
+    }
+    confman_list_free(list);
+    rendered_close(&next);
 }
 
 static void on_due(void *context)
@@ -433,7 +557,7 @@ static void on_due(void *context)
     int64_t early = r->started_ms + r->gap_ms - loop_clock_us() / 1000;
     if (r->stopping || r->ending)
         return;
-    if (r->action == ACTION_RESTART && early > 0) {
+    if (r->change.action == ACTION_RESTART && early > 0) {
         loop_timer_set(r->loop, &r->due, loop_clock_us() / 1000 + early);
         return;
     }
@@ -449,7 +573,9 @@ static void on_due(void *context)
         if (r->rotation == ROTATION_DUE)
             r->rotation = ROTATION_NONE;
         reject(r, &next, "the program's variables or files cannot be built: see standard error");
-    } else if (rendered_same(&next, &r->now)) {
+    } else if (r->refusal == refusal_hash(&next)) {
+        reject(r, &next, r->refusal_why);
+    } else if (rendered_same(&next, &r->now) && !(r->refusal && r->reload_failed)) {
         adopt(r, &next);
         tell(r, NULL);
         cache_when_settled(r);
@@ -462,6 +588,7 @@ static void on_due(void *context)
         reject(r, &next, "its files cannot be written: see standard error");
         retry_later(r);
     } else {
+        remember_good(r);
         adopt(r, &next);
         act(r);
     }
@@ -500,21 +627,43 @@ static void on_copy(void *context, int fd, int events)
     r->offline = r->offline && !reconnected;
     if (reconnected)
         r->changes = -1;
-    if ((confman_copy_changes(r->copy) != r->changes || r->rotation == ROTATION_DUE) &&
-        r->action != ACTION_NONE)
+    if (confman_copy_changes(r->copy) != r->changes || r->rotation == ROTATION_DUE)
         loop_timer_set(r->loop, &r->due, loop_clock_us() / 1000 + QUIET_MS);
 }
 
 /* ---- the program's end, and what it is told ---- */
 
+/* Reports that the program has failed. Returns true if it is to start again, with the last good
+ * values. */
+static bool on_program_failed(struct running *r)
+{
+    char why[64];
+    snprintf(why, sizeof(why), "the program has ended with status %d", r->status);
+    tell(r, why);
+    if (r->settled || !r->cache.path)
+        return false;
+    /* The good values fail too, so the refused ones may not have been the cause. */
+    if (r->refusal)
+        last_good_cache_forget_refusal(&r->cache);
+    /* After a change, the supervisor starts the program again. A program that may be a batch job
+     * must not run a second time with other values. */
+    bool is_daemon =
+        r->change.action == ACTION_SIGNAL || r->change.action == ACTION_EXEC || r->served;
+    return (r->changed || is_daemon) && fall_back(r, why) && !r->changed && !r->ending;
+}
+
 static void finish(struct running *r)
 {
     int status = r->status;
+    bool fails = status && (r->aborted || (!r->stopping && !r->ending));
     loop_timer_clear(r->loop, &r->stop);
     loop_timer_clear(r->loop, &r->drain);
     r->drained = 0;
-    if (r->stopping && !r->ending) {
-        r->stopping = false;
+    if (fails ? on_program_failed(r) : r->stopping && !r->ending) {
+        r->stopping = r->settling = false;
+        loop_timer_clear(r->loop, &r->settle);
+        loop_timer_clear(r->loop, &r->first_reload);
+        (void)service_deregister_instance(r->served);
         (void)rendered_write(&r->now); /* in case the program removed its files when it stopped */
         r->status = start(r);
         if (r->status == EXIT_DONE) {
@@ -522,14 +671,10 @@ static void finish(struct running *r)
             return;
         }
     } else {
-        char problem[64];
-        snprintf(problem, sizeof(problem), "the program has ended with status %d", status);
-        if (status && !r->ending)
-            tell(r, problem);
         /* With --on-change none, status 0 is the normal end of a job. */
-        r->leaving = r->leaving || (!status && !r->ending && r->action == ACTION_NONE);
+        r->leaving = r->leaving || (!status && !r->ending && r->change.action == ACTION_NONE);
         if (!status && !r->ending && !r->unproven)
-            last_good_cache_save(&r->cache, &r->now);
+            save_cache(r);
     }
     r->child = 0;
     loop_stop(r->loop);
@@ -557,11 +702,22 @@ static void on_program_exited(struct running *r, int status)
         loop_timer_set(r->loop, &r->stop, loop_clock_us() / 1000 + STOP_MS);
 }
 
+/* A status that no program chooses in answer to a request to stop. */
+static bool is_crash(int status)
+{
+    int number = status - 128;
+    return number == SIGSEGV || number == SIGBUS || number == SIGFPE || number == SIGILL ||
+           number == SIGABRT || number == SIGKILL;
+}
+
 /* A supervisor also stops a program that fails its liveness probe. That is not an orderly shutdown,
  * so it is reported as an error. */
-static void announce_shutdown(struct running *r)
+static void announce_shutdown(struct running *r, bool unhealthy)
 {
-    r->leaving = !service_registration_is_check_failing(r->served);
+    r->aborted = r->aborted || (r->exited && !r->killed && is_crash(r->status));
+    if (r->aborted)
+        return;
+    r->leaving = !unhealthy;
     if (r->leaving)
         (void)!confman_goodbye(r->copy, 0);
     else
@@ -571,15 +727,16 @@ static void announce_shutdown(struct running *r)
 static void on_signal(void *context, int fd, int events)
 {
     struct running *r = context;
-    int number, id, status;
-    bool typed, child;
+    int number, id, status, sender;
+    bool typed, child, was_ending = r->ending;
+    bool unhealthy = service_registration_is_check_failing(r->served);
     (void)events;
-    while (process_signal_next(fd, &number, &typed, &child)) {
+    while (process_signal_next_from(fd, &number, &typed, &child, &sender)) {
         if (child)
             continue;
         bool ends = number == SIGTERM || number == SIGINT || number == SIGQUIT;
         if (ends && !r->ending)
-            announce_shutdown(r);
+            r->aborted = sender == r->child && !r->stopping;
         r->ending = r->ending || ends;
         if (ends && !typed)
             stop_by(r, number);
@@ -595,67 +752,12 @@ static void on_signal(void *context, int fd, int events)
             on_reload_ended(r, status);
         else
             service_registration_on_child_exit(r->served, id, status);
+    if (r->ending && !was_ending)
+        announce_shutdown(r, unhealthy);
     finish_if_all_exited(r);
 }
 
 /* ---- from beginning to end ---- */
-
-static int take_action(struct running *r)
-{
-    const char *what = option_text_or(r->o, "on-change", "restart");
-    if (strcmp(what, "restart") == 0) {
-        r->action = ACTION_RESTART;
-    } else if (strcmp(what, "none") == 0) {
-        r->action = ACTION_NONE;
-    } else if (strncmp(what, "exec:", 5) == 0 && what[5]) {
-        r->action = ACTION_EXEC;
-        r->command = what + 5;
-    } else if (strncmp(what, "signal:", 7) == 0 && (r->signal = process_signal_of(what + 7)) != 0) {
-        r->action = ACTION_SIGNAL;
-    } else {
-        return cli_error(EXIT_USAGE,
-                         "run: --on-change wants restart, signal:NAME (HUP, INT, "
-                         "QUIT, TERM, USR1, USR2, or a number), exec:COMMAND or "
-                         "none, not \"%s\"",
-                         what);
-    }
-    for (int i = 0; i < option_list(r->o, "map")->n + option_list(r->o, "file")->n; i++) {
-        const struct option_list *list =
-            i < option_list(r->o, "map")->n ? option_list(r->o, "map") : option_list(r->o, "file");
-        const char *one =
-            list->items[i < option_list(r->o, "map")->n ? i : i - option_list(r->o, "map")->n];
-        const char *equals = strchr(one, '=');
-        if (!equals || equals == one || (list == option_list(r->o, "file") && !equals[1]))
-            return cli_error(EXIT_USAGE, "run: --%s wants %s, not \"%s\"",
-                             list == option_list(r->o, "map") ? "map" : "file",
-                             list == option_list(r->o, "map") ? "KEY=VARIABLE" : "KEY=PATH", one);
-    }
-    return r->o->command
-               ? EXIT_DONE
-               : cli_error(EXIT_USAGE, "run: wants a program after --; see confman run --help");
-}
-
-static int check_secret_options(const struct running *r)
-{
-    bool follows = option_flag(r->o, "follow-secrets");
-    if (follows && r->action == ACTION_NONE)
-        return cli_error(EXIT_USAGE, "run: --follow-secrets cannot be used with --on-change none");
-    if (option_given(r->o, "spread") && !follows)
-        return cli_error(EXIT_USAGE, "run: --spread needs --follow-secrets");
-    if (option_number(r->o, "spread") > SPREAD_MAX_S)
-        return cli_error(EXIT_USAGE, "run: --spread must be at most 7 days");
-    return EXIT_DONE;
-}
-
-static int check_reload_timeout(const struct running *r)
-{
-    int64_t seconds = option_number_or(r->o, "reload-timeout", RELOAD_S);
-    if (option_given(r->o, "reload-timeout") && r->action != ACTION_EXEC)
-        return cli_error(EXIT_USAGE, "run: --reload-timeout needs --on-change exec:COMMAND");
-    if (seconds < 1 || seconds > RELOAD_MAX_S)
-        return cli_error(EXIT_USAGE, "run: --reload-timeout must be between 1 second and 1 day");
-    return EXIT_DONE;
-}
 
 /* An environment needs no record, so it is unknown only if it has no configs either. */
 static void warn_of_unknown_environment(const struct running *r, struct arena *arena)
@@ -683,7 +785,7 @@ static int follow(struct running *r, struct arena *arena)
     struct confman_error e;
     what.environment = option_text(r->o, "environment");
     what.prefix = option_text(r->o, "prefix");
-    what.cache_file = option_text(r->o, "cache-file");
+    what.cache_file = r->cache.path;
     what.resolve = 1;
     what.reports = 1;
     what.cache_read_only = 1;
@@ -730,29 +832,30 @@ static bool no_more(void *context)
     return false;
 }
 
-static bool load_encrypted_cache(struct running *r)
+static int prepare_first_values(struct running *r)
 {
+    static const char why[] = "these values failed before the program's last start";
     struct confman_list *list = NULL;
-    if (!last_good_cache_load_encrypted(&r->cache, &r->now))
-        return false;
-    if (confman_copy_list(r->copy, NULL, &list) == CONFMAN_OK)
-        for (size_t i = 0; i < list->count; i++)
-            if (list->configs[i]->secret)
-                rendered_add_secret_key(&r->now, list->configs[i]->key);
+    bool cached = r->offline && confman_copy_list(r->copy, NULL, &list) == CONFMAN_OK &&
+                  last_good_cache_load_encrypted(&r->cache, list, &r->now);
     confman_list_free(list);
-    return true;
+    int status = cached ? EXIT_DONE : render(r, &r->now);
+    r->revision = r->now.revision;
+    if (status != EXIT_DONE)
+        return status;
+    if (!last_good_cache_is_refused(&r->cache, r->now.templates_hash) || !fall_back(r, why))
+        return rendered_write(&r->now);
+    tell(r, why);
+    return EXIT_DONE;
 }
 
 static int supervise(struct running *r)
 {
-    int status = r->offline && load_encrypted_cache(r) ? EXIT_DONE : render(r, &r->now);
-    r->revision = r->now.revision;
+    int status = prepare_first_values(r);
     r->settle = (struct loop_timer){ .callback = on_settled, .context = r };
     r->rotate = (struct loop_timer){ .callback = on_rotation_due, .context = r };
     r->first_reload = (struct loop_timer){ .callback = on_first_reload_due, .context = r };
     r->reload_timeout = (struct loop_timer){ .callback = on_reload_timeout, .context = r };
-    if (status == EXIT_DONE)
-        status = rendered_write(&r->now);
     r->loop = loop_open(&cli_heap);
     r->served = service_registration_open(r->o, r->client, r->loop);
     if (status == EXIT_DONE)
@@ -762,7 +865,10 @@ static int supervise(struct running *r)
         loop_close(r->loop);
         return status;
     }
-    r->due = (struct loop_timer){ .callback = on_due, .context = r };
+    r->due = (struct loop_timer){
+        .callback = r->change.action == ACTION_NONE ? report_ignored_change : on_due, .context = r
+    };
+    r->unready = (struct loop_timer){ .callback = on_unready, .context = r };
     r->stop = (struct loop_timer){ .callback = on_stop_late, .context = r };
     r->access = (struct loop_timer){ .callback = report_access, .context = r };
     r->drain = (struct loop_timer){ .callback = on_drained, .context = r };
@@ -780,6 +886,7 @@ static int supervise(struct running *r)
     loop_timer_clear(r->loop, &r->first_reload);
     loop_timer_clear(r->loop, &r->reload_timeout);
     loop_timer_clear(r->loop, &r->access);
+    loop_timer_clear(r->loop, &r->unready);
     if (r->reload) /* it must not overlap with a command of the next confman run */
         process_send_signal_to_tree(r->reload, SIGTERM);
     service_registration_close(r->served);
@@ -802,22 +909,10 @@ static const char *labels_of(const struct running *r, struct arena *arena)
         buf_format(&b, "%s,", option_list(r->o, "label")->items[i]);
     if (option_text(r->o, "zone") && !strpbrk(option_text(r->o, "zone"), ",\r\n"))
         buf_format(&b, "zone=%s,", option_text(r->o, "zone"));
-    buf_text(&b, r->action == ACTION_RESTART ? "restarts=true"
-                 : r->action == ACTION_NONE  ? "passive=true"
-                                             : "");
+    buf_text(&b, r->change.action == ACTION_RESTART ? "restarts=true"
+                 : r->change.action == ACTION_NONE  ? "passive=true"
+                                                    : "");
     return arena_take_text(arena, &b);
-}
-
-static int check_options(struct running *r)
-{
-    int status = service_registration_validate_options(r->o);
-    if (status == EXIT_DONE)
-        status = check_secret_options(r);
-    if (status == EXIT_DONE)
-        status = check_reload_timeout(r);
-    if (status == EXIT_DONE)
-        status = render_check_options(r->o);
-    return status == EXIT_DONE ? last_good_cache_open(&r->cache, r->o) : status;
 }
 
 int run_run(const struct options *o, struct arena *arena)
@@ -827,12 +922,12 @@ int run_run(const struct options *o, struct arena *arena)
     struct confman_error e;
     struct span user, password;
     struct buf kept;
-    int status = take_action(&r);
+    int status = run_check_options(o, &r.change);
     if (status == EXIT_DONE && o->consistency && strcasecmp(o->consistency, "session") != 0 &&
         strcasecmp(o->consistency, "serializable") != 0)
         return cli_error(EXIT_USAGE, "run: --consistency must be session or serializable");
     if (status == EXIT_DONE)
-        status = check_options(&r);
+        status = last_good_cache_open(&r.cache, o);
     if (status == EXIT_DONE && !o->token)
         status = credentials_read(o, &user, &password);
     if (status != EXIT_DONE)
@@ -858,6 +953,8 @@ int run_run(const struct options *o, struct arena *arena)
     if (r.signals < 0 || confman_open(&options, &r.client, &e) != CONFMAN_OK)
         return cli_error(EXIT_USAGE, "run: %s", r.signals < 0 ? "no descriptor" : e.text);
     rendered_open(&r.now);
+    rendered_open(&r.good);
+    buf_open(&r.started_variables, &cli_heap);
     if (confman_session_set(r.client, cli_get_session_token(o), &e) == CONFMAN_OK)
         status = follow(&r, arena);
     else
@@ -869,6 +966,9 @@ int run_run(const struct options *o, struct arena *arena)
     if (r.leaving)
         (void)!confman_goodbye(r.copy, GOODBYE_MS);
     rendered_close(&r.now);
+    rendered_close(&r.good);
+    forget_started_variables(&r);
+    buf_close(&r.started_variables);
     last_good_cache_close(&r.cache);
     confman_copy_close(r.copy);
     confman_close(r.client);

@@ -6,6 +6,15 @@
 
 int run_run(const struct options *o, struct arena *arena);
 
+/* What --on-change asks for. */
+struct on_change {
+    enum { ACTION_RESTART, ACTION_SIGNAL, ACTION_EXEC, ACTION_NONE } action;
+    int signal;
+    const char *command;
+};
+/* Prints an error and returns EXIT_USAGE if the options are invalid (options.c). */
+int run_check_options(const struct options *o, struct on_change *change);
+
 struct confman_answer;
 struct confman_list;
 struct confman;
@@ -19,7 +28,6 @@ struct rendered_output {
     size_t n_variables;
     int64_t revision;
     uint64_t configs_hash; /* a hash of the configs that ignores the values of secrets */
-    uint64_t secret_variables_hash;
     /* Two hashes of all configs below the prefix, including unused ones. values_hash includes the
      * values of the secrets that they refer to, and templates_hash does not. So if only values_hash
      * changes, a secret has changed. */
@@ -34,6 +42,8 @@ struct rendered_output {
 void rendered_open(struct rendered_output *r);
 void rendered_close(struct rendered_output *r); /* wipes the buffers, which may hold secrets */
 bool rendered_same(const struct rendered_output *a, const struct rendered_output *b);
+/* Appends the names of the variables that differ between two buffers like `variables`. */
+void list_changed_variables(struct span before, struct span after, struct buf *out);
 /* Validates the output options, and warns if --map or --file repeats a key. Prints an error and
  * returns EXIT_USAGE if an output file would overwrite a device, a pipe, the cache file or the
  * cache's key file. */
@@ -43,6 +53,8 @@ int render_check_options(const struct options *o);
  * disk. */
 int render_configs(const struct options *o, struct confman *c, const struct confman_list *list,
                    const struct rendered_output *previous, struct rendered_output *r);
+/* Sets templates_hash and values_hash. */
+void rendered_hash_configs(const struct confman_list *list, struct rendered_output *out);
 void rendered_add_secret_key(struct rendered_output *r, const char *key);
 int render_secrets(const struct options *o, struct confman *c, struct rendered_output *r);
 /* Call this after the other render functions. Prints an error and returns EXIT_USAGE if two
@@ -66,6 +78,7 @@ const char *const *secret_names(const struct options *o, struct arena *arena);
 /* The cache of the last values with which the program ran successfully (last_good.c). */
 struct last_good_cache {
     const struct options *o;
+    const char *path; /* NULL if there is no cache */
     bool has_key;
     uint8_t key[CIPHER_KEY];
 };
@@ -75,9 +88,19 @@ int last_good_cache_open(struct last_good_cache *cache, const struct options *o)
 void last_good_cache_close(struct last_good_cache *cache);
 void last_good_cache_save(const struct last_good_cache *cache, const struct rendered_output *r);
 /* Loads the last saved configs and secrets from the encrypted cache file into `out`, which must be
- * empty. Returns false if there are no such saved values. */
+ * empty. `list` has the cached configs. Returns false if there are no such saved values. */
 bool last_good_cache_load_encrypted(const struct last_good_cache *cache,
-                                    struct rendered_output *out);
+                                    const struct confman_list *list, struct rendered_output *out);
+/* Loads the cached values from whichever file has them. `out` must be empty, and stays empty if
+ * this returns false. Without an encrypted file, the secrets of --secret are read from the
+ * server. */
+bool last_good_cache_load(const struct last_good_cache *cache, struct confman *c,
+                          struct rendered_output *out);
+
+/* Records that the program refused the configs with this templates_hash, for its next start. */
+void last_good_cache_refuse(const struct last_good_cache *cache, uint64_t templates_hash);
+bool last_good_cache_is_refused(const struct last_good_cache *cache, uint64_t templates_hash);
+void last_good_cache_forget_refusal(const struct last_good_cache *cache);
 
 /* Validates the options for registering the program as a service (service.c). Prints an error and
  * returns EXIT_USAGE if they are invalid. */

@@ -27,11 +27,13 @@ static const struct cli_option opt_on_change = {
 static const struct cli_option opt_reload_timeout = {
     "reload-timeout", OPTION_SECONDS, "DURATION",
     .text = "timeout of the --on-change exec command. A command that exceeds the timeout counts as "
-            "failed, and is killed when newer values arrive (default: 1m)"
+            "failed, and is killed when newer values arrive. Without this option, a slow command "
+            "does not count as failed, and newer values wait for it for a minute"
 };
 static const struct cli_option opt_cache_file = {
     "cache-file", OPTION_TEXT, "FILE",
-    .text = "cache the last known good configs here, and start from them when no server answers"
+    .text = "cache the last known good configs here, and start from them when no server answers or "
+            "the program refuses the current ones"
 };
 static const struct cli_option opt_cache_key_file = {
     "cache-key-file", OPTION_TEXT, "FILE",

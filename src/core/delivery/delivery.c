@@ -324,7 +324,8 @@ void delivery_unsubscribe(struct delivery_table *t, struct delivery_client *c,
 void delivery_acknowledge(struct delivery_table *t, struct delivery_sub *sub, int64_t revision,
                           struct span error, int64_t now_ms)
 {
-    if (revision < sub->revision || revision < sub->failed)
+    /* A client that awaits a restart can still fail with the older revision that it runs. */
+    if (revision < sub->revision || (revision < sub->failed && !(sub->restart && error.len)))
         return;
     sub->restart = false;
     if (error.len) {

@@ -94,6 +94,8 @@ TEST(delivery_restart_is_behind_for_older_members)
     EXPECT(ask(&d, (struct delivery_query){ 0 }) == 1 && d.page.counts[DELIVERY_BEHIND] == 1);
     i = &d.page.entries[0].items[0];
     EXPECT(i->revision == 7 && !i->restart && !i->failed && !i->error.len);
+    delivery_acknowledge(d.t, a.sub, 7, SPAN("it has crashed"), 30);
+    EXPECT(ask(&d, (struct delivery_query){ 0 }) == 1 && d.page.counts[DELIVERY_FAILED] == 1);
     go(&d, &a, 70);
     EXPECT(drive_close(&d));
 }

@@ -20,7 +20,7 @@ enum err process_run(char *const argv[], int *id) MUST_CHECK;
 void process_catch_stop(void); /* SIGINT and SIGTERM are for process_wait from now on */
 /* True if SIGINT or SIGTERM was caught, and process_wait has not reported it yet. */
 bool process_stop_was_requested(void);
-void process_end(int id);      /* asks it to stop (SIGTERM) */
+void process_end(int id); /* asks it to stop (SIGTERM) */
 /* This process ends (SIGALRM) when loop_lasting_ms says so much, whatever it is waiting for; asked
  * again, that time holds. */
 void process_end_at(int64_t lasting_ms);
@@ -46,6 +46,8 @@ int process_signals(void);
 /* False: none any more. *typed: the terminal sent it, so the command has it too. *ended: it is
  * SIGCHLD. */
 bool process_signal_next(int fd, int *number, bool *typed, bool *ended);
+/* Like process_signal_next. *sender is the process that sent the signal, or 0. */
+bool process_signal_next_from(int fd, int *number, bool *typed, bool *ended, int *sender);
 int process_signal_of(const char *name); /* "HUP", "SIGHUP" or "1"; 0: there is none */
 /* As process_run, with this environment (ended by NULL); it is ended when we are. */
 enum err process_spawn(char *const argv[], char *const environment[], int *id) MUST_CHECK;

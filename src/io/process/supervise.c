@@ -33,11 +33,18 @@ int process_signals(void)
 
 bool process_signal_next(int fd, int *number, bool *typed, bool *ended)
 {
+    int sender;
+    return process_signal_next_from(fd, number, typed, ended, &sender);
+}
+
+bool process_signal_next_from(int fd, int *number, bool *typed, bool *ended, int *sender)
+{
     struct signalfd_siginfo info;
     if (read(fd, &info, sizeof(info)) != (ssize_t)sizeof(info))
         return false;
     *number = (int)info.ssi_signo;
     *ended = info.ssi_signo == SIGCHLD;
+    *sender = (int)info.ssi_pid;
     *typed = info.ssi_code == SI_KERNEL;
     return true;
 }

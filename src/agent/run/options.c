@@ -1,0 +1,78 @@
+/* Validates the options of `confman run`. */
+#include <string.h>
+#include "agent/run/run.h"
+#include "cli/message.h"
+#include "cli/output.h"
+#include "io/process/process.h"
+
+enum { SPREAD_MAX_S = 7 * 86400, RELOAD_MAX_S = 86400 };
+
+static int take_action(const struct options *o, struct on_change *change)
+{
+    const char *what = option_text_or(o, "on-change", "restart");
+    if (strcmp(what, "restart") == 0) {
+        change->action = ACTION_RESTART;
+    } else if (strcmp(what, "none") == 0) {
+        change->action = ACTION_NONE;
+    } else if (strncmp(what, "exec:", 5) == 0 && what[5]) {
+        change->action = ACTION_EXEC;
+        change->command = what + 5;
+    } else if (strncmp(what, "signal:", 7) == 0 &&
+               (change->signal = process_signal_of(what + 7)) != 0) {
+        change->action = ACTION_SIGNAL;
+    } else {
+        return cli_error(EXIT_USAGE,
+                         "run: --on-change wants restart, signal:NAME (HUP, INT, "
+                         "QUIT, TERM, USR1, USR2, or a number), exec:COMMAND or "
+                         "none, not \"%s\"",
+                         what);
+    }
+    for (int i = 0; i < option_list(o, "map")->n + option_list(o, "file")->n; i++) {
+        const struct option_list *list =
+            i < option_list(o, "map")->n ? option_list(o, "map") : option_list(o, "file");
+        const char *one =
+            list->items[i < option_list(o, "map")->n ? i : i - option_list(o, "map")->n];
+        const char *equals = strchr(one, '=');
+        if (!equals || equals == one || (list == option_list(o, "file") && !equals[1]))
+            return cli_error(EXIT_USAGE, "run: --%s wants %s, not \"%s\"",
+                             list == option_list(o, "map") ? "map" : "file",
+                             list == option_list(o, "map") ? "KEY=VARIABLE" : "KEY=PATH", one);
+    }
+    return o->command
+               ? EXIT_DONE
+               : cli_error(EXIT_USAGE, "run: wants a program after --; see confman run --help");
+}
+
+static int check_secret_options(const struct options *o, const struct on_change *change)
+{
+    bool follows = option_flag(o, "follow-secrets");
+    if (follows && change->action == ACTION_NONE)
+        return cli_error(EXIT_USAGE, "run: --follow-secrets cannot be used with --on-change none");
+    if (option_given(o, "spread") && !follows)
+        return cli_error(EXIT_USAGE, "run: --spread needs --follow-secrets");
+    if (option_number(o, "spread") > SPREAD_MAX_S)
+        return cli_error(EXIT_USAGE, "run: --spread must be at most 7 days");
+    return EXIT_DONE;
+}
+
+static int check_reload_timeout(const struct options *o, const struct on_change *change)
+{
+    int64_t seconds = option_number_or(o, "reload-timeout", 1);
+    if (option_given(o, "reload-timeout") && change->action != ACTION_EXEC)
+        return cli_error(EXIT_USAGE, "run: --reload-timeout needs --on-change exec:COMMAND");
+    if (seconds < 1 || seconds > RELOAD_MAX_S)
+        return cli_error(EXIT_USAGE, "run: --reload-timeout must be between 1 second and 1 day");
+    return EXIT_DONE;
+}
+
+int run_check_options(const struct options *o, struct on_change *change)
+{
+    int status = take_action(o, change);
+    if (status == EXIT_DONE)
+        status = service_registration_validate_options(o);
+    if (status == EXIT_DONE)
+        status = check_secret_options(o, change);
+    if (status == EXIT_DONE)
+        status = check_reload_timeout(o, change);
+    return status == EXIT_DONE ? render_check_options(o) : status;
+}
