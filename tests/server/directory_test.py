@@ -388,6 +388,27 @@ class Plans(DirectoryTest):
         self.assertEqual(items[0]["revision"], items[1]["revision"])
         self.assertEqual(items[0]["change_log"], "why (commit abc123)")
 
+    def test_an_entry_of_owns_that_misses_its_objects_gets_a_warning(self):
+        self.set("cart/old", 0)
+        self.set("cart/size", 1)
+        self.write(owns={"configs": ["cart/*", "prod/empty/*", "prd/x"], "schemas": ["prod/cart/*"],
+                         "shared_rules": ["prod/*"]}, configs={"cart/size": 1})
+        offline = self.refused("validate", "tree", status=0)
+        for words in (("plan",), ("plan", "--markdown"), ("apply",)):
+            said = self.cli(*words, "tree")
+            for advice in ('files, write "prod/cart/*"', 'no environment, so write "cart/*"',
+                           "names of environments"):
+                self.assertIn(advice, said)
+                self.assertIn(advice, offline)
+            self.assertIn("prd is not declared and has no configs", said)
+            self.assertEqual(said.count("matches nothing"), 4, said)
+        self.assertEqual(self.configs(), {"cart/old": 0, "cart/size": 1})
+        # If the environment exists, the entry means what it says.
+        self.set("x", 0, "cart")
+        self.write(owns={"configs": ["cart/*"]}, configs={"cart/size": 1})
+        self.assertNotIn("Warning", self.cli("apply", "tree"))
+        self.assertEqual(self.configs("cart"), {})
+
     def test_objects_that_were_deleted_and_created_again(self):
         owns = {kind: ["*"] for kind in ("environments", "flags", "shared_rules", "schemas")}
         for value in (1, None, 2, 3):

@@ -240,6 +240,12 @@ const char *directory_object_label(const struct object_kind *kind, struct span n
 /* Parses JSON into the arena. Returns NULL if the text is invalid. */
 const struct jdoc *directory_parse_json(struct span json, struct arena *arena);
 
+/* ---- owns.c ---- */
+
+/* Warns of entries of "owns" that match nothing, and look like a mistake. `fetched` says whether
+ * directory_fetch_environments was called already. */
+void directory_warn_of_idle_owns(struct directory_command *r, bool fetched);
+
 /* ---- kinds.c ---- */
 
 const struct object_kind *directory_find_object_kind(struct span section);

@@ -143,6 +143,7 @@ int directory_build_plan(struct directory_command *r)
         return status;
     if (r->changes.n)
         directory_fetch_environments(r);
+    directory_warn_of_idle_owns(r, r->changes.n > 0);
     directory_validate_changes(r);
     if (r->errors)
         return directory_exit_status_for_errors(r);
@@ -757,6 +758,7 @@ int directory_run_validate_command(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE) {
         /* Without a server connection, every object counts as new. */
         directory_compute_changes(&r);
+        directory_warn_of_idle_owns(&r, false);
         directory_validate_changes(&r);
         directory_validate_plan_against_cluster_limits(&r);
         status = directory_exit_status_for_errors(&r);

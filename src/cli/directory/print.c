@@ -135,6 +135,12 @@ const char *directory_describe_active_rollout(const struct object_in_rollout *ob
                              : text;
 }
 
+static void write_warnings(const struct directory_command *r, const char *start, struct buf *out)
+{
+    for (size_t i = 0; i < r->warnings.n; i++)
+        buf_format(out, "%sWarning: %s.\n", start, r->warnings.items[i]);
+}
+
 /* Writes the plan's summary, one sentence per line. Each line begins with `start`. */
 static void write_summary(struct directory_command *r, bool valid, const char *start,
                           struct buf *out)
@@ -146,6 +152,7 @@ static void write_summary(struct directory_command *r, bool valid, const char *s
     if (!r->changes.n) {
         if (!r->rolling.n)
             buf_format(out, "%sNo changes: the cluster matches the directory.\n", start);
+        write_warnings(r, start, out);
         return;
     }
     buf_format(out, "%sPlan: %zu to add, %zu to change, %zu to delete.\n", start, t.added,
@@ -161,8 +168,7 @@ static void write_summary(struct directory_command *r, bool valid, const char *s
                    start, r->steps.n);
     if (valid && r->steps.n > 1 && t.added && t.deleted)
         buf_format(out, "%sDeletions come after additions, so quotas need room for both.\n", start);
-    for (size_t i = 0; i < r->warnings.n; i++)
-        buf_format(out, "%sWarning: %s.\n", start, r->warnings.items[i]);
+    write_warnings(r, start, out);
     if (r->forbidden)
         buf_format(out,
                    "%sThe server has not checked the changes: you lack a permission to "
