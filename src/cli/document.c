@@ -28,8 +28,8 @@ static const char *next_step(const char *why)
 
 /* Chooses the format by the file's extension, or by its content if the extension is unknown.
  *
- * Valid JSON is read as JSON, whatever the extension. The only exception is a YAML extension, which
- * always means YAML. */
+ * Valid JSON is read as JSON, whatever the extension. The only exception is valid YAML with a YAML
+ * extension. */
 static enum docfile_format choose_format(const char *path, struct span text, struct arena *arena)
 {
     struct docfile_options json = { .format = DOCFILE_JSON };
@@ -37,7 +37,9 @@ static enum docfile_format choose_format(const char *path, struct span text, str
     struct docfile file;
     if (!docfile_format_of_path(path, &format))
         return docfile_detect_json_or_yaml_format(text, arena->alloc);
-    if (format == DOCFILE_YAML || format == DOCFILE_JSON)
+    if (format == DOCFILE_JSON ||
+        (format == DOCFILE_YAML &&
+         docfile_read(text, (struct docfile_options){ .format = format }, arena, &file) == ERR_OK))
         return format;
     return docfile_read(text, json, arena, &file) == ERR_OK ? DOCFILE_JSON : format;
 }

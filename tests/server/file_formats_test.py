@@ -187,6 +187,18 @@ class FileFormatsTest(History):
         self.assertIn("line 3, column 3: a default holds a variable",
                       self.bring(".env", "A=1\nC=c\nB=${A:-${C}}\n", status=1))
 
+    def test_unusual_files_that_0_2_imported(self):
+        said = self.bring(".env", "D=x\nA=C:\\$D\nB=$$D\nC=a\0b\n")
+        self.assertEqual(self.stored(), dict(D="x", A="C:\\x", B="$x", C="a\0b"))
+        self.assertIn("line 2, column 5: \\$ before a variable", said)
+        self.assertIn("zero byte", said)
+        self.assertIn("UTF-16", self.bring(".env", "A=1".encode("utf-16-le"), status=1))
+        self.bring("a.yaml", 'a: "x\u2028y\u2029z"\r\nb: 1\nc: [\'\u2028\']\n')
+        self.assertEqual(self.stored(), dict(a="x\u2028y\u2029z", b=1, c=["\u2028"]))
+        for text in ('a: "x \u2028y"', 'a: "x\x85y"', "a: x\u2028y\n", '# c\u2028a: "b"',
+                     'a: "b"\u2028c: "d"'):
+            self.assertIn("YAML 1.1 and 1.2 read U+", self.bring("a.yaml", text, status=1))
+
     def test_replace_refuses_a_file_that_defines_nothing(self):
         self.bring("a.env", "A=1")
         for name in ("a.yaml", "a.properties", "a.toml", "a.ini"):
@@ -306,6 +318,12 @@ class FileFormatsTest(History):
                 done = subprocess.run([confman_bin(), "server", "--config", f.name], text=True,
                                       capture_output=True, timeout=120, check=False)
             self.assertIn("the format toml is not supported for settings", done.stderr)
+
+    def test_json_is_read_whatever_the_name_of_its_file(self):
+        key = self.name("k")
+        for name in ("c.yaml", "c.ini", ".env.c"):
+            self.command(name, json.dumps([dict(key=key, value=name + "\U0001f600")]), "apply")
+            self.assertEqual(self.value(), name + "\U0001f600")
 
     def test_flag_set_reads_yaml_from_standard_input(self):
         def set_flag(text):

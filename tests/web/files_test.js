@@ -63,6 +63,29 @@ module.exports = {
     await close(page);
   },
 
+  async a_file_is_read_in_a_dialect_or_for_a_profile() {
+    await put("chosen/old", 1);
+    const page = await open("#/configs?environment=default&find=chosen");
+    await row(page, "chosen/old").waitFor();
+    const sheet = page.getByRole("dialog");
+    for (const [format, select, content, key, value] of [
+      ["INI of MySQL", "", "a=b#c", "a", "b"],
+      ["YAML", "prod", "p: 1\n---\nspring.profiles: prod\np: 2", "p", 2],
+    ]) {
+      await page.locator("summary").filter({ hasText: "More" }).click();
+      await page.getByRole("button", { name: "Import…" }).click();
+      await sheet.getByLabel("Format").selectOption(format);
+      await sheet.getByLabel("Select").fill(select);
+      await sheet.getByLabel("Content").fill(content);
+      await sheet.getByLabel("Prefix").fill("chosen/");
+      await sheet.getByRole("button", { name: "Review" }).click();
+      await page.confirm("Import");
+      await row(page, `chosen/${key}`).waitFor();
+      assert.strictEqual((await read(`chosen/${key}`)).value, value);
+    }
+    await close(page);
+  },
+
   async a_file_is_proposed_as_a_draft() {
     const page = await open("#/configs?environment=default&find=filed");
     await page.locator("summary").filter({ hasText: "More" }).click();

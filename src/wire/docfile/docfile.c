@@ -230,6 +230,8 @@ static enum err read_env(struct docfile_reader *r, struct docfile_node *root)
         return ERR_BODY_NOT_JSON;
     if (e != ERR_OK)
         docfile_fail(r, error.at, "%s", error.why);
+    else if (error.why)
+        docfile_warn(r, error.at, "%s", error.why);
     return e;
 }
 
@@ -524,6 +526,11 @@ static enum err decode(struct docfile_reader *r, struct span file, struct buf *c
     if (!r->text.len)
         r->text = SPAN(""); /* not NULL, because the readers do pointer arithmetic on it */
     const uint8_t *zero = memchr(r->text.data, 0, r->text.len);
+    /* 0.2 imported zero bytes in .env values. UTF-16 has one in its first character. */
+    if (zero && r->options.format == DOCFILE_ENV && zero > r->text.data + 1) {
+        docfile_warn(r, zero, "this is a zero byte, which no environment variable can hold");
+        return ERR_OK;
+    }
     if (zero)
         docfile_fail(r, zero, "this is a zero byte; if the file is UTF-16, save it as UTF-8");
     return zero ? ERR_BODY_NOT_JSON : ERR_OK;

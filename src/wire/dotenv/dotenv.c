@@ -10,13 +10,15 @@ struct variable {
 };
 
 #define READ_DIFFERENTLY                                                                           \
-    " is read differently by shells and dotenv libraries; put the value in single quotes"
+    " is read differently by shells and dotenv libraries; the variable is expanded. To keep the "  \
+    "text, put the value in single quotes"
 
 struct reading {
     struct span s;
     const uint8_t *error_at;
-    const char *why;   /* the first error, or NULL */
-    struct buf *out;   /* the value at hand */
+    const char *why; /* the first error, or NULL */
+    struct buf *out; /* the value at hand */
+    struct dotenv_error warning;
     struct arena arena;
     struct tree variables;
     size_t grown;
@@ -30,6 +32,12 @@ static bool fail(struct reading *r, const uint8_t *at, const char *why)
         r->why = why;
     }
     return false;
+}
+
+static void doubt(struct reading *r, const uint8_t *at, const char *why)
+{
+    if (!r->warning.why)
+        r->warning = (struct dotenv_error){ at, why };
 }
 
 static bool blank(uint8_t c)
@@ -192,7 +200,7 @@ static void take_dollar(struct reading *r)
             return;
         r->s = before;
     } else if (peek(r) == '$' && starts_with_variable(r, span_from(r->s, 1))) {
-        fail(r, r->s.data - 1, "$$ before a variable" READ_DIFFERENTLY);
+        doubt(r, r->s.data - 1, "$$ before a variable" READ_DIFFERENTLY);
     } else if (known(r, span_of(r->s.data, n), &value)) {
         r->s = span_from(r->s, n);
         put_value(r, value);
@@ -246,7 +254,7 @@ static void take_bare(struct reading *r, bool spaced)
         r->s = span_from(r->s, 1);
         spaced = blank(c);
         if (c == '\\' && starts_with_expansion(r))
-            fail(r, r->s.data - 1, "\\$ before a variable" READ_DIFFERENTLY);
+            doubt(r, r->s.data - 1, "\\$ before a variable" READ_DIFFERENTLY);
         if (c == '$')
             take_dollar(r);
         else
@@ -342,7 +350,7 @@ enum err dotenv_read(struct span text, struct buf *scratch,
     struct reading r = { .s = text, .out = scratch, .variables.type = &variable_type };
     arena_open(&r.arena, scratch->alloc);
     enum err e = read_lines(&r, each, context);
-    *error = (struct dotenv_error){ r.error_at, r.why };
+    *error = e == ERR_OK ? r.warning : (struct dotenv_error){ r.error_at, r.why };
     arena_close(&r.arena);
     return e;
 }

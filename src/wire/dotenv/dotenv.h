@@ -20,7 +20,8 @@ struct dotenv_error {
 };
 
 /* Calls `each` for every variable; the value is valid until it returns. Errors: ERR_BODY_NOT_JSON
- * for the syntax, and ERR_BODY_TOO_LARGE if variables expand beyond DOTENV_GROWN_MAX. */
+ * for the syntax, and ERR_BODY_TOO_LARGE if variables expand beyond DOTENV_GROWN_MAX.
+ * On success, *error is the first place that other parsers read differently, if `why` is set. */
 enum err dotenv_read(struct span text, struct buf *scratch,
                      void (*each)(void *context, struct span name, struct span value),
                      void *context, struct dotenv_error *error) MUST_CHECK;

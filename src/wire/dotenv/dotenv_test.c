@@ -66,10 +66,10 @@ TEST(dotenv_refuses_a_variable_in_a_default)
     EXPECT(is("A='${N:-${C}}'\nB=${N:${C}}", "[A|$${N:-$${C}}][B|${N:${C}}]", 0));
 }
 
-TEST(dotenv_refuses_ambiguous_escapes_of_a_dollar)
+TEST(dotenv_expands_after_a_backslash_or_a_dollar)
 {
-    EXPECT(is("cd=1\nE=\\$cd", "[cd|1]", 2) && is("E=a\\${b}", "", 1));
-    EXPECT(is("cd=1\nE=$$cd", "[cd|1]", 2) && is("cd=1\nE=\"$$cd\"", "[cd|1]", 2));
+    EXPECT(is("cd=1\nE=\\$cd", "[cd|1][E|\\1]", 0) && is("E=a\\${b}", "[E|a\\${b}]", 0));
+    EXPECT(is("cd=1\nE=$$cd", "[cd|1][E|$1]", 0) && is("cd=1\nE=\"$$cd\"", "[cd|1][E|$1]", 0));
     EXPECT(is("A=C:\\$Bin\nB=^a\\$", "[A|C:\\$Bin][B|^a\\$]", 0));
     EXPECT(is("A=pa$$word\nB='\\$A$$A'\nC=$$", "[A|pa$$word][B|\\$A$$A][C|$$]", 0));
 }

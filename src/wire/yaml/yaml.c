@@ -49,6 +49,9 @@ struct reading {
     struct level levels[YAML_DEPTH_MAX];
     struct tree anchors;
     size_t copied_bytes, copied_bytes_max;
+    /* The text that may still have an old line break, and its first line as libyaml counts. */
+    struct span unchecked;
+    size_t unchecked_line;
     size_t *n_documents; /* NULL if there may be only one */
     bool has_document, version_1_1;
 };
@@ -607,6 +610,55 @@ static enum err refuse_syntax(struct reading *r, const yaml_parser_t *parser, st
                   why);
 }
 
+/* libyaml follows YAML 1.1, where U+0085, U+2028 and U+2029 end a line. In YAML 1.2 they are text.
+ * Moves r->unchecked to the next of them, and returns it, or 0 at the end of the text. */
+static uint32_t find_old_line_break(struct reading *r)
+{
+    for (struct span *s = &r->unchecked; s->len; *s = span_from(*s, 1)) {
+        uint32_t c;
+        if (s->data[0] >= 0xc2 && utf8_decode(*s, &c) && (c == 0x85 || c == 0x2028 || c == 0x2029))
+            return c;
+        r->unchecked_line +=
+            s->data[0] == '\n' || (s->data[0] == '\r' && !span_starts(*s, SPAN("\r\n")));
+    }
+    return 0;
+}
+
+/* Accepts the old line breaks within a quoted scalar that both versions keep as they are. */
+static void accept_old_line_breaks(struct reading *r, const yaml_event_t *event)
+{
+    if (event->type != YAML_SCALAR_EVENT ||
+        (event->data.scalar.style != YAML_SINGLE_QUOTED_SCALAR_STYLE &&
+         event->data.scalar.style != YAML_DOUBLE_QUOTED_SCALAR_STYLE))
+        return;
+    /* With an anchor or a tag, the event starts before the quote. */
+    while (!event->data.scalar.anchor && !event->data.scalar.tag && find_old_line_break(r) > 0x85 &&
+           r->unchecked_line >= event->start_mark.line &&
+           r->unchecked_line < event->end_mark.line) {
+        const uint8_t *at = r->unchecked.data;
+        if (at[-1] <= ' ' || at[-1] == '\\' || at[3] <= ' ')
+            return;
+        r->unchecked = span_from(r->unchecked, 3);
+        r->unchecked_line++;
+    }
+}
+
+/* Returns `e` unless an old line break is left. It takes precedence over the error that it may have
+ * caused, and is left alone if it comes after that error. */
+static enum err refuse_old_line_break(struct reading *r, struct span text, enum err e)
+{
+    char why[YAML_WHY_MAX];
+    uint32_t c = find_old_line_break(r);
+    if (!c || (e != ERR_OK && r->unchecked_line >= r->error->line))
+        return e;
+    snprintf(
+        why, sizeof(why),
+        "YAML 1.1 and 1.2 read U+%04X differently; remove it, or write \\u%04x in double quotes", c,
+        c);
+    r->error->is_syntax = false;
+    return refuse(r, mark_at(text, text.len - r->unchecked.len), why);
+}
+
 static enum err read_all(struct reading *r, yaml_parser_t *parser, struct span text)
 {
     for (size_t i = 0; i < YAML_EVENTS_MAX; i++) {
@@ -614,6 +666,7 @@ static enum err read_all(struct reading *r, yaml_parser_t *parser, struct span t
         if (!yaml_parser_parse(parser, &event))
             return refuse_syntax(r, parser, text);
         bool over = event.type == YAML_STREAM_END_EVENT;
+        accept_old_line_breaks(r, &event);
         enum err e = on_event(r, &event);
         yaml_event_delete(&event);
         if (e != ERR_OK || over)
@@ -634,24 +687,6 @@ static enum err limit_directives(struct reading *r, struct span text)
     return ERR_OK;
 }
 
-/* libyaml follows YAML 1.1, where these characters end a line. In YAML 1.2 they are text. */
-static enum err refuse_old_line_breaks(struct reading *r, struct span text)
-{
-    for (size_t i = 0; i < text.len; i++) {
-        char why[YAML_WHY_MAX];
-        uint32_t c;
-        if (text.data[i] < 0xc2 || !utf8_decode(span_from(text, i), &c) ||
-            (c != 0x85 && c != 0x2028 && c != 0x2029))
-            continue;
-        snprintf(why, sizeof(why),
-                 "YAML 1.1 and 1.2 read U+%04X differently; remove it, or write \\u%04x in double "
-                 "quotes",
-                 c, c);
-        return refuse(r, mark_at(text, i), why);
-    }
-    return ERR_OK;
-}
-
 static enum err convert(struct reading *r, struct span text, struct buf *json)
 {
     yaml_parser_t parser;
@@ -662,8 +697,7 @@ static enum err convert(struct reading *r, struct span text, struct buf *json)
     if (text.len && text.data[0] >= 0xfe)
         return refuse(r, mark_at(text, 0), "this is not UTF-8");
     enum err e = limit_directives(r, text);
-    if (e == ERR_OK && !(r->dialect && r->dialect->old_line_breaks))
-        e = refuse_old_line_breaks(r, text);
+    r->unchecked = r->dialect && r->dialect->old_line_breaks ? SPAN_NONE : text;
     if (e != ERR_OK)
         return e;
     if (!yaml_parser_initialize(&parser))
@@ -673,7 +707,7 @@ static enum err convert(struct reading *r, struct span text, struct buf *json)
     arena_open(&r->arena, json->alloc);
     buf_open(&r->scratch, json->alloc);
     yaml_parser_set_input_string(&parser, text.data ? text.data : (const uint8_t *)"", text.len);
-    e = read_all(r, &parser, text);
+    e = refuse_old_line_break(r, text, read_all(r, &parser, text));
     yaml_parser_delete(&parser);
     buf_close(&r->scratch);
     arena_close(&r->arena);
