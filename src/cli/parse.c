@@ -322,6 +322,7 @@ struct parser {
         const char *text;
     } typed[TYPED_MAX];
     int n_typed;
+    const char *dashed; /* an unknown option that may be an argument, such as the key -x7Qa */
 };
 
 static const char *take_word(struct parser *p)
@@ -416,6 +417,26 @@ static const char *suggest_long_option(const struct options *o, const char *word
                                                             : find_long_option(o->verb, word);
 }
 
+static int unknown_short_option(const struct options *o, const char *word)
+{
+    return cli_error(EXIT_USAGE,
+                     "%s: unknown option %s; see confman %s --help. To pass it as an argument, "
+                     "put -- before it",
+                     title(o), word, o->of->name);
+}
+
+/* Takes a word such as -x7Qa as an argument if a required one is due, since keys can look so. */
+static int add_unknown_dashed_word(struct parser *p, const char *word)
+{
+    int min = 0, max;
+    if (p->out->verb)
+        verb_get_arg_count_range(p->out->verb, &min, &max);
+    if (p->out->n_args >= min || !word[2] || p->dashed)
+        return unknown_short_option(p->out, word);
+    p->dashed = word;
+    return add_argument(p->out, word);
+}
+
 /* Parses a word such as -o or -Xmx1g, which is normally a short option. If the verb expects a value
  * at this position, the word is taken as that value instead, as in `config set opts -Xmx1g`. Two
  * things remain options even at that position: -h, and a known option followed by its argument,
@@ -444,10 +465,18 @@ static int add_dashed_word(struct parser *p, const char *word)
     name = option_long_name_from_short_arg(word);
     if (name && option_lookup(o->of, name))
         return add_named_option(p, name, word + 2); /* an attached value, as in -eprod */
-    return cli_error(EXIT_USAGE,
-                     "%s: unknown option %s; see confman %s --help. To pass it as an argument, "
-                     "put -- before it",
-                     title(o), word, o->of->name);
+    return add_unknown_dashed_word(p, word);
+}
+
+/* Accepts p->dashed as an argument only if the verb has room for it. */
+static int check_dashed_word(const struct parser *p, int max)
+{
+    if (p->out->n_args > max)
+        return unknown_short_option(p->out, p->dashed);
+    return cli_error(EXIT_DONE,
+                     "warning: %.2s... is an argument here, not an option. To pass it without a "
+                     "warning, put -- before it",
+                     p->dashed);
 }
 
 /* Parses the words after "--". They are the command to run if the verb accepts one, and plain
@@ -478,12 +507,14 @@ static int add_word(struct parser *p, const char *word)
 
 /* ---- checking the options against the verb ---- */
 
+/* The last value counts, so that a caller can override the options of an alias or a wrapper. For a
+ * list it is more likely that both values are meant, unless any one of them would do. */
 static int given_twice(const struct cli_option *option, const char *first, const char *second)
 {
-    if (option->value && strstr(option->value, ",..."))
+    if (option->value && strstr(option->value, ",...") && option != find_global("endpoint"))
         return cli_error(EXIT_USAGE, "--%s is given twice; give it once, with commas: --%s %s,%s",
                          option->name, option->name, first, second);
-    return cli_error(EXIT_USAGE, "--%s is given twice with different values; give it once",
+    return cli_error(EXIT_DONE, "warning: --%s is given twice; the last value is used",
                      option->name);
 }
 
@@ -493,11 +524,13 @@ static int store(struct options *o, const struct typed *t)
     const char *name = t->option->name;
     struct option_value *value = &o->values[verb_find_option(o->verb, name)];
     struct option_list *given = &value->given;
-    if (given->n && t->option->type != OPTION_LIST)
-        return strcmp(given->items[0], t->text) == 0
-                   ? EXIT_DONE
-                   : given_twice(o->verb->options[verb_find_option(o->verb, name)], given->items[0],
-                                 t->text);
+    if (given->n && t->option->type != OPTION_LIST) {
+        const struct cli_option *own = o->verb->options[verb_find_option(o->verb, name)];
+        if (strcmp(given->items[0], t->text) != 0 &&
+            given_twice(own, given->items[0], t->text) != EXIT_DONE)
+            return EXIT_USAGE;
+        given->n = 0;
+    }
     if (given->n == OPTIONS_LIST_MAX)
         return cli_error(EXIT_USAGE, "--%s is given too often; the limit is %d", name,
                          OPTIONS_LIST_MAX);
@@ -574,5 +607,7 @@ int options_parse(const struct cli_command *c, int argc, char **argv, struct opt
     if (!out->verb)
         return cli_report_usage_error(out);
     verb_get_arg_count_range(out->verb, &min, &max);
+    if (p.dashed && check_dashed_word(&p, max) != EXIT_DONE)
+        return EXIT_USAGE;
     return out->n_args < min || out->n_args > max ? cli_report_usage_error(out) : bind_options(&p);
 }

@@ -76,8 +76,11 @@ TEST(cli_repeated_and_contradicting_options)
     EXPECT(accepted("set k v --label a --label b") && option_list(&o, "label")->n == 2);
     EXPECT(is(option_list(&o, "label")->items[1], "b"));
     EXPECT(accepted("list -e a --environment a"));
-    EXPECT(says(EXIT_USAGE, "list -e a --environment b", "--environment is given twice"));
-    EXPECT(says(EXIT_USAGE, "list --endpoint a:1 --endpoint b:1", "--endpoint is given twice"));
+    EXPECT(says(EXIT_DONE, "list -e a --environment b", "--environment is given twice") &&
+           is(option_text(&o, "environment"), "b"));
+    EXPECT(says(EXIT_DONE, "list --endpoint a:1 --endpoint b:1", "the last value is used") &&
+           is(o.endpoint, "b:1"));
+    EXPECT(says(EXIT_DONE, "set k v --ttl 1 --ttl 2", "twice") && option_number(&o, "ttl") == 2);
     EXPECT(says(EXIT_USAGE, "list --json -o table", "exclude each other"));
     EXPECT(says(EXIT_USAGE, "set k v --force --dry-run", "exclude each other"));
     EXPECT(accepted("set k v --force=false --dry-run"));
@@ -90,6 +93,9 @@ TEST(cli_words_with_one_dash)
     EXPECT(accepted("-h") && o.help && accepted("set -h") && o.help && accepted("set k v -h") &&
            o.help);
     EXPECT(says(EXIT_USAGE, "list -r", "unknown option -r"));
+    EXPECT(says(EXIT_DONE, "delete -x7Qa", "is an argument here") && is(o.args[1], "-x7Qa"));
+    EXPECT(says(EXIT_USAGE, "delete -rf k", "unknown option -rf"));
+    EXPECT(says(EXIT_USAGE, "delete -r", "unknown option -r"));
 }
 
 TEST(cli_short_option_with_attached_value)

@@ -6,6 +6,20 @@ from lib.command import CommandTest
 
 
 class GlobalOptions(CommandTest):
+    def test_command_lines_that_0_2_accepted_only_cause_a_warning(self):
+        for line, warning in (("rollout list --environment prod", "has no effect"),
+                              ("seal status --shares 5 --threshold 3", "has no effect"),
+                              ("config set k v --environment a --environment b", "last value"),
+                              ("put -x7Qa v", "is an argument here"),
+                              ("version --short", "--short")):
+            with self.subTest(line):
+                self.assertIn(warning, self.attempt(*line.split(), status=0).stderr)
+        self.assertEqual(self.cli("config", "get", "k", "--environment", "b"), "v\n")
+        self.assertEqual(self.cli("get", "-x7Qa", "--print-value-only"), "v\n")
+        self.assertEqual(self.cli("version", "--short"), self.cli("version"))
+        self.assertIn("with commas", self.attempt(
+            "service-account", "set", "a", "--roles", "r", "--roles", "s", status=2).stderr)
+
     def test_version_and_export_as_json(self):
         version = json.loads(self.cli("-o", "json", "version"))
         self.assertEqual(self.cli("--version"),

@@ -492,7 +492,7 @@ static const struct cli_verb rollout_verbs[] = {
                    &opt_confirm,
                    &opt_force } },
     { "list", VERB_READS, run_rollout, .text = "list rollouts, newest first",
-      .options = { &opt_state, &opt_limit }, .ignores = "dry-run" },
+      .options = { &opt_state, &opt_limit }, .ignores = "dry-run environment" },
     { "status [ID]", VERB_READS, run_rollout,
       .text = "show a rollout's waves and gates; without ID, list the active rollouts",
       .options = { &opt_limit, &opt_wait }, .ignores = "environment dry-run" },
