@@ -108,7 +108,7 @@ analyses() {
     simulate asan sim_region --seeds 40
     simulate asan sim_federation --first 3 --seeds 2 --faults comparison,force,expel
     simulate asan sim_service --seeds 10
-    simulate asan sim_rollout --seeds 21
+    simulate asan sim_rollout --seeds 22
     simulate asan sim_partition --seeds 1
     step build_replay $make MODE=asan build/asan/replay/run && step replay tests/replay.sh
     step tidy tools/tidy.sh build/asan

@@ -64,6 +64,7 @@ const TONES = {
   held: "hold",
   paused: "hold",
   behind: "warn",
+  needs_restart: "warn",
   breaks: "bad",
   failed: "bad",
   critical: "bad",
@@ -300,7 +301,8 @@ const unstableCard = (r) =>
       unstableOf(r).map((p) =>
         reason(p.crash_loop ? "bad" : "warn", p.name, [
           `${plural(p.restarts, "restart")}, ${plural(p.disconnects, "disconnection")}` +
-            (p.crash_loop ? ", in a crash loop" : ""),
+            (p.crash_loop ? ", in a crash loop" : "") +
+            (p.ended ? ", ended soon after the change" : ""),
         ]),
       ),
     ),
@@ -342,7 +344,7 @@ async function clientsCard(view) {
         c.instance,
         c.zone,
         c.has,
-        stated(TONES[c.state] || "idle", c.error || c.state),
+        stated(TONES[c.state] || "idle", c.error || c.state.replace("_", " ")),
       ]),
     ),
     page > 1 && link("Previous", view.address({ clients: page - 1 })),

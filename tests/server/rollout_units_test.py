@@ -1,5 +1,6 @@
 """When a unit of a rollout counts as working: restarts, shutdowns, reloads, polling clients, and
 the answers of the metrics server."""
+import http.client
 import os
 import subprocess
 import tempfile
@@ -110,6 +111,56 @@ class UnitsTest(unittest.TestCase):
         canary.wait()
         r = self.until("going", lambda r: r["clients"]["running"] == r["clients"]["units"] == 1)
         self.assertEqual((r["wave"], r["restarts"], r["clients"]["away"]), (1, 0, 0))
+
+    def tell(self, program, **message):
+        self.call("POST", "/v1/subscribe/" + program.welcome["stream"], message)
+
+    def test_crashes_that_announce_a_shutdown_reach_two_units(self):
+        programs = [self.program("shop; boot_id=1; host=h%d" % i) for i in range(6)]
+        for p in programs:
+            p.acks = False
+            p.on_change = lambda p=p: self.tell(p, type="leave") or p.closed.set()
+        self.start(bake_s=600, away_s=1)
+        r = self.until("undone")
+        self.assertIn("2 of 2 units ended soon after they got the new values", r["why"])
+        self.assertEqual(sum(len(p.history) > 1 for p in programs), 2)
+        self.assertEqual([p["ended"] for p in r["unstable"]], [True, True])
+        self.assertIn(", ended soon after the change", subprocess.check_output(
+            [confman_bin(), "rollout", "status", str(self.id), "--endpoint", self.node.endpoint],
+            text=True))
+
+    def test_a_client_that_needs_a_restart_holds_until_it_has_one(self):
+        old = self.program("shop; boot_id=1; host=h")
+        old.acks = False
+        old.on_change = lambda: self.tell(old, type="ack", revision=old.revision, restart="a pool")
+        self.start(bake_s=600)
+        self.assertIn("needs a restart", self.until("held")["why"])
+        (client,) = self.call("GET", "/v1/rollouts/%d/clients" % self.id)["items"]
+        self.assertEqual(client["state"], "needs_restart")
+        with old.handling:
+            self.tell(old, type="leave")
+            old.closed.set()
+        self.program("shop; boot_id=2; host=h")
+        r = self.until("going", lambda r: r["clients"]["running"] == 1)
+        self.assertEqual((r["restarts"], r["unstable"]), (0, []))
+
+    def test_one_of_twelve_clients_of_0_2_may_stop_without_a_word(self):
+        programs = [self.program("shop; host=h%d" % i) for i in range(12)]
+        self.start(bake_s=2, away_s=0, waves=[{}])
+        self.until("going", lambda r: r["clients"]["running"] == 12)
+        programs[0].close()
+        self.until("done")
+
+    def test_a_subscriber_of_0_2_that_never_acknowledges_is_not_awaited(self):
+        link = http.client.HTTPConnection(self.node.endpoint)
+        self.addCleanup(link.close)
+        link.request("GET", "/v1/subscribe?prefix=app/&runs=0&environment=" + self.env,
+                     headers={"X-Confman-Client": "viewer; instance=i"})
+        self.addCleanup(link.getresponse().close)
+        self.deliveries("silent")
+        self.program("shop; host=h")
+        self.start()
+        self.until("done")
 
     @pytest.mark.check
     def test_the_library_says_goodbye(self):

@@ -136,9 +136,10 @@ static void print_unstable(const json_t *o)
     const json_t *all = json_object_get(o, "unstable");
     for (size_t i = 0; i < json_array_size(all); i++) {
         const json_t *p = json_array_get(all, i);
-        printf("  %s: restarts %lld, disconnections %lld%s\n", cell(p, "name"),
+        printf("  %s: restarts %lld, disconnections %lld%s%s\n", cell(p, "name"),
                jsonr_get_integer(p, "restarts"), jsonr_get_integer(p, "disconnects"),
-               json_is_true(json_object_get(p, "crash_loop")) ? ", in a crash loop" : "");
+               json_is_true(json_object_get(p, "crash_loop")) ? ", in a crash loop" : "",
+               json_is_true(json_object_get(p, "ended")) ? ", ended soon after the change" : "");
     }
 }
 

@@ -198,6 +198,12 @@ static void count_client(const struct rollout_client *x, struct rollout_counts *
         k->failed += !unit || !k->a_failed || k->a_failed->place.bucket != x->place.bucket;
         k->a_failed = x;
     }
+    if ((x->flags & (ROLLOUT_NEEDS_RESTART | ROLLOUT_IS_GONE)) == ROLLOUT_NEEDS_RESTART &&
+        !(x->flags & ROLLOUT_UNGUARDED)) {
+        k->needs_restart +=
+            !unit || !k->a_needs_restart || k->a_needs_restart->place.bucket != x->place.bucket;
+        k->a_needs_restart = x;
+    }
     k->unnamed += !unit && !(x->flags & (ROLLOUT_IS_GONE | ROLLOUT_UNGUARDED));
     k->registered += (x->flags & ROLLOUT_REGISTERED) != 0;
     k->health_unknown += (x->flags & ROLLOUT_HEALTH_UNKNOWN) != 0;
@@ -224,17 +230,20 @@ static void count_left_units(const struct rollout_state *s, const struct rollout
 
 /* Counts the client groups that have disconnected. The count is exact if s->roster tracks every
  * process. Otherwise it is estimated from the drop in the number of connected groups. That estimate
- * is too low if new groups have connected meanwhile. */
+ * is too low if new groups have connected meanwhile. Clients of 0.2 cannot announce a shutdown, so
+ * for them only that drop counts. */
 static void count_away(const struct rollout_state *s, const struct rollout_census *c,
                        struct rollout_counts *k)
 {
-    int64_t left[2] = { 0, 0 },
-            lost = rollout_count_crashing_and_vanished_clients(&s->roster, c, k);
+    int64_t left[2] = { 0, 0 }, unsure = 0;
+    int64_t lost = rollout_count_crashing_and_vanished_clients(&s->roster, c, k, &unsure);
     count_left_units(s, c, left);
     int64_t fewer = s->units - (k->in - k->polling) - left[1];
     int64_t fewer_others = s->others - (k->units - k->in - k->others_polling) - left[0];
     bool complete = s->roster.grown_ms && !s->roster.partial;
-    k->away = complete || lost > fewer ? lost : fewer;
+    if (complete && fewer > lost + unsure)
+        fewer = lost + unsure;
+    k->away = lost > fewer ? lost : fewer;
     k->others_away = fewer_others > 0 ? fewer_others : 0;
 }
 
@@ -280,6 +289,7 @@ struct rollout_counts rollout_count_client_groups_by_status(const struct rollout
     }
     k.wave_silent = k.newest && !speaking;
     count_away(s, c, &k);
+    rollout_count_suspects(s, c, &k);
     k.wave_untried = is_untried(s, c, &k);
     return k;
 }

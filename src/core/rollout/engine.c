@@ -187,7 +187,7 @@ static bool fill_wave(struct step_context *x)
     s->bounds[s->n_waves - 1] =
         bound > rollout_current_wave_bound(s) ? bound : rollout_current_wave_bound(s);
     if (x->f->tracks)
-        rollout_start_tracking_processes(s, x->f, x->arena);
+        rollout_start_tracking_processes(s, x->f, x->f->wall_ms, x->arena);
     struct rollout_counts k = rollout_count_client_groups_by_status(s, x->f->census);
     rollout_state_set_client_group_counts(s, &k);
     s->roster.populated = x->f->tracks && k.newest;
@@ -319,14 +319,21 @@ static struct rollout_selection limit_refill(const struct step_context *x,
 }
 
 /* Handles a wave that has no clients left, and so cannot show that the new values work. If its
- * clients shut down cleanly, other clients are added. Otherwise the rollout is put on hold. */
+ * clients shut down cleanly, other clients are added. Otherwise the rollout is put on hold. The
+ * gate for clients limits how often this happens (trial.c). */
 static bool refill_wave(struct step_context *x)
 {
     struct rollout_state *s = x->s;
     struct rollout_state grown;
-    if (!s->roster.vacated || !reselect_wave(x, &grown))
-        return rollout_put_on_hold_for_gate(s, "wave", SPAN("no unit of this wave is left"),
-                                            x->f->wall_ms);
+    if (!s->roster.vacated || !reselect_wave(x, &grown)) {
+        struct rollout_gate_result *clients = &x->m->gates[ROLLOUT_CLIENTS];
+        *clients = rollout_make_gate_result(ROLLOUT_HOLDS, "no unit of this wave is left%s%s",
+                                            x->k->suspects ? ": " : "",
+                                            x->k->suspects ? clients->why : "");
+        return rollout_put_on_hold_for_gate(
+            s, "wave", arena_copy(x->arena, span_text(clients->why)), x->f->wall_ms);
+    }
+    s->roster.trial.refills++;
     s->selection = limit_refill(x, grown);
     set_goal(x, grown.goal);
     return fill_wave(x);
@@ -376,7 +383,8 @@ static bool replace_departed_pollers(struct step_context *x)
  * - A client with the new values has restarted, in any region. It must show that it can run for a
  *   whole period.
  * - A region cannot send its report. The period must not end before that region has had a chance to
- *   report a failure. */
+ *   report a failure.
+ * - The wave is empty, or too many of its clients have ended. */
 static void rebake_after_restarts(struct step_context *x)
 {
     uint32_t rebakes = x->s->roster.rebakes;
@@ -385,7 +393,7 @@ static void rebake_after_restarts(struct step_context *x)
         if (x->f->regions[i].blocked)
             x->m->baking_ms = 0;
     }
-    if (rebakes != x->m->rebakes || x->m->empty_ms)
+    if (rebakes != x->m->rebakes || x->m->empty_ms || x->m->doubt_ms)
         x->m->baking_ms = 0;
     x->m->rebakes = rebakes;
 }

@@ -44,8 +44,8 @@ static int64_t duration_true_ms(int64_t *since_ms, bool holds, int64_t now_ms)
  * If all groups have the new values, there is no rate to compare with. The result is then true in
  * either of these cases:
  * - More than 10% of the groups have disconnected.
- * - A client process has vanished, and more than errors_max groups are disconnected, failing or in
- *   a crash loop. */
+ * - A client process with a boot_id has vanished, and more than errors_max groups are disconnected,
+ *   failing or in a crash loop. */
 static bool has_excess_disconnects(const struct rollout *r, const struct rollout_counts *k)
 {
     const struct rollout_state *s = &r->state;
@@ -74,9 +74,24 @@ static struct rollout_gate_result disconnected_result(enum rollout_verdict verdi
         k->a_lost ? ", such as " : "", SPAN_ARG(k->a_lost ? k->a_lost->name : SPAN("")));
 }
 
-/* Returns the gate result for the acknowledgements of the connected clients. */
-static struct rollout_gate_result evaluate_acknowledgements(const struct rollout_counts *k)
+static struct rollout_gate_result with_note(struct rollout_gate_result a, const char *note)
 {
+    return *note ? rollout_make_gate_result(a.verdict, "%s; %s", a.why, note) : a;
+}
+
+/* Returns the gate result for the acknowledgements of the connected clients. */
+static struct rollout_gate_result evaluate_acknowledgements(const struct rollout_counts *k,
+                                                            const char *suspects)
+{
+    if (k->needs_restart)
+        return rollout_make_gate_result(
+            ROLLOUT_HOLDS,
+            CLIENT_FORMAT " needs a restart to apply the new values (%lld of %lld units do)",
+            CLIENT_ARGS(k->a_needs_restart), (long long)k->needs_restart,
+            (long long)(k->in > k->needs_restart ? k->in : k->needs_restart));
+    if (k->a_restarting)
+        return rollout_make_gate_result(ROLLOUT_PENDING, "waiting for %.*s to restart",
+                                        SPAN_ARG(k->a_restarting->name));
     if (k->pending)
         return rollout_make_gate_result(
             ROLLOUT_PENDING, "%lld of %lld have not acknowledged, such as " CLIENT_FORMAT,
@@ -90,15 +105,32 @@ static struct rollout_gate_result evaluate_acknowledgements(const struct rollout
         return rollout_make_gate_result(ROLLOUT_HOLDS,
                                         "no client of this wave sends acknowledgements");
     if (!k->in)
-        return rollout_make_gate_result(ROLLOUT_GOOD, "no errors are reported");
-    return rollout_make_gate_result(ROLLOUT_GOOD, "%lld of %lld run it", (long long)k->running,
-                                    (long long)k->in);
+        return rollout_make_gate_result(ROLLOUT_GOOD, "%s",
+                                        *suspects ? suspects : "no errors are reported");
+    return with_note(rollout_make_gate_result(ROLLOUT_GOOD, "%lld of %lld run it",
+                                              (long long)k->running, (long long)k->in),
+                     suspects);
+}
+
+/* Too many suspects hold the rollout at once, but roll it back only after away_s. In that time, a
+ * deployment starts their successors, or reaches the units outside the wave. */
+static struct rollout_gate_result evaluate_suspects(const struct rollout *r,
+                                                    struct rollout_leader_state *m,
+                                                    const struct rollout_inputs *f,
+                                                    const struct rollout_counts *k)
+{
+    struct rollout_gate_result a = rollout_trial_judge(&r->plan, k);
+    bool doubt = !f->census->silent.len && a.verdict != ROLLOUT_GOOD;
+    if (duration_true_ms(&m->doubt_ms, doubt, f->now_ms) < r->plan.away_s * 1000)
+        a.verdict = doubt ? ROLLOUT_HOLDS : ROLLOUT_GOOD;
+    return a;
 }
 
 static struct rollout_gate_result evaluate_clients(const struct rollout *r,
                                                    struct rollout_leader_state *m,
                                                    const struct rollout_inputs *f,
-                                                   const struct rollout_counts *k)
+                                                   const struct rollout_counts *k,
+                                                   const char *suspects)
 {
     struct span silent = f->census->silent;
     int64_t limit_ms = r->plan.away_s * 1000;
@@ -122,12 +154,13 @@ static struct rollout_gate_result evaluate_clients(const struct rollout *r,
         return disconnected_result(losing >= limit_ms ? ROLLOUT_BREAKS : ROLLOUT_PENDING, &r->state,
                                    k);
     if (empty >= 0 && empty < limit_ms && empty < ROLLOUT_RECONNECT_MS)
-        return rollout_make_gate_result(ROLLOUT_PENDING,
-                                        "waiting for a unit of this wave to come back");
+        return with_note(rollout_make_gate_result(ROLLOUT_PENDING,
+                                                  "waiting for a unit of this wave to come back"),
+                         suspects);
     if (k->others_away && f->now_ms - m->unsettled_ms < ROLLOUT_RECONNECT_MS)
         return rollout_make_gate_result(ROLLOUT_PENDING, "waiting for %lld units to reconnect",
                                         (long long)k->others_away);
-    return evaluate_acknowledgements(k);
+    return evaluate_acknowledgements(k, suspects);
 }
 
 static struct rollout_gate_result evaluate_health(const struct rollout *r,
@@ -175,7 +208,9 @@ void rollout_evaluate_gates_needing_no_remote_call(const struct rollout *r,
                                                    const struct rollout_counts *counts)
 {
     struct rollout_gate_result *clients = &leader->gates[ROLLOUT_CLIENTS];
-    *clients = evaluate_clients(r, leader, inputs, counts);
+    struct rollout_gate_result exits = evaluate_suspects(r, leader, inputs, counts);
+    *clients = evaluate_clients(r, leader, inputs, counts, exits.why);
+    rollout_update_worst_gate_result(clients, exits);
     rollout_update_worst_gate_result(
         clients, rollout_evaluate_gates_across_regions(r, inputs, counts->failed));
     leader->gates[ROLLOUT_HEALTH] = evaluate_health(r, leader, inputs->now_ms, counts);

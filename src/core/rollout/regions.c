@@ -100,6 +100,26 @@ static int64_t find_canary(const struct rollout_state *s, const struct rollout_c
     return 0;
 }
 
+/* Evaluates the gates for this region's clients, and returns the worst result. */
+static struct rollout_gate_result judge_region(const struct rollout *r,
+                                               struct rollout_leader_state *leader,
+                                               const struct rollout_inputs *inputs,
+                                               const struct rollout_counts *k)
+{
+    struct rollout_gate_result *clients = &leader->gates[ROLLOUT_CLIENTS];
+    rollout_evaluate_gates_needing_no_remote_call(r, leader, inputs, k);
+    /* Only the home region can replace a canary, so nothing here would try the values again. */
+    if (k->suspects && !k->in && clients->verdict == ROLLOUT_GOOD)
+        clients->verdict = ROLLOUT_HOLDS;
+    for (size_t i = 0; i < r->plan.n_gates; i++)
+        if (r->plan.gates[i].kind != ROLLOUT_PERSON)
+            leader->gates[ROLLOUT_BUILTIN_GATES + i] =
+                rollout_make_gate_result(ROLLOUT_UNUSED, "the home region evaluates it");
+    struct rollout_gate_result worst = *clients;
+    rollout_update_worst_gate_result(&worst, leader->gates[ROLLOUT_HEALTH]);
+    return worst;
+}
+
 struct span rollout_build_region_report(const struct rollout *shared,
                                         const struct rollout_region_report *own,
                                         struct rollout_leader_state *leader,
@@ -108,6 +128,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
     struct rollout *r = ARENA_NEW(arena, struct rollout);
     struct rollout_state *s = &r->state;
     *r = *shared;
+    int64_t grown_ms = s->roster.grown_ms ? s->roster.grown_ms : inputs->wall_ms;
     s->roster = own->roster;
     rollout_update_tracked_processes(&r->plan, s, inputs,
                                      rollout_census_interval_ms(leader, inputs->now_ms), arena);
@@ -122,22 +143,16 @@ struct span rollout_build_region_report(const struct rollout *shared,
         rollout_state_set_client_group_counts(s, &k);
         s->units += fewer;
         if (inputs->tracks)
-            rollout_start_tracking_processes(s, inputs, arena);
+            rollout_start_tracking_processes(s, inputs, grown_ms, arena);
         /* If clients have vanished since our last report, mark the list of tracked processes as
          * incomplete. The list was just built from the connected clients, so it lacks the vanished
          * ones. */
         s->roster.partial = s->roster.partial || fewer;
         k = rollout_count_client_groups_by_status(s, inputs->census);
     }
-    rollout_evaluate_gates_needing_no_remote_call(r, leader, inputs, &k);
-    for (size_t i = 0; i < r->plan.n_gates; i++)
-        if (r->plan.gates[i].kind != ROLLOUT_PERSON)
-            leader->gates[ROLLOUT_BUILTIN_GATES + i] =
-                rollout_make_gate_result(ROLLOUT_UNUSED, "the home region evaluates it");
-    struct rollout_gate_result worst = leader->gates[ROLLOUT_CLIENTS];
+    struct rollout_gate_result worst = judge_region(r, leader, inputs, &k);
     struct buf b;
     struct jsonw w = { .out = &b };
-    rollout_update_worst_gate_result(&worst, leader->gates[ROLLOUT_HEALTH]);
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
     jsonw_put_number_if_set(&w, "wave", (int64_t)s->n_waves);

@@ -213,6 +213,10 @@ enum rollout_process_flag {
     ROLLOUT_WAS_HEALTHY = 2, /* The process, or one that it replaced, was registered and healthy. */
     ROLLOUT_WAS_CRITICAL = 4,     /* the process had critical health when it was last connected */
     ROLLOUT_WAS_DISCONNECTED = 8, /* the process is disconnected, and that was already counted */
+    /* The remaining flags are set only from cluster version MACHINE_LEVEL_0_4 on. */
+    ROLLOUT_ON_TRIAL = 16,      /* the current wave gave it the new values (trial.c) */
+    ROLLOUT_RESTART_ASKED = 32, /* it must restart to apply the new values */
+    ROLLOUT_LACKS_BOOT_ID = 64, /* like the clients of 0.2, which cannot announce a shutdown */
 };
 /* A client process that has the rollout's new values. After a restart, the new process takes over
  * the entry. */
@@ -221,6 +225,22 @@ struct rollout_process {
     uint32_t restarts, streak, disconnects; /* `streak` counts restarts in quick succession */
     int64_t restarted_ms, left_ms; /* times of its last restart and its orderly shutdown, or 0 */
     struct span name;
+};
+/* True if the process shut down soon after it got the new values, and has not started again. */
+static inline bool rollout_process_ended_early(const struct rollout_process *p)
+{
+    return p->left_ms &&
+           (p->flags & (ROLLOUT_ON_TRIAL | ROLLOUT_RESTART_ASKED)) == ROLLOUT_ON_TRIAL;
+}
+/* What the exits in the current wave are compared with (trial.c). */
+struct rollout_trial {
+    int64_t began_ms;
+    uint32_t wave;      /* counted from 1; 0 if there is no trial */
+    uint32_t processes; /* how many the wave would have if none had ended */
+    uint32_t refills;   /* how often the wave has lost all its units and got others */
+    /* The units outside the wave, which either have the old values or have passed an earlier wave,
+     * and how many of them have shut down since `began_ms`. */
+    uint32_t others, others_ended;
 };
 /* The roster: the client processes that have the rollout's new values, ordered by hash bucket. It
  * is used to detect restarts and disconnections (roster.c). */
@@ -240,6 +260,7 @@ struct rollout_tracked_processes {
     bool populated; /* the current wave had clients when it was last widened (at grown_ms) */
     /* a process has shut down cleanly since clients were last added to the wave */
     bool vacated;
+    struct rollout_trial trial;
 };
 
 /* Keeps a small wave from reaching many clients that are not in the census.
@@ -526,6 +547,7 @@ enum rollout_client_flag {
      * list. Members send this flag only before the rollout starts, and only from cluster version
      * MACHINE_LEVEL_WAVE_LIMITS on. */
     ROLLOUT_UNCOUNTED = 1 << 27,
+    ROLLOUT_NEEDS_RESTART = 1 << 28, /* the client cannot apply the new values while it runs */
 };
 struct rollout_client {
     struct span client, instance, host, error;
@@ -589,7 +611,11 @@ struct rollout_counts {
     /* Counts of client groups (clients that get new values together). `looping` counts those in a
      * crash loop, and `unregistered` those that were healthy but have left the service registry. */
     int64_t looping, unregistered;
-    const struct rollout_process *a_looping, *a_lost, *a_unregistered;
+    /* The client groups on trial, and those of them that have ended without a successor. */
+    int64_t tried, suspects;
+    struct rollout_trial trial;
+    int64_t needs_restart; /* client groups that wait for somebody to restart them */
+    const struct rollout_process *a_looping, *a_lost, *a_unregistered, *a_suspect, *a_restarting;
     /* Three counts of individual clients: `unnamed` ones belong to no client group, `registered`
      * ones are in the service registry, and `health_unknown` ones have no known health. */
     int64_t unnamed, registered, health_unknown;
@@ -598,7 +624,7 @@ struct rollout_counts {
     /* True if the wave has polling clients, but there is no sign that they have tried the new
      * values: none has read them, and no client group has failed or disconnected. */
     bool wave_untried;
-    const struct rollout_client *a_failed, *a_pending, *a_critical;
+    const struct rollout_client *a_failed, *a_pending, *a_critical, *a_needs_restart;
 };
 struct rollout_counts rollout_count_client_groups_by_status(const struct rollout_state *s,
                                                             const struct rollout_census *c);
@@ -676,7 +702,7 @@ struct rollout_leader_state {
      * last reset. */
     int64_t bound;
     int64_t seen_ms, unsettled_ms, baking_ms, pending_ms, away_ms, losing_ms;
-    int64_t census_ms, empty_ms, unregistered_ms;
+    int64_t census_ms, empty_ms, unregistered_ms, doubt_ms;
     /* The number of client restarts in all regions, as of the leader's last evaluation. Restarts in
      * a crash loop are not counted. When the number changes, the wave's observation period starts
      * over. */
@@ -695,6 +721,7 @@ struct rollout_inputs {
     const struct rollout_region_report *regions;
     size_t n_regions;
     bool tracks;        /* the cluster version supports tracking individual client processes */
+    bool trials;        /* the cluster version supports struct rollout_trial */
     struct span region; /* this cluster's region */
     /* True if draining this region would not stop it from writing its rollout reports. */
     bool survives_drain;

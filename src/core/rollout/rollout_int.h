@@ -67,15 +67,30 @@ bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct ro
                                       const struct rollout_inputs *inputs, int64_t elapsed_ms,
                                       struct arena *arena);
 /* Starts tracking the processes that have the new values. Call it after clients were added to the
- * wave. */
+ * wave, which happened at grown_ms. */
 void rollout_start_tracking_processes(struct rollout_state *s, const struct rollout_inputs *inputs,
-                                      struct arena *arena);
+                                      int64_t grown_ms, struct arena *arena);
 /* Updates `counts` with the restarts and disconnects of the client processes that the rollout
  * tracks in `r`. Returns the number of client groups in which a process has disappeared without a
- * clean shutdown. */
+ * clean shutdown. Groups whose process has no boot_id are counted in *unsure instead. */
 int64_t rollout_count_crashing_and_vanished_clients(const struct rollout_tracked_processes *r,
                                                     const struct rollout_census *c,
-                                                    struct rollout_counts *counts);
+                                                    struct rollout_counts *counts, int64_t *unsure);
+/* Sets the counts `tried`, `suspects` and `trial`, and their examples. */
+void rollout_count_suspects(const struct rollout_state *s, const struct rollout_census *c,
+                            struct rollout_counts *counts);
+
+/* ---- trial.c ---- */
+
+/* These two functions read and write the field "trial" of the roster. */
+struct rollout_trial rollout_trial_read(const struct jdoc *roster);
+void rollout_trial_write(struct jsonw *w, const struct rollout_trial *t);
+/* Counts `processes`, `others` and `others_ended` as the census shows them now. */
+struct rollout_trial rollout_trial_measure(const struct rollout_state *s,
+                                           const struct rollout_census *c, int64_t wall_ms);
+/* Judges the suspects. Even a good result describes them, if there are any. */
+struct rollout_gate_result rollout_trial_judge(const struct rollout_plan *p,
+                                               const struct rollout_counts *k);
 
 /* ---- selection.c ---- */
 

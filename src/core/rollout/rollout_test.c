@@ -41,7 +41,7 @@ static void setup(const char *members, int units)
         struct rollout_client c = { .client = SPAN("shop"),
                                     .host = rollout_get_label(who, SPAN("host")),
                                     .place = rollout_compute_client_bucket(&r.plan, who, SPAN_NONE),
-                                    .flags = ROLLOUT_IS_UNIT };
+                                    .flags = ROLLOUT_IS_UNIT | ROLLOUT_HAS_BOOT_ID };
         rollout_encode_client_status(&c, &b);
     }
     CHECK(rollout_census_add_encoded_clients(&census, arena_take(&arena, &b), &arena));
@@ -57,7 +57,8 @@ static enum rollout_phase step(int64_t ms)
     if (rollout_compute_next_state(&r, &memory, &facts, &arena, &next))
         CHECK(rollout_state_decode(rollout_state_encode(&next, &arena), &arena, &r.state));
     for (size_t i = 0; i < census.n; i++)
-        if (rollout_first_wave_for_client(&r.state, census.clients[i].place))
+        if (rollout_first_wave_for_client(&r.state, census.clients[i].place) &&
+            census.clients[i].flags && !(census.clients[i].flags & ROLLOUT_NEEDS_RESTART))
             census.clients[i].flags |= ROLLOUT_DELIVERED | ROLLOUT_ACKED;
     return r.state.phase;
 }
@@ -362,7 +363,7 @@ TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
 static void setup_roster(const char *members, int units)
 {
     setup(members, units);
-    facts.tracks = true;
+    facts.tracks = facts.trials = true;
     step(1);
 }
 
@@ -397,17 +398,17 @@ TEST(rollout_the_shutdown_of_a_critical_unit_is_a_loss)
     }
 }
 
-TEST(rollout_a_disconnection_is_a_restart_only_without_a_boot_id)
+TEST(rollout_a_disconnection_is_no_restart)
 {
     for (uint32_t has_id = 0; has_id < 2; has_id++) {
         setup_roster(HALF, 2);
-        census.clients[0].flags |= ROLLOUT_IS_GONE | has_id * ROLLOUT_HAS_BOOT_ID;
+        census.clients[0].flags = ROLLOUT_IS_UNIT | ROLLOUT_IS_GONE | has_id * ROLLOUT_HAS_BOOT_ID;
         census.clients[0].gone_ms = 900;
         step(1000);
         step(1000);
         census.clients[0].flags &= ~(uint32_t)ROLLOUT_IS_GONE;
         step(1000);
-        EXPECT(r.state.roster.disconnects == 1 && r.state.roster.restarts == !has_id);
+        EXPECT(r.state.roster.disconnects == 1 && !r.state.roster.restarts);
     }
 }
 
@@ -519,8 +520,11 @@ static void report_again(struct rollout_region_report *own)
         .wave = rollout_get_json_number_field(o, "wave"),
         .bound = rollout_get_json_number_field(o, "bound"),
         .verdict = jdoc_get_bool(o, "stop") ? ROLLOUT_BREAKS : ROLLOUT_GOOD,
+        .why = jdoc_get_text(o, "why"),
         .roster = rollout_read_tracked_processes_json(o, &arena),
     };
+    if (span_is(jdoc_get_text(o, "verdict"), "holds"))
+        own->verdict = ROLLOUT_HOLDS;
 }
 
 TEST(rollout_restarts_in_another_region_bake_again_and_roll_back)
@@ -539,4 +543,266 @@ TEST(rollout_restarts_in_another_region_bake_again_and_roll_back)
         EXPECT(own.roster.restarts == restarts && !r.state.roster.restarts);
     }
     EXPECT(own.verdict == ROLLOUT_BREAKS && step(1) == ROLLOUT_UNDONE);
+}
+
+/* ---- exits soon after the new values arrived ---- */
+
+#define DEFAULT_WAVES "\"waves\":[{\"count\":1},{\"percent\":10},{\"percent\":50},{}],\"bake_s\":30"
+
+static void shut_down(size_t from, size_t to)
+{
+    for (size_t i = from; i < to; i++)
+        census.clients[i].flags |= ROLLOUT_IS_GONE | ROLLOUT_LEFT | ROLLOUT_LEFT_LATELY;
+}
+
+static void start_again(size_t i)
+{
+    census.clients[i].flags = ROLLOUT_IS_UNIT | ROLLOUT_HAS_BOOT_ID;
+    census.clients[i].process++;
+}
+
+static enum rollout_phase run_for(int seconds)
+{
+    for (int i = 0; i < seconds && r.state.phase < ROLLOUT_DONE; i++)
+        step(1000);
+    return r.state.phase;
+}
+
+static void run_to_wave(size_t wave)
+{
+    while (r.state.n_waves < wave)
+        CHECK(step(1000) == ROLLOUT_GOING);
+}
+
+static size_t count_reached(void)
+{
+    size_t n = 0;
+    for (size_t i = 0; i < census.n; i++)
+        n += rollout_first_wave_for_client(&r.state, census.clients[i].place) > 0;
+    return n;
+}
+
+static bool says(struct span why, const char *part)
+{
+    return strstr(arena_text(&arena, why), part) != NULL;
+}
+
+/* Each process shuts down `life` seconds after it got the new values. It is started again after
+ * `delay` seconds, which grow by `growth` each time, or never if `delay` is negative. */
+static void run_crashing(int life, int delay, int growth)
+{
+    int age[20] = { 0 }, down[20] = { 0 }, crashes[20] = { 0 };
+    for (int second = 0; second < 600 && r.state.phase < ROLLOUT_DONE; second++) {
+        for (size_t i = 0; i < census.n; i++) {
+            uint32_t flags = census.clients[i].flags;
+            if (flags & ROLLOUT_IS_GONE && delay >= 0 && down[i]++ >= delay + growth * crashes[i]) {
+                start_again(i);
+                age[i] = down[i] = 0;
+                crashes[i]++;
+            } else if (flags & ROLLOUT_DELIVERED && age[i]++ >= life) {
+                shut_down(i, i + 1);
+            }
+        }
+        step(1000);
+    }
+}
+
+TEST(rollout_a_value_that_ends_its_programs_reaches_two_units)
+{
+    static const int supervisors[][2] = { { -1, 0 }, { 0, 0 }, { 0, 10 }, { 12, 20 }, { 45, 45 } };
+    for (int units = 2; units <= 20; units += 3)
+        for (int life = 0; life <= 20; life += 10)
+            for (size_t i = 0; i < sizeof(supervisors) / sizeof(*supervisors); i++) {
+                setup_roster(DEFAULT_WAVES, units);
+                run_crashing(life, supervisors[i][0], supervisors[i][1]);
+                EXPECT(r.state.phase == ROLLOUT_UNDONE && r.state.n_waves == 1);
+                EXPECT(count_reached() <= 2);
+                EXPECT(says(r.state.why, "ended soon") || says(r.state.why, "crash loop"));
+            }
+}
+
+TEST(rollout_a_new_leader_knows_the_suspects)
+{
+    setup_roster(DEFAULT_WAVES, 20);
+    shut_down(0, 1);
+    run_for(15);
+    census.clients[0].process++; /* Its member has restarted, and forgotten it. */
+    memory = (struct rollout_leader_state){ 0 };
+    shut_down(1, 2);
+    EXPECT(run_for(1) == ROLLOUT_HELD && says(r.state.why, "2 of 2 units ended soon"));
+    EXPECT(run_for(60) == ROLLOUT_UNDONE && count_reached() == 2);
+}
+
+TEST(rollout_the_status_of_a_lone_unit_says_that_it_ended)
+{
+    setup_roster(DEFAULT_WAVES, 1);
+    shut_down(0, 1);
+    EXPECT(run_for(100) == ROLLOUT_HELD && says(r.state.why, "1 of 1 units ended soon"));
+    EXPECT(memory.gates[ROLLOUT_CLIENTS].verdict == ROLLOUT_HOLDS);
+}
+
+TEST(rollout_suspects_hold_until_the_others_end_as_often)
+{
+    setup_roster(DEFAULT_WAVES, 20);
+    shut_down(0, 1);
+    shut_down(18, 20);
+    run_for(15);
+    shut_down(1, 2);
+    EXPECT(run_for(200) == ROLLOUT_HELD && count_reached() == 2);
+    shut_down(10, 18);
+    EXPECT(run_for(200) == ROLLOUT_DONE);
+}
+
+TEST(rollout_a_scale_down_does_not_excuse_every_crash)
+{
+    setup_roster(DEFAULT_WAVES, 20);
+    shut_down(12, 20);
+    run_crashing(0, -1, 0);
+    EXPECT(r.state.phase != ROLLOUT_DONE && r.state.n_waves == 1 && count_reached() <= 4);
+}
+
+/* Of 20 units, wave 3 adds those from 2 to 9, and wave 4 the rest. Of 200, wave 3 adds 20 to 99. */
+TEST(rollout_later_waves_tell_crashes_from_a_scale_down)
+{
+    static const struct {
+        int units;
+        size_t wave, from, to;
+        enum rollout_phase outcome;
+    } cases[] = {
+        { 20, 3, 2, 10, ROLLOUT_UNDONE },   { 20, 4, 10, 20, ROLLOUT_UNDONE },
+        { 20, 3, 2, 5, ROLLOUT_DONE },      { 20, 3, 5, 15, ROLLOUT_DONE },
+        { 20, 4, 17, 20, ROLLOUT_DONE },    { 20, 4, 3, 18, ROLLOUT_DONE },
+        { 200, 3, 20, 40, ROLLOUT_UNDONE }, { 200, 3, 80, 125, ROLLOUT_DONE },
+    };
+    for (size_t i = 0; i < sizeof(cases) / sizeof(*cases); i++) {
+        setup_roster(DEFAULT_WAVES, cases[i].units);
+        run_to_wave(cases[i].wave);
+        shut_down(cases[i].from, cases[i].to);
+        EXPECT(run_for(200) == cases[i].outcome);
+    }
+}
+
+TEST(rollout_without_a_comparison_a_lost_majority_holds)
+{
+    static const enum rollout_phase outcomes[] = { ROLLOUT_DONE, ROLLOUT_HELD, ROLLOUT_UNDONE };
+    for (size_t i = 0; i < 3; i++) {
+        setup_roster("\"waves\":[{}],\"bake_s\":30", 12);
+        shut_down(0, 6 + 3 * i);
+        EXPECT(run_for(200) == outcomes[i]);
+    }
+}
+
+/* The old units have the even indexes, and their successors on other hosts the odd ones. */
+TEST(rollout_a_deployment_passes_in_every_wave)
+{
+    for (size_t wave = 1; wave <= 4; wave++)
+        for (size_t moves = 0; moves < 2; moves++)
+            for (size_t stride = 1; stride < 20; stride += 6) {
+                setup(DEFAULT_WAVES, 40);
+                facts.tracks = facts.trials = true;
+                for (size_t i = 1; i < 40; i += 2)
+                    census.clients[i].flags = 0;
+                run_to_wave(wave);
+                for (size_t n = 0; n < 20; n++) {
+                    size_t i = 2 * (n * stride % 20);
+                    shut_down(i, i + 1);
+                    run_for(3);
+                    start_again(i + moves);
+                    run_for(2);
+                }
+                EXPECT(run_for(300) == ROLLOUT_DONE);
+            }
+}
+
+TEST(rollout_successors_that_end_too_excuse_nothing)
+{
+    setup("\"waves\":[{}],\"bake_s\":30", 12);
+    facts.tracks = facts.trials = true;
+    for (size_t i = 4; i < 12; i++)
+        census.clients[i].flags = 0;
+    for (size_t first = 0; first < 8; first += 4) {
+        run_for(20);
+        shut_down(first, first + 4);
+        for (size_t i = first + 4; i < first + 8; i++)
+            start_again(i);
+    }
+    EXPECT(run_for(40) == ROLLOUT_HELD);
+}
+
+TEST(rollout_an_exit_long_after_the_change_is_not_suspect)
+{
+    setup_roster(HALF ",\"bake_s\":1,\"gates\":[{\"person\":1}]", 4);
+    r.state.n_approvals = 1;
+    step(1);
+    step(ROLLOUT_CRASH_LOOP_MS + 1000);
+    shut_down(0, 2);
+    EXPECT(run_for(100) == ROLLOUT_HELD && r.state.n_waves == 1);
+    EXPECT(!rollout_count_client_groups_by_status(&r.state, &census).suspects);
+}
+
+TEST(rollout_a_restart_that_was_asked_for_is_suspect_only_if_it_fails)
+{
+    for (int returns = 0; returns < 2; returns++) {
+        setup_roster(HALF ",\"bake_s\":30", 4);
+        census.clients[0].flags = ROLLOUT_IS_UNIT | ROLLOUT_HAS_BOOT_ID | ROLLOUT_NEEDS_RESTART;
+        census.clients[1].flags = census.clients[0].flags;
+        EXPECT(run_for(100) == ROLLOUT_HELD && says(r.state.why, "needs a restart"));
+        shut_down(0, 2);
+        EXPECT(run_for(50) == ROLLOUT_HELD && says(r.state.why, "to restart"));
+        EXPECT(count_reached() == 2);
+        for (size_t i = 0; i < 2 && returns; i++)
+            start_again(i);
+        EXPECT(run_for(100) == (returns ? ROLLOUT_DONE : ROLLOUT_UNDONE));
+        EXPECT(!r.state.roster.restarts);
+    }
+}
+
+TEST(rollout_clients_without_a_boot_id_may_disconnect_up_to_a_tenth)
+{
+    for (size_t gone = 1; gone <= 2; gone++) {
+        setup_roster("\"waves\":[{}],\"bake_s\":30", 12);
+        for (size_t i = 0; i < census.n; i++)
+            census.clients[i].flags &= ~(uint32_t)ROLLOUT_HAS_BOOT_ID;
+        step(1);
+        for (size_t i = 0; i < gone; i++)
+            census.clients[i].flags |= ROLLOUT_IS_GONE;
+        EXPECT(run_for(100) == (gone == 1 ? ROLLOUT_DONE : ROLLOUT_UNDONE));
+    }
+}
+
+TEST(rollout_a_repeated_job_without_a_boot_id_is_no_crash_loop)
+{
+    setup("\"waves\":[{}],\"bake_s\":30", 3);
+    facts.tracks = facts.trials = true;
+    census.n--;
+    step(1);
+    census.clients[census.n++].flags = ROLLOUT_IS_UNIT;
+    for (int i = 0; i < 2 * ROLLOUT_CRASH_LOOP_RESTARTS; i++)
+        replace_process(2);
+    EXPECT(run_for(30) == ROLLOUT_DONE);
+}
+
+/* The units end before their region's leader has seen the wave. */
+TEST(rollout_suspects_in_another_region_hold)
+{
+    struct rollout_region_report own = { 0 };
+    setup_roster(HALF, 4);
+    facts.wall_ms += 1000;
+    shut_down(0, 2);
+    report_again(&own);
+    EXPECT(own.verdict == ROLLOUT_HOLDS && says(own.why, "2 of 2 units ended soon"));
+    r.plan.away_s = 0;
+    report_again(&own);
+    EXPECT(own.verdict == ROLLOUT_BREAKS);
+}
+
+TEST(rollout_no_trial_is_stored_during_an_upgrade)
+{
+    setup(HALF, 4);
+    facts.tracks = true;
+    step(1);
+    census.clients[0].flags = ROLLOUT_IS_UNIT | ROLLOUT_NEEDS_RESTART;
+    run_for(2);
+    EXPECT(!says(rollout_state_encode(&r.state, &arena), "trial"));
+    EXPECT(r.state.roster.n == 2 && !r.state.roster.items[0].flags);
 }

@@ -49,7 +49,8 @@ struct rollout_tracked_processes rollout_read_tracked_processes_json(const struc
         .rebakes = (uint32_t)rollout_get_json_number_field(o, "rebakes"),
         .partial = jdoc_get_bool(o, "partial"),
         .populated = jdoc_get_bool(o, "populated"),
-        .vacated = jdoc_get_bool(o, "vacated")
+        .vacated = jdoc_get_bool(o, "vacated"),
+        .trial = rollout_trial_read(o),
     };
     if (!list->n || list->n > ROLLOUT_ROSTER_MAX)
         return r;
@@ -77,12 +78,14 @@ void rollout_write_tracked_processes_json(struct jsonw *w,
     rollout_write_json_field_if_true(w, "partial", r->partial);
     rollout_write_json_field_if_true(w, "populated", r->populated);
     rollout_write_json_field_if_true(w, "vacated", r->vacated);
+    rollout_trial_write(w, &r->trial);
     jsonw_put_array(w, "processes");
     for (size_t i = 0; i < r->n; i++) {
         const struct rollout_process *p = &r->items[i];
         const int64_t v[NUMBERS] = { p->bucket, p->id,          p->flags,        p->restarts,
                                      p->streak, p->disconnects, p->restarted_ms, p->left_ms };
-        if (omit_stable_processes && !p->restarts && !p->disconnects)
+        if (omit_stable_processes && !p->restarts && !p->disconnects &&
+            !rollout_process_ended_early(p))
             continue;
         jsonw_array(w);
         for (size_t k = 0; k < NUMBERS; k++)
@@ -187,6 +190,7 @@ struct update {
     const struct rollout_inputs *f;
     struct arena *arena;
     bool changed;
+    bool soon; /* the wave grew so recently that an exit may be due to the new values */
 };
 
 static struct update begin_update(struct rollout_state *s, const struct rollout_inputs *f,
@@ -197,7 +201,7 @@ static struct update begin_update(struct rollout_state *s, const struct rollout_
     if (s->roster.n)
         memcpy(items, s->roster.items, s->roster.n * sizeof(*items));
     s->roster.items = items;
-    return (struct update){ &s->roster, items, s, f, arena, false };
+    return (struct update){ &s->roster, items, s, f, arena, false, true };
 }
 
 static void remove_at(struct update *u, size_t i)
@@ -207,31 +211,56 @@ static void remove_at(struct update *u, size_t i)
     u->changed = true;
 }
 
+/* True if the process's exit says nothing about the new values: it had to restart, or it may be a
+ * recurring job of 0.2, which had no way to say so. */
+static bool was_meant_to_end(const struct rollout_process *p)
+{
+    const uint32_t job = ROLLOUT_JOINED_LATER | ROLLOUT_LACKS_BOOT_ID;
+    return p->flags & ROLLOUT_RESTART_ASKED ||
+           (!p->left_ms && (p->flags & (job | ROLLOUT_WAS_HEALTHY)) == job);
+}
+
 static void count_restart(struct update *u, struct rollout_process *p)
 {
     bool recent = u->f->wall_ms - p->restarted_ms < ROLLOUT_CRASH_LOOP_MS;
+    bool meant = was_meant_to_end(p);
+    u->roster->rebakes += (p->flags & ROLLOUT_RESTART_ASKED) != 0;
+    p->left_ms = 0;
+    p->flags &= ROLLOUT_WAS_HEALTHY | ROLLOUT_ON_TRIAL | ROLLOUT_LACKS_BOOT_ID |
+                (meant ? ROLLOUT_JOINED_LATER : 0U);
+    u->changed = true;
+    if (meant)
+        return;
     p->streak = recent ? p->streak + 1 : 1;
     p->restarts++;
     p->restarted_ms = u->f->wall_ms;
-    p->left_ms = 0;
-    p->flags &= ROLLOUT_WAS_HEALTHY;
     u->roster->restarts++;
     /* Start the wave's observation period over, unless the process is in a crash loop. The plan may
      * tolerate a few failing clients (errors_max), and their endless restarts must not keep the
      * wave from finishing. */
     u->roster->rebakes += p->streak <= ROLLOUT_CRASH_LOOP_RESTARTS;
-    u->changed = true;
+}
+
+static void note_restart_request(const struct update *u, struct rollout_process *p,
+                                 const struct rollout_client *c)
+{
+    if (c->flags & ROLLOUT_ACKED)
+        p->flags &= ~(uint32_t)ROLLOUT_RESTART_ASKED;
+    else if (c->flags & ROLLOUT_NEEDS_RESTART && u->f->trials)
+        p->flags |= ROLLOUT_RESTART_ASKED;
 }
 
 static void on_connected(struct update *u, struct rollout_process *p,
                          const struct rollout_client *c)
 {
-    /* If a client comes back after it was gone, only its boot_id label can show whether it merely
-     * reconnected or is a new process. If it has no such label, count a restart. */
-    if ((p->left_ms || p->flags & ROLLOUT_WAS_DISCONNECTED) && !(c->flags & ROLLOUT_HAS_BOOT_ID))
+    /* Without a boot_id label, a new process can have the identity of the one that shut down. */
+    if (p->left_ms && !(c->flags & ROLLOUT_HAS_BOOT_ID))
         count_restart(u, p);
     p->left_ms = 0;
-    p->flags &= ~(uint32_t)(ROLLOUT_WAS_DISCONNECTED | ROLLOUT_WAS_CRITICAL);
+    note_restart_request(u, p, c);
+    p->flags &=
+        ~(uint32_t)(ROLLOUT_WAS_DISCONNECTED | ROLLOUT_WAS_CRITICAL | ROLLOUT_LACKS_BOOT_ID);
+    p->flags |= u->f->trials && !(c->flags & ROLLOUT_HAS_BOOT_ID) ? ROLLOUT_LACKS_BOOT_ID : 0U;
     p->flags |= c->flags & ROLLOUT_HEALTHY ? ROLLOUT_WAS_HEALTHY : 0U;
     p->flags |= c->flags & ROLLOUT_CRITICAL ? ROLLOUT_WAS_CRITICAL : 0U;
 }
@@ -246,10 +275,13 @@ static void on_gone(struct update *u, struct rollout_process *p, const struct ro
 {
     if (p->left_ms)
         return;
+    note_restart_request(u, p, c);
     if (c->flags & ROLLOUT_LEFT && !(p->flags & ROLLOUT_WAS_CRITICAL)) {
         p->left_ms = u->f->wall_ms;
-        p->flags &= ~(uint32_t)ROLLOUT_WAS_DISCONNECTED;
+        p->flags &= ~(uint32_t)(ROLLOUT_WAS_DISCONNECTED | (u->soon ? 0 : ROLLOUT_ON_TRIAL));
         u->roster->vacated = true;
+        /* A successor on another host must also show that it can run for a whole bake time. */
+        u->roster->rebakes += (p->flags & ROLLOUT_ON_TRIAL) != 0;
     } else if (!(p->flags & ROLLOUT_WAS_DISCONNECTED) && !u->f->census->silent.len &&
                c->gone_ms >= DISCONNECTED_MS && c->gone_ms < elapsed_ms + 2 * DISCONNECTED_MS) {
         p->flags |= ROLLOUT_WAS_DISCONNECTED;
@@ -298,7 +330,10 @@ static void add(struct update *u, const struct rollout_client *c, uint32_t flags
                                              .id = c->process,
                                              .flags = flags,
                                              .name = utf8_truncate(name, NAME_BYTES_MAX) };
-    on_connected(u, &u->items[at], c);
+    if (c->flags & ROLLOUT_IS_GONE)
+        on_gone(u, &u->items[at], c, 0);
+    else
+        on_connected(u, &u->items[at], c);
     u->changed = true;
 }
 
@@ -337,6 +372,19 @@ static bool has_left_for_good(const struct rollout_process *p, const struct roll
            wall_ms - p->left_ms > (p->restarts ? ROLLOUT_CRASH_LOOP_MS : plan->away_s * 1000);
 }
 
+/* The count is stored because a member that restarts forgets the clients that have left. */
+static void count_others_ended(struct update *u)
+{
+    struct rollout_trial *t = &u->roster->trial;
+    if (!t->wave || !u->soon)
+        return;
+    uint32_t ended = rollout_trial_measure(u->state, u->f->census, u->f->wall_ms).others_ended;
+    if (ended > t->others_ended) {
+        t->others_ended = ended;
+        u->changed = true;
+    }
+}
+
 bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct rollout_state *s,
                                       const struct rollout_inputs *inputs, int64_t elapsed_ms,
                                       struct arena *arena)
@@ -349,6 +397,8 @@ bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct ro
     }
     struct update u = begin_update(s, inputs, arena);
     size_t absent = 0;
+    u.soon = inputs->wall_ms - s->roster.grown_ms < plan->bake_s * 1000 + ROLLOUT_CRASH_LOOP_MS;
+    count_others_ended(&u);
     for (size_t i = u.roster->n; i-- > 0;) {
         struct rollout_process *p = &u.items[i], before = *p;
         struct sighting seen = find_in_census(inputs->census, p);
@@ -357,8 +407,13 @@ bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct ro
         else if (seen.gone)
             on_gone(&u, p, seen.gone, elapsed_ms);
         absent += !seen.connected;
+        /* A process that does not return from its restart may be unable to start with the new
+         * values, so it stays on trial as a suspect. */
+        bool for_good = has_left_for_good(p, plan, inputs->wall_ms);
+        if (for_good)
+            p->flags &= ~(uint32_t)ROLLOUT_RESTART_ASKED;
         u.changed = u.changed || p->flags != before.flags || p->left_ms != before.left_ms;
-        if (has_left_for_good(p, plan, inputs->wall_ms))
+        if (for_good && !(p->flags & ROLLOUT_ON_TRIAL))
             remove_at(&u, i);
         else if (p->flags & ROLLOUT_WAS_DISCONNECTED)
             merge_with_successor(&u, i);
@@ -371,18 +426,64 @@ bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct ro
     return u.changed;
 }
 
+/* Returns the flags of a process that the current wave has reached. A client that sends no
+ * acknowledgements is not on trial, because it may be a job. */
+static uint32_t trial_flags(const struct update *u, const struct rollout_client *c)
+{
+    if (!u->f->trials || c->flags & ROLLOUT_IS_SILENT)
+        return 0;
+    return ROLLOUT_ON_TRIAL | (c->flags & ROLLOUT_RESTARTS ? ROLLOUT_RESTART_ASKED : 0U);
+}
+
+/* Adds the processes of the current wave. Outside the home region, the leader sees the wave only
+ * after its clients do, so some may have ended already. */
+static void add_newest(struct update *u, int64_t grown_ms)
+{
+    for (size_t i = 0; i < u->f->census->n; i++) {
+        const struct rollout_client *c = &u->f->census->clients[i];
+        if (rollout_first_wave_for_client(u->state, c->place) != u->state->n_waves ||
+            rollout_find_tracked_process(u->roster, c))
+            continue;
+        bool ended = c->flags & ROLLOUT_LEFT && c->gone_ms < u->f->wall_ms - grown_ms;
+        if (is_tracked(u, c) || (ended && trial_flags(u, c))) {
+            add(u, c, trial_flags(u, c));
+            u->roster->trial.processes += ended;
+        }
+    }
+}
+
+/* Begins the trial of a new wave, or updates it for a wave that has grown. */
+static void update_trial(struct update *u, int64_t grown_ms)
+{
+    struct rollout_trial *t = &u->roster->trial;
+    if (t->wave != u->state->n_waves) {
+        *t = (struct rollout_trial){ .began_ms = grown_ms, .wave = (uint32_t)u->state->n_waves };
+        for (size_t i = 0; i < u->roster->n; i++)
+            u->items[i].flags &= ~(uint32_t)ROLLOUT_ON_TRIAL;
+    }
+    struct rollout_trial now = rollout_trial_measure(u->state, u->f->census, u->f->wall_ms);
+    /* The units that have ended since the wave began still belong to the comparison. */
+    bool shrunk = t->refills && t->others > now.others + now.processes;
+    t->others = shrunk ? t->others - now.processes : now.others;
+    t->processes = now.processes;
+    for (size_t i = 0; i < u->roster->n; i++)
+        t->processes += u->items[i].left_ms && u->items[i].flags & ROLLOUT_ON_TRIAL;
+}
+
 /* Rebuilds the list of tracked processes after more clients have been given the new values. If not
  * all processes fit, those of the newest wave have priority.
  *
  * Processes that have vanished are dropped. They no longer matter, because the gates have since
  * passed or were skipped. */
 void rollout_start_tracking_processes(struct rollout_state *s, const struct rollout_inputs *inputs,
-                                      struct arena *arena)
+                                      int64_t grown_ms, struct arena *arena)
 {
     struct update u = begin_update(s, inputs, arena);
+    if (inputs->trials && s->n_waves)
+        update_trial(&u, grown_ms);
     for (size_t i = u.roster->n; i-- > 0;) {
         struct rollout_process *p = &u.items[i];
-        bool clean = !p->restarts && !p->disconnects;
+        bool clean = !p->restarts && !p->disconnects && !(p->flags & ROLLOUT_ON_TRIAL);
         p->flags &= ~(uint32_t)ROLLOUT_JOINED_LATER;
         if (find_in_census(inputs->census, p).connected ? clean : !p->left_ms)
             remove_at(&u, i);
@@ -390,13 +491,13 @@ void rollout_start_tracking_processes(struct rollout_state *s, const struct roll
     u.roster->region = inputs->region;
     u.roster->grown_ms = inputs->wall_ms;
     u.roster->partial = u.roster->vacated = false;
-    for (int older = 0; older < 2; older++)
-        for (size_t i = 0; i < inputs->census->n; i++) {
-            const struct rollout_client *c = &inputs->census->clients[i];
-            if (is_tracked(&u, c) && !rollout_find_tracked_process(u.roster, c) &&
-                (older || rollout_first_wave_for_client(s, c->place) == s->n_waves))
-                add(&u, c, 0);
-        }
+    if (s->n_waves)
+        add_newest(&u, grown_ms);
+    for (size_t i = 0; i < inputs->census->n; i++) {
+        const struct rollout_client *c = &inputs->census->clients[i];
+        if (is_tracked(&u, c) && !rollout_find_tracked_process(u.roster, c))
+            add(&u, c, 0);
+    }
 }
 
 /* ---- counting ---- */
@@ -428,18 +529,52 @@ static bool is_expected_to_stay(const struct rollout_process *p)
 
 int64_t rollout_count_crashing_and_vanished_clients(const struct rollout_tracked_processes *r,
                                                     const struct rollout_census *c,
-                                                    struct rollout_counts *counts)
+                                                    struct rollout_counts *counts, int64_t *unsure)
 {
     int64_t lost = 0;
+    const struct rollout_process *an_unsure = NULL;
     for (size_t i = 0; i < r->n; i++) {
         const struct rollout_process *p = &r->items[i];
         struct sighting s = find_in_census(c, p);
         if (p->streak >= ROLLOUT_CRASH_LOOP_RESTARTS)
             count_unit_once(&counts->looping, &counts->a_looping, p);
+        else if (!s.connected && !p->left_ms && p->flags & ROLLOUT_LACKS_BOOT_ID)
+            count_unit_once(unsure, &an_unsure, p);
         else if (!s.connected && is_expected_to_stay(p))
             count_unit_once(&lost, &counts->a_lost, p);
         else if (s.connected && lacks_registration(p, s.connected))
             count_unit_once(&counts->unregistered, &counts->a_unregistered, p);
     }
     return lost;
+}
+
+void rollout_count_suspects(const struct rollout_state *s, const struct rollout_census *c,
+                            struct rollout_counts *counts)
+{
+    const struct rollout_tracked_processes *r = &s->roster;
+    const struct rollout_process *a_tried = NULL;
+    int64_t missing = r->trial.processes;
+    counts->trial = r->trial;
+    for (size_t i = 0; i < r->n; i++) {
+        const struct rollout_process *p = &r->items[i];
+        bool ended =
+            p->left_ms || !(p->flags & ROLLOUT_LACKS_BOOT_ID || find_in_census(c, p).connected);
+        /* A process that came later and has ended too cancels out a running one. Otherwise a
+         * supervisor that starts each successor on another host would hide all crashes. */
+        missing += ended && p->flags & ROLLOUT_JOINED_LATER;
+        if (!(p->flags & ROLLOUT_ON_TRIAL))
+            continue;
+        count_unit_once(&counts->tried, &a_tried, p);
+        if (ended && p->flags & ROLLOUT_RESTART_ASKED)
+            counts->a_restarting = p;
+        else if (ended)
+            count_unit_once(&counts->suspects, &counts->a_suspect, p);
+    }
+    if (!counts->suspects && !counts->a_restarting)
+        return;
+    missing -= rollout_trial_measure(s, c, 0).processes;
+    if (missing < counts->suspects)
+        counts->suspects = missing > 0 ? missing : 0;
+    if (missing <= 0)
+        counts->a_restarting = NULL;
 }

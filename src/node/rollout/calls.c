@@ -128,6 +128,18 @@ static bool may_use_gate(const struct request_state *a, const struct rollout_gat
                call_acl_resource_for_key(CALL_READ, gate_permission_key(g, &a->call->arena)));
 }
 
+/* Under 0.2, whoever could roll a key out could name a hook, so keys of that time keep this rule.
+ * It does not extend to queries, which would reveal every metric. */
+static bool may_name_any_hook(const struct machine *m, const struct rollout_plan *p)
+{
+    for (size_t i = 0; i < p->n_changes; i++) {
+        const struct kv_version *v = kv_get(m->kv, p->changes[i].key, 0);
+        if (v && machine_is_legacy(m, kv_create_revision(v)))
+            return true;
+    }
+    return false;
+}
+
 /* Checks that the caller is allowed to use the gates that it has specified. A gate that is required
  * by a guard needs no permission. Returns false after responding with an error. */
 static bool authorize_gates(struct request_state *a)
@@ -136,7 +148,8 @@ static bool authorize_gates(struct request_state *a)
     struct arena *arena = &a->call->arena;
     for (size_t i = s->n_guard_gates; i < s->rollout.plan.n_gates; i++) {
         const struct rollout_gate *g = &s->rollout.plan.gates[i];
-        if (may_use_gate(a, g))
+        if (may_use_gate(a, g) || (g->kind == ROLLOUT_HOOK &&
+                                   may_name_any_hook(&a->call->node->machine, &s->rollout.plan)))
             continue;
         struct span key = gate_permission_key(g, arena);
         return reject(

@@ -254,7 +254,11 @@ static bool acknowledges(struct client_scan *x, const struct delivery_row *row)
         return false;
     if (x->polls)
         return row->poll_due_ms > x->now_ms || had_new_values(x, false, row->revision);
-    return row->acks || row->revision || row->failed;
+    /* Under 0.2, "runs": 0 was no promise to acknowledge. Its clients have neither a boot_id nor a
+     * resolved view. */
+    bool promises =
+        row->acks && (x->client.flags & ROLLOUT_HAS_BOOT_ID || (row->resolves && !row->reads));
+    return promises || row->revision || row->failed || row->restart_revision;
 }
 
 static void begin_client(struct client_scan *x, const struct delivery_row *row)
@@ -338,6 +342,8 @@ static void visit(void *context, const struct delivery_row *row)
         (had_new_values(x, false, row->revision) || had_new_values(x, false, row->failed)))
         c->flags |= ROLLOUT_HAS_READ;
     x->behind = x->behind || (speaks && !had_new_values(x, flags, row->revision));
+    if (speaks && had_new_values(x, flags, row->restart_revision))
+        c->flags |= ROLLOUT_NEEDS_RESTART;
     if (row->error.len && had_new_values(x, flags, row->failed)) {
         c->flags |= ROLLOUT_FAILED;
         c->error = tagged_error(x, row);

@@ -315,6 +315,17 @@ static void canary_leaves(void)
     query_answer = good_query;
 }
 
+/* No leader sees both exits. */
+static void crash_under_each_leader(void)
+{
+    faults = false;
+    start("");
+    UNTIL(observed.vacated && leader());
+    faults = true;
+    lose_leader(NULL, 0);
+    faults = false;
+}
+
 static const char *register_canary(struct program *p)
 {
     ask("POST /v1/register", p->who, "{\"service\":\"shop\",\"port\":80,\"ttl_s\":3600}");
@@ -375,6 +386,7 @@ static struct story {
     { "the canary stays deregistered", canary_deregisters, RUNS_IT, "not registered", 1, 0 },
     { "a program is lost at the end", lost_in_last_wave, RUNS_IT, "disconnected", 0, 0 },
     { "programs only poll", only_pollers, POLLS, NULL, 0, 0 },
+    { "crashes run shutdown hooks", crash_under_each_leader, CRASHES_IN_ORDER, "ended soon", 1, 0 },
 };
 enum { STORIES = sizeof(stories) / sizeof(*stories) };
 
@@ -393,7 +405,7 @@ static void begin(const struct story *s)
     for (int i = 0; i < MEMBERS; i++)
         revive(&hosts[i], 0);
     observer_begin(0);
-    UNTIL(leader() && leader()->node->machine.level >= MACHINE_LEVEL_ROSTER);
+    UNTIL(leader() && leader()->node->machine.level >= MACHINE_LEVEL_0_4);
     ask("POST /v1/txn", NULL, CHANGES("old"));
     observer_begin(number_at(request.answer, "revision"));
     programs_begin(observed.revision, s->reaction);
@@ -408,7 +420,8 @@ static void check_outcome(const struct story *s)
         (s->wave && observed.wave != s->wave))
         violated("%s: it is %s in wave %zu: %s", s->name, rollout_phase_name(observed.phase),
                  observed.wave, observed.why);
-    if (s->wave == 1 && __builtin_popcount(observed.ever) != 1)
+    int replacements = s->reaction == CRASHES_IN_ORDER;
+    if (s->wave == 1 && __builtin_popcount(observed.ever) > 1 + replacements)
         violated("%s: more than the canary had it: %03x", s->name, observed.ever);
     for (const struct program *p = programs; p < programs + PROGRAMS; p++) {
         UNTIL(p->dead || p->has[0] == done);

@@ -96,6 +96,11 @@ static void poll_config(void *context, uint64_t member)
     world_call(world_us + 5 * MS, poll_config, p, member);
 }
 
+static bool is_subscribed(const struct program *p)
+{
+    return p->line.open && p->line.upgraded && world_us - p->heard_us > 100 * MS;
+}
+
 static void tick(void *context, uint64_t count)
 {
     struct program *p = context;
@@ -106,8 +111,12 @@ static void tick(void *context, uint64_t count)
     if (!p->line.open && world_us >= p->away_until_us) {
         p->heard_us = world_us;
         cable_open(&p->line, &hosts[world_below(MEMBERS)], "GET /v1/subscribe",
-                   p->boots ? arena_format(&memory, "%s; boot_id=%d", p->who, p->boots) : p->who,
-                   NULL);
+                   arena_format(&memory, "%s; boot_id=%d", p->who, p->boots), NULL);
+    }
+    if (reaction == CRASHES_IN_ORDER && p->ran && is_subscribed(p)) {
+        cable_say(&p->line, "{\"type\":\"leave\"}"); /* as a shutdown hook does */
+        p->dead = true;
+        return;
     }
     if (reaction == LOOPS && p->has[0] && count % 5 == 0)
         program_reboot(p);

@@ -30,7 +30,7 @@ int64_t number_at(const struct jdoc *o, const char *name);
 
 /* ---- programs.c ---- */
 
-enum reaction { RUNS_IT, REPORTS_ERROR, CRASHES, RESTARTS, LOOPS, POLLS };
+enum reaction { RUNS_IT, REPORTS_ERROR, CRASHES, CRASHES_IN_ORDER, RESTARTS, LOOPS, POLLS };
 struct program {
     struct cable line;
     const char *who;

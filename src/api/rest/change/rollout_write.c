@@ -172,13 +172,15 @@ static void roster_write(struct jsonw *w, const struct rollout_tracked_processes
     jsonw_put_array(w, "unstable");
     for (size_t i = 0; i < r->n; i++) {
         const struct rollout_process *p = &r->items[i];
-        if (!p->restarts && !p->disconnects)
+        if (!p->restarts && !p->disconnects && !rollout_process_ended_early(p))
             continue;
         jsonw_object(w);
         jsonw_put_text_if_set(w, "name", p->name);
         jsonw_put_number(w, "restarts", p->restarts);
         jsonw_put_number(w, "disconnects", p->disconnects);
         jsonw_put_bool(w, "crash_loop", p->streak >= ROLLOUT_CRASH_LOOP_RESTARTS);
+        if (rollout_process_ended_early(p))
+            jsonw_put_bool(w, "ended", true);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -332,6 +334,8 @@ static const char *client_state(uint32_t flags)
         return flags & ROLLOUT_LEFT ? "left" : "gone";
     if (!(flags & ROLLOUT_DELIVERED))
         return "waiting";
+    if (flags & ROLLOUT_NEEDS_RESTART)
+        return "needs_restart";
     if (flags & ROLLOUT_IS_SILENT)
         return "silent";
     return flags & ROLLOUT_ACKED ? "running" : "behind";
