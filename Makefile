@@ -13,6 +13,7 @@
 # make sim         whole clusters in a false world for SECONDS=60; SEED=7 replays one, step by step
 # make mutants     puts known bugs into the code, one at a time: a simulator has to find each
 # make race        unit tests and the black-box suite under ThreadSanitizer
+# make compat      each release's suite and clients against this tree; R=0.2, P=clients, T=name select
 # make page        the page at /ui/ in Chromium: main paths, accessibility; PICTURES=docs/ui makes new ones
 # make conformance the black-box suite, and those of packaged clients, on Debian's etcd and ./confman
 # make formal      spin checks the model of Raft: minutes; T=ask_early runs one search
@@ -145,6 +146,10 @@ LIBRARY  = build/lib/libconfman.so.$(SOVERSION) build/lib/libconfman.a
 # tests/client/driver.c with the library of any mode in it: for sanitizers.
 $O/tests/client/driver.o: CFLAGS += -Isrc/libconfman -Wno-conversion
 $O/driver: $(LIB_SRC) $O/tests/client/driver.o ; $(LINK) $(LIB_USES)
+# A release's driver, compiled with that release's header, with today's library in it.
+$O/releases/%/driver: $(LIB_SRC) build/releases/%/build/old/tests/client/driver.o
+	@mkdir -p $(@D)
+	$(LINK) $(LIB_USES)
 libconfman: ; +@$(MAKE) --no-print-directory $(JOBS) MODE=lib $(LIBRARY)
 # nodelete: a name lookup can outlive its client, so dlclose must not unmap the code.
 build/lib/libconfman.so.$(SOVERSION): $(LIB_SRC)
@@ -264,6 +269,9 @@ race: libconfman
 conformance: all
 	@tools/deps.sh conformance
 	+@tests/run.sh conformance
+compat:
+	@tools/deps.sh check
+	@tests/run.sh compat $(if $(R),--release '$(R)') $(if $(P),--part '$(P)') -k '$(T)'
 page: all
 	@tools/deps.sh check
 	@PICTURES='$(PICTURES)' PAGE_TESTS='$(T)' tests/py -m pytest -q -s tests/web
@@ -375,7 +383,7 @@ format:
 	clang-format-14 -i $$(git ls-files '*.c' '*.h')
 help: ; @sed -n 's/^# make/make/p' Makefile
 clean: ; rm -rf build confman
-.PHONY: all binary libconfman objects fuzzers run demo test check tidy lint unit stories server cluster fuzz mutants race page conformance formal soak bench cover install uninstall deb \
+.PHONY: all binary libconfman objects fuzzers run demo test check tidy lint unit stories server cluster fuzz mutants race compat page conformance formal soak bench cover install uninstall deb \
         dist release docs format help clean always
 # What is generated is kept, also when a build stops half-way.
 .SECONDARY:

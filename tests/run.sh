@@ -2,6 +2,7 @@
 # Runs one stage of tests for the Makefile: run.sh test|check|heavy|conformance. Each step leaves
 # its log in build/STAGE, and the run ends with one line "N passed, N failed, N skipped".
 # run.sh totals FOLDER... prints that line for stages that have run.
+# run.sh compat OPTION... passes the options to tests/compat/run.py.
 # shellcheck disable=SC2086 # $make, $pytest and $serial are commands with their options
 set -u
 cd "$(dirname "$0")/.." || exit 1
@@ -139,6 +140,8 @@ stage_check() {
     } &
     step browser env CONFMAN_BIN=build/quick/confman tests/py -m pytest -q tests/web
     wait "$builds"
+    in_memory step compat env CONFMAN_BIN=build/quick/confman tests/py tests/compat/run.py \
+        --quick -n 2 &
     step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest -n 2 tests/cluster/scenarios_test.py \
         tests/server/client_test.py
     in_memory step races tests/sanitized.sh tsan $pytest -n 2 -m races
@@ -181,6 +184,10 @@ totals)
     shift
     totals "$@"
     ;;
+compat)
+    shift
+    in_memory tests/py tests/compat/run.py "$@"
+    ;;
 test | check | heavy | conformance)
     logs=build/$stage
     rm -rf "$logs"
@@ -191,7 +198,7 @@ test | check | heavy | conformance)
     totals "$logs"
     ;;
 *)
-    echo "usage: tests/run.sh test|check|heavy|conformance|totals" >&2
+    echo "usage: tests/run.sh test|check|heavy|conformance|compat|totals" >&2
     exit 2
     ;;
 esac

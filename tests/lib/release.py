@@ -32,11 +32,13 @@ class Release(NamedTuple):
         folder = os.path.join(FOLDER, self.name)
         if os.path.isdir(folder):
             return folder
-        source = subprocess.run(["git", "archive", self.commit], cwd=ROOT, capture_output=True)
-        if source.returncode:
+        try:
+            source = subprocess.run(["git", "archive", self.commit], cwd=ROOT, check=True,
+                                    capture_output=True)
+        except (OSError, subprocess.CalledProcessError):
             raise RuntimeError(
-                f"release {self.name} is commit {self.commit[:8]}, which is not in this tree's "
-                "history: use a full clone, or run `git fetch --unshallow`")
+                f"release {self.name} is commit {self.commit[:8]}, which git cannot find here: "
+                "use a full clone, or run `git fetch --unshallow`") from None
         os.makedirs(FOLDER, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=FOLDER) as work:
             fresh = os.path.join(work, self.name)
