@@ -6,6 +6,11 @@
 #include <string.h>
 #include <unistd.h>
 
+#ifndef SERVER
+#define SERVER "confman-server"
+#define CLIENT "confman-client"
+#endif
+
 static bool has_words(char **argv, const char *first, const char *second)
 {
     for (; argv[0] && argv[1]; argv++)
