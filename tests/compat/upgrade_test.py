@@ -28,7 +28,7 @@ WRITES = [
     "config set shop/db/host staging.db --environment staging",
     "config set shop/db/host prod.db --environment prod",
     'flag set checkout {"percentage":30}',
-    'flag set banner {"enabled":true}',
+    'flag set banner {"variants":{"on":true,"off":false},"defaultVariant":"on"}',
     "flag disable banner",
     "secret put db user=shop password=one",
     "secret put db user=shop password=two",
@@ -243,8 +243,8 @@ def test_members_are_upgraded_one_at_a_time():
             assert upgraded.node.stop() == 0
             upgraded.node.start().wait_ready()
             for i, writer in enumerate(sites):
-                line = f"config set shop/step {step}{i}"
+                line = f"config set shop/step step-{step}-{i}"
                 wait_until(lambda: writer.attempt(line).returncode == 0, 30, line)
-                assert [s.cli("config get shop/step --consistency linearizable").strip()
-                        for s in sites] == [f"{step}{i}"] * 3
+                path = "config/shop/step?consistency=linearizable"
+                assert [s.get(path)["value"] for s in sites] == [line.split()[-1]] * 3
         sites[0].wait_for_version(todays_level())
