@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <string.h>
 #include "cli/cmd/cmd.h"
+#include "cli/upgrade/upgrade.h"
 #include "node/node.h"
 
 static bool is_called(const char *path, const char *name)
@@ -26,6 +27,8 @@ static int docs(const char *what)
         return cli_print_commands_tsv();
     if (strcmp(what, "cli") == 0)
         return cli_print_markdown_docs();
+    if (strcmp(what, "upgrade-steps") == 0)
+        return upgrade_print_markdown();
     int status = node_docs(what);
     return strcmp(what, "man") == 0 ? cli_print_man_page() : status;
 }
