@@ -99,7 +99,8 @@ static void apply_context(struct options *o, const struct context *c)
     /* Log in with the context's user and password if there is no login token. A command that runs a
      * child process, such as `confman run`, prefers the password even to a stored token, because
      * the process may outlive the token. */
-    if (!o->token && (!c->token || (c->login_is_renewable && o->command)))
+    bool logs_in = !o->verb || !o->verb->anonymous || o->password_file || c->password_file;
+    if (logs_in && !o->token && (!c->token || (c->login_is_renewable && o->command)))
         default_to(&o->user, c->user);
     if (c->user && (!o->user || strcmp(o->user, c->user) == 0))
         default_to(&o->password_file, c->password_file);

@@ -71,6 +71,8 @@ struct cli_verb {
     /* The verb concerns the specific member that it connects to, so it must not fail over to
      * another. */
     bool per_member;
+    /* The server needs no login for the verb, so it never asks for the context's password. */
+    bool anonymous;
     /* The verb calls cli_prompt_confirmation itself, once it knows what it would destroy. */
     bool confirms;
     bool forwards; /* the verb's etcd requests are forwarded to the home region of their keys */

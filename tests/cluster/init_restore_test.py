@@ -212,6 +212,17 @@ class Recovery(unittest.TestCase):
         self.assertIn("us1", us.root("get", "local").stdout)
         wait_until(lambda: "lack deletions" in str(status(us)["alarms"]), 60, "us raises lost")
 
+    def test_unsealing_needs_no_login(self):
+        a = self.enterContext(Site()).machine("a")
+        a.init()
+        a.start().root("seal", "seal")
+        self.assertIn("sealed       no", a.run("seal", "unseal").stdout)
+        self.assertIn("true", a.run("auth", "status").stdout)
+        a.json("seal", "migrate", "shamir", "--shares", 2, "--threshold", 2)
+        a.root("seal", "seal")
+        self.assertIn("--share-file", a.run("seal", "unseal", status=2).stderr)
+        self.assertEqual(a.metric("confman_unseal_refused_total"), 0)
+
     def test_unsealing_needs_no_leader_after_a_crash(self):
         site = self.enterContext(Site())
         a, vault = site.machine("a"), "127.0.0.1:%d" % free_port()

@@ -52,7 +52,8 @@ static const struct cli_verb auth_verbs[] = {
     { "disable", VERB_WRITES, auth_disable, .text = "allow all requests without authentication",
       .would = "disable authentication",
       .risk = "Anyone who can connect can then read and change everything." },
-    { "status", VERB_READS, auth_status, .text = "show whether authentication is enabled" },
+    { "status", VERB_READS, auth_status, .text = "show whether authentication is enabled",
+      .anonymous = true },
     { "can-i USER VERB RESOURCE", VERB_READS, cli_run_can_i_command,
       .text = "show whether a user may perform an action, and which role, policy or guard "
               "decides; exits with 0 for yes, 1 for no, and 2 or more for an error",

@@ -42,28 +42,64 @@ static void print_shares(const json_t *a)
          "with them, too.");
 }
 
-/* Only a seal in shares wants one, or an open member that waits for a seal that lost. Unsealing
- * needs neither a login nor a leader, but the status does, so it may be unavailable. A login
- * may then be impossible too, as in a region that waits to be added, so this turns it off in o. */
-static int share_body(struct options *o, struct buf *body)
+static void print_answer(const struct options *o, const json_t *a)
+{
+    if (o->json) {
+        door_print(a, false);
+        putchar('\n');
+    } else if (json_object_get(a, "keys")) {
+        print_shares(a);
+    } else {
+        print_status(a);
+    }
+}
+
+/* Only a seal in shares wants one, or an open member that waits for a seal that lost. */
+static bool wants_share(const json_t *status)
+{
+    return strcmp(jsonr_get_string(status, "type"), "shamir") == 0 ||
+           (!jsonr_get_bool(status, "sealed") && json_object_get(status, "waits_for"));
+}
+
+/* Unseals without a share, and sets *wants if the member needs one. *done is the status if not. */
+static int try_without_share(const struct options *o, bool *wants, json_t **done)
+{
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/seal/unseal");
+    int status = door_post_expecting(o, &path, SPAN_NONE, "share of the seal", wants, done);
+    buf_close(&path);
+    *wants = *wants || (status == EXIT_DONE && wants_share(*done));
+    if (!*wants)
+        return status;
+    json_decref(*done);
+    *done = NULL;
+    return EXIT_DONE;
+}
+
+/* Unsealing needs neither a login nor a leader, but the status does, so it may be unavailable. A
+ * login may then be impossible too, as in a region that waits to be added, so this turns it off in
+ * o. If finding out whether a share is needed has unsealed the member, *done is the response. */
+static int share_body(struct options *o, struct buf *body, json_t **done)
 {
     struct buf share, path;
     struct jsonw w;
+    int status = EXIT_DONE;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/seal");
     json_t *now = door_try(o, "GET", &path, SPAN_NONE);
-    const char *type = json_string_value(json_object_get(now, "type"));
-    bool wants = !type || strcmp(type, "shamir") == 0 ||
-                 (!jsonr_get_bool(now, "sealed") && json_object_get(now, "waits_for"));
+    bool wants = !now || wants_share(now);
     if (!now)
         o->token = "";
+    if (!now && !option_text(o, "share-file"))
+        status = try_without_share(o, &wants, done);
     json_decref(now);
     buf_close(&path);
-    if (!wants)
-        return EXIT_DONE;
+    if (status != EXIT_DONE || !wants)
+        return status;
     buf_open(&share, &cli_heap);
-    int status = credentials_password(option_text(o, "share-file"),
-                                      "a share of the seal's key (empty: none)", false, &share);
+    status = credentials_password(option_text(o, "share-file"),
+                                  "a share of the seal's key (empty: none)", false, &share);
     if (status == EXIT_DONE) {
         jsonw_open(&w, body);
         jsonw_object(&w);
@@ -88,7 +124,7 @@ static void shares_body(const struct options *o, const char *type, struct buf *b
 static int seal_verb(const struct options *o, const char *verb, struct buf *path, struct buf *body)
 {
     struct options caller = *o;
-    json_t *a;
+    json_t *a = NULL;
     bool status_only = strcmp(verb, "status") == 0, migrate = strcmp(verb, "migrate") == 0;
     bool init = strcmp(verb, "init") == 0;
     int status = EXIT_DONE;
@@ -103,16 +139,12 @@ static int seal_verb(const struct options *o, const char *verb, struct buf *path
     if (init || migrate)
         shares_body(o, migrate ? o->args[1] : "shamir", body);
     else if (strcmp(verb, "unseal") == 0)
-        status = share_body(&caller, body);
-    if (status == EXIT_DONE)
+        status = share_body(&caller, body, &a);
+    if (status == EXIT_DONE && !a)
         status = door_ask(&caller, status_only ? "GET" : "POST", path, buf_all(body), &a);
-    if (status == EXIT_DONE && a) {
-        if (json_object_get(a, "keys"))
-            print_shares(a);
-        else
-            print_status(a);
-        json_decref(a);
-    }
+    if (status == EXIT_DONE && a)
+        print_answer(o, a);
+    json_decref(a);
     return status;
 }
 
@@ -276,7 +308,7 @@ static const struct cli_verb seal_verbs[] = {
       .destroys_with = "renew", .per_member = true },
     { "unseal", VERB_WRITES, run_seal, .text = "submit one key share to this member",
       .options = { &opt_share_file }, .ignores = "renew shares threshold",
-      .would = "unseal this member", .per_member = true },
+      .would = "unseal this member", .per_member = true, .anonymous = true },
     { "seal", VERB_WRITES, run_seal, .text = "erase the key from this member's memory",
       .ignores = "renew share-file", .would = "seal this member", .per_member = true },
     { "rotate", VERB_WRITES, run_seal, .text = "create a new root key", .ignores = "renew",

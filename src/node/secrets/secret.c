@@ -447,8 +447,11 @@ static void unseal(struct call *call)
     struct secret_ask *a = call->rest->secret;
     enum err e = seal_unseal(call->node, a);
     cipher_wipe((void *)(uintptr_t)a->data.data, a->data.len);
-    call->node->metrics.unseal_refused += e == ERR_SHARE;
-    audit_log_seal_action(call, true, e);
+    /* A client without a login sends no share at first, to learn whether one is needed. */
+    if (e != ERR_SHARE || a->data.len) {
+        call->node->metrics.unseal_refused += e == ERR_SHARE;
+        audit_log_seal_action(call, true, e);
+    }
     if (e == ERR_OK)
         respond_status(call);
     else
