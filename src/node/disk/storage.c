@@ -81,7 +81,7 @@ static enum err read_identity(struct storage *s, struct file *f, const char *pat
     enum err e = file_size(f, &size);
     if (e == ERR_OK && (size < IDENTITY_BYTES_1 || size > IDENTITY_BYTES_MAX))
         return storage_format_path_error(ERR_CORRUPT, why, path,
-                                         "has the wrong size; restore the directory from a backup");
+                                         "has the wrong size; " STORAGE_REPAIR);
     if (e == ERR_OK)
         e = file_read(f, 0, bytes, size);
     if (e != ERR_OK)
@@ -96,8 +96,7 @@ static enum err read_identity(struct storage *s, struct file *f, const char *pat
     bool first = format == 1 && size == IDENTITY_BYTES_1;
     bool whole = first || (format == IDENTITY_FORMAT && size == IDENTITY_BYTES);
     if (magic != IDENTITY_MAGIC || crc != crc32c(0, bytes, size - 4) || !whole)
-        return storage_format_path_error(ERR_CORRUPT, why, path,
-                                         "is damaged; restore the directory from a backup");
+        return storage_format_path_error(ERR_CORRUPT, why, path, "is damaged; " STORAGE_REPAIR);
     read = first || span_u64(&rest, &s->incarnation);
     CHECK(read);
     *lacks = first;
@@ -120,8 +119,7 @@ static enum err load_identity(struct storage *s, char *why)
     if (e == ERR_NOT_FOUND && (s->segments.n || s->checkpoints.n))
         return storage_format_path_error(
             ERR_CORRUPT, why, path,
-            "is missing, but there is a log or a checkpoint; put it back from "
-            "a backup");
+            "is missing, but there is a log or a checkpoint; " STORAGE_REPAIR);
     if (e == ERR_NOT_FOUND) {
         e = write_identity(s, path);
         return e == ERR_OK ? e : storage_format_system_error(e, why);

@@ -67,6 +67,11 @@ struct storage {
 
 void storage_build_path(const struct storage *s, char out[PATH_BYTES], const char *name,
                         uint64_t number);
+/* A member that goes back to an earlier state forgets what it has acknowledged to the others. */
+#define STORAGE_REPAIR                                                                             \
+    "in a cluster, replace this member and do not put back an earlier copy of its directory "      \
+    "(docs/runbooks/lost-member.md); for a single server, keep a copy of the directory and "       \
+    "restore a backup"
 #define STORAGE_NEWER "was written by a newer version of confman; run that one"
 
 /* Updates the last index and the hard state from a record that is on disk. */

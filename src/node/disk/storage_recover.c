@@ -29,10 +29,11 @@ struct recovery {
 
 static enum err damaged(struct recovery *r, size_t offset, const char *what)
 {
-    snprintf(r->why, STORAGE_WHY_MAX,
-             "%.400s: %.200s at byte %zu, and later writes stand behind it; restore the directory "
-             "from a backup; removing the file would lose acknowledged writes",
-             r->path, what, offset);
+    snprintf(
+        r->why, STORAGE_WHY_MAX,
+        "%.400s: %.200s at byte %zu; removing the file would lose the acknowledged writes that "
+        "follow; " STORAGE_REPAIR,
+        r->path, what, offset);
     return ERR_CORRUPT;
 }
 
@@ -242,7 +243,7 @@ static enum err load_checkpoint(struct recovery *r)
     if (e == ERR_CORRUPT)
         snprintf(r->why + n, STORAGE_WHY_MAX - n,
                  "; if there is an older checkpoint, move this file away to start from that one "
-                 "and the log; or restore the directory from a backup");
+                 "and the log; otherwise, " STORAGE_REPAIR);
     return e;
 }
 

@@ -180,9 +180,11 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
         return open_storage(n, n->header.cluster_id, n->header.member_id);
     }
     if (!exists && n->params.managed_tls_dir[0] && !n->params.initial_cluster[0])
-        return slog_failure("the data directory is empty, but this member belongs to a cluster; "
-                            "restore a backup, or set it up again with confman join --replace",
-                            n->params.data_dir);
+        return slog_failure(
+            "the data directory is empty, but this member belongs to a cluster; "
+            "set it up again with confman join --replace, or restore a backup if no "
+            "other member is left",
+            n->params.data_dir);
     if (new_cluster_compute_members(&n->params, members, count, &cluster, &self, infos, why) !=
         ERR_OK)
         return slog_failure("a new cluster", why);
