@@ -23,7 +23,7 @@ test="protobuf-compiler curl openssl ca-certificates iproute2 etcd-server etcd-c
 check="clang-14 libclang-rt-14-dev clang-tidy-14 pmccabe shellcheck flake8 mypy eslint
        node-typescript postgresql-15 redis-server softhsm2 unbound dnsmasq-base haproxy nginx-light
        dnsperf chromium-headless-shell fonts-dejavu-core fonts-inter libfaketime g++ pkg-config
-       python3-pip python3-venv maven openjdk-17-jdk-headless"
+       protobuf-compiler-grpc python3-pip python3-venv maven openjdk-17-jdk-headless"
 suites="json-schema-test-suite python3-etcd3gw python3-tooz python3-oslotest python3-testtools
         python3-fixtures python3-ddt patroni prometheus pngquant gdnsd bird2
         libmaxmind-db-writer-perl musl-tools"

@@ -1,11 +1,15 @@
 """confman's own gRPC services, by Debian's grpc and protoc: what REST says, as messages."""
 import json
+import os
+import subprocess
+import sys
 import unittest
 
 import grpc
+import pytest
 
 from lib.grpc_client import Service
-from lib.node import confman_only
+from lib.node import ROOT, confman_only
 from lib.threads import thread_names
 from lib.vault import vault_node
 from lib.web import curl
@@ -25,6 +29,25 @@ class GrpcTest(unittest.TestCase):
     def tearDownClass(cls):
         cls.channel.close()
         cls.node.close()
+
+    @pytest.mark.check
+    def test_generated_stubs(self):
+        program = f"""
+import grpc, confman_pb2 as pb, confman_pb2_grpc as stubs
+channel = grpc.insecure_channel("{self.node.endpoint}")
+configs = stubs.ConfigsStub(channel)
+events = configs.Watch(pb.WatchConfigsRequest(prefix="stub/"))
+next(events)
+configs.Set(pb.SetConfigRequest(key="stub/a", value=b"1", type="number"))
+stubs.SecretsStub(channel).List(pb.ListSecretsRequest())
+print(next(events).item.key, configs.List(pb.ListConfigsRequest(prefix="stub/")).items[0].type)
+"""
+        subprocess.run(["protoc", "-I", os.path.join(ROOT, "proto"), "--python_out=.",
+                        "--grpc_out=.", "--plugin=protoc-gen-grpc=/usr/bin/grpc_python_plugin",
+                        "confman.proto"], cwd=self.node.folder, check=True)
+        said = subprocess.check_output([sys.executable, "-c", program], cwd=self.node.folder,
+                                       text=True, timeout=120)
+        self.assertEqual(said, "stub/a number\n")
 
     def refused(self, code, words, call, **fields):
         with self.assertRaises(grpc.RpcError) as told:

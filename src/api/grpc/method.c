@@ -51,10 +51,21 @@ __attribute__((constructor)) static void init_table(void)
     }
 }
 
+/* Stubs that are generated from proto/confman.proto leave the version out of the package. */
+static bool is_unversioned(struct span path, struct span method)
+{
+    const struct span plain = SPAN("/confman."), versioned = SPAN("/confman.v1.");
+    return span_starts(path, plain) && span_starts(method, versioned) &&
+           span_equal(span_from(path, plain.len), span_from(method, versioned.len));
+}
+
 const struct grpc_method *grpc_method_find(struct span path)
 {
     for (int i = 0; i < COUNT; i++)
         if (span_equal(path, paths[i]))
+            return &table[i];
+    for (int i = 0; i < COUNT; i++)
+        if (is_unversioned(path, paths[i]))
             return &table[i];
     return NULL;
 }
