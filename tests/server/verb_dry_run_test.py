@@ -154,7 +154,7 @@ class DryRuns(unittest.TestCase):
                          {"dry_run": True, "would": "add role other"})
 
     def test_likely_mistakes_are_pointed_out(self):
-        for line, status, said in (("secret rotate --namespace typo", 1, "typo has no secrets"),
+        for line, status, said in (("secret rotate --namespace typo", 0, "typo has no secrets"),
                                    ("secret configure max_versions=30 --namespace typo", 0,
                                     "typo has no secrets"),
                                    ("secret rotate --namespace typo --force", 0, "^$"),

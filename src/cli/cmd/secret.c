@@ -460,10 +460,8 @@ static int run_configure(const struct options *o, struct arena *arena)
 static int run_rotate(const struct options *o, struct arena *arena)
 {
     if (!option_flag(o, "force") && names_empty_namespace(o))
-        return cli_error(EXIT_REFUSED,
-                         "secret rotate: namespace %s has no secrets, so no key was rotated; "
-                         "check --namespace, or add --force to make a key anyway",
-                         option_text(o, "namespace"));
+        cli_error(EXIT_DONE, "warning: namespace %s has no secrets; check --namespace",
+                  option_text(o, "namespace"));
     return run_secret(o, arena);
 }
 
@@ -564,7 +562,7 @@ static const struct cli_option opt_delete_force = { "force", OPTION_FLAG,
                                                     .text = "delete the secret even if configs "
                                                             "refer to it" };
 static const struct cli_option opt_rotate_force = { "force", OPTION_FLAG,
-                                                    .text = "rotate the key even if the namespace "
+                                                    .text = "do not warn if the namespace "
                                                             "has no secrets" };
 static const struct cli_option opt_undelete_versions = { "versions", OPTION_TEXT, "N,...",
                                                          .text = "the version numbers; required" };
