@@ -316,12 +316,17 @@ void cli_warn_if_changed_flags_are_overridden(const struct options *o, const jso
                              "this command switched them on; see confman region status");
 }
 
-void cli_print_change_result_warnings(const struct options *o, const json_t *result)
+void cli_print_warning(const json_t *result)
 {
-    const json_t *items = json_object_get(result, "items");
     if (json_object_get(result, "warning"))
         cli_error(EXIT_DONE, "warning: %s",
                   terminal_escape_single_line(jsonr_get_string(result, "warning")));
+}
+
+void cli_print_change_result_warnings(const struct options *o, const json_t *result)
+{
+    const json_t *items = json_object_get(result, "items");
+    cli_print_warning(result);
     if (!jsonr_get_bool(result, "local_override") && !jsonr_get_bool(result, "dry_run"))
         cli_warn_if_changed_flags_are_overridden(o, items, NULL,
                                                  jsonr_get_integer(result, "changed") >

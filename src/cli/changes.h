@@ -41,6 +41,8 @@ void cli_warn_if_changed_flags_are_overridden(const struct options *o, const jso
 /* Prints the server's warning in the response to a transaction, import, rollback or batch. Also
  * warns about each written flag that a local override keeps switched off in this region. */
 void cli_print_change_result_warnings(const struct options *o, const json_t *result);
+/* Prints only the response's field "warning". `result` may be NULL. */
+void cli_print_warning(const json_t *result);
 
 /* Catches a mistyped --environment before a write creates that environment. A name is suspect if it
  * is new but resembles an existing one. On a terminal, the user is then asked to confirm it, and

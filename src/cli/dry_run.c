@@ -196,6 +196,8 @@ static int report(const char *unchecked, json_t *changes)
     changes = changes ? changes : state.changes;
     if (jsonr_get_bool(changes, "local_override"))
         dry_run_add_detail("%s", jsonr_get_string(changes, "warning"));
+    else if (!state.confirming)
+        cli_print_warning(changes);
     buf_open(&b, &cli_heap);
     describe(state.options, &b);
     const char *would = (const char *)b.data;

@@ -96,7 +96,8 @@ static enum err put_value(struct request_builder *m, struct jsonw *w, struct spa
                           arena_format(m->arena, "value: is not JSON that can be stored: %s", why));
         jsonw_raw(w, value);
     }
-    jsonw_put_text(w, "type", text ? SPAN("string") : type.len ? type : SPAN("bytes"));
+    if (type.len || !text)
+        jsonw_put_text(w, "type", type.len ? type : SPAN("bytes"));
     return ERR_OK;
 }
 

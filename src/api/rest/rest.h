@@ -49,7 +49,7 @@ struct rest_call {
     struct access_request *access;
     struct change_set *change; /* a change of several keys; see rest_prepare_change */
     struct flag_call *flag;
-    const struct jdoc *flag_switch; /* the change of ROUTE_TXN that disables a flag */
+    const struct jdoc *flag_switch; /* the change of ROUTE_TXN that switches a flag */
     struct mesh_rest_request *mesh;
     struct push_message *push; /* the query of ROUTE_SUBSCRIBE, or the message of ROUTE_SAY */
     struct rollout_rest_request *rollout;
@@ -111,18 +111,20 @@ struct rest_call {
     struct span environment;
     struct span chain[ENVIRONMENT_LEVELS_MAX]; /* of a list: what is looked through */
     size_t levels;
-    bool own;             /* without what is inherited */
-    bool stable;          /* stored values, whatever a rollout serves */
-    bool watches_secrets; /* A watch also reports changes of the secrets that it refers to. */
-    bool resolve;         /* references are */
-    bool dry_run;         /* of a write: what it would do */
-    bool bounded;         /* a read takes a state that is so old at most: */
+    bool own;               /* without what is inherited */
+    bool stable;            /* stored values, whatever a rollout serves */
+    bool watches_secrets;   /* A watch also reports changes of the secrets that it refers to. */
+    bool resolve;           /* references are */
+    bool dry_run;           /* of a write: what it would do */
+    bool bounded;           /* a read takes a state that is so old at most: */
     bool has_max_staleness; /* the parameter was given, even if the read is linearizable */
     int64_t staleness_ms;
-    int64_t revision;   /* to read at; 0: newest */
-    struct span after;  /* of a list: the page before ended so */
-    struct span why;    /* a config is changed: see change_log_get_message_for_key_version */
-    struct span parent; /* PUT of an environment */
+    int64_t revision;    /* to read at; 0: newest */
+    struct span after;   /* of a list: the page before ended so */
+    struct span why;     /* a config is changed: see change_log_get_message_for_key_version */
+    struct span parent;  /* PUT of an environment */
+    bool untyped;        /* A PUT of a config names no type. */
+    const char *warning; /* NULL unless that PUT changes the config's type */
     int64_t limit;
     bool head;                                 /* HEAD: no body */
     bool writes;                               /* PUT */

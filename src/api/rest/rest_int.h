@@ -122,9 +122,9 @@ config_list_get_merged_configs_from_reply(const struct rest_call *call, const st
                                           struct arena *arena);
 
 /* The body of a PUT: the bytes to store, their type, and why. ERR_BODY_NOT_JSON, ERR_BAD_REQUEST;
- * then faults has all that is wrong. */
+ * then call->faults has all that is wrong. */
 enum err value_read(struct span body, struct arena *arena, struct span *value, uint8_t *type,
-                    struct span *why, struct config_errors *faults, const char **detail) MUST_CHECK;
+                    struct rest_call *call, const char **detail) MUST_CHECK;
 
 /* ---- trial.c: POST of a schema: {"schema", "value", "type"}, judged and forgotten ---- */
 

@@ -327,6 +327,8 @@ TEST(rest_values)
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++) {
         int status = ask(&d, "PUT", "/v1/config/k", table[i].body);
         EXPECT(status == (i ? 200 : 201) && told(&d, table[i].shown));
+        /* The first response may warn that the type has changed. */
+        EXPECT(ask(&d, "PUT", "/v1/config/k", table[i].body) == 200);
         const struct kv_version *v = kv_get(d.m.kv, SPAN(REST_ROOT "k"), 0);
         EXPECT(v && v->type == table[i].type && span_is(kv_value(v), table[i].stored));
         struct span written = d.answer.body;

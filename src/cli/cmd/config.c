@@ -112,6 +112,9 @@ static int one(const struct options *o, const char *method, struct span body, st
     buf_close(&path);
     if (status != EXIT_DONE)
         return status;
+    if (text_of(item, "warning").len)
+        cli_error(EXIT_DONE, "warning: %s; if that is intended, give --type",
+                  terminal_escape_single_line(arena_text(arena, text_of(item, "warning"))));
     if (o->json)
         write_bytes(text);
     else if (strcmp(method, "GET") == 0)
@@ -133,7 +136,8 @@ static int delete (const struct options *o, struct arena *arena)
 }
 
 /* What a shell gives is text: a string, unless it fits the number, boolean or JSON that the config
- * is now, as with an import. Who may not read it sets strings. */
+ * is now, as with an import. Otherwise *type stays NULL, so that the server
+ * applies its rule for a string without a type. */
 static int choose_type(const struct options *o, const char *text, struct arena *arena,
                        const char **type)
 {
@@ -142,7 +146,6 @@ static int choose_type(const struct options *o, const char *text, struct arena *
     struct jdoc *value;
     struct buf path;
     json_t *item;
-    *type = "string";
     if (jdoc_read(span_text(text), arena, &value, &fault) != ERR_OK)
         return EXIT_DONE;
     quiet.quiet = true;
@@ -201,7 +204,7 @@ int cli_value_put(const struct options *o, struct jsonw *w, const char *type, bo
         read = choose_type(o, text, arena, &type);
     if (read != EXIT_DONE)
         return read;
-    bool quoted = strcmp(type, "string") == 0 || strcmp(type, "bytes") == 0;
+    bool quoted = !type || strcmp(type, "string") == 0 || strcmp(type, "bytes") == 0;
     if (!quoted && jdoc_read(span_text(text), arena, &value, &fault) != ERR_OK)
         return cli_error(EXIT_USAGE,
                          "%s %s %s: the value is not JSON: %s, at byte %zu; write it like %s, or "
@@ -213,7 +216,7 @@ int cli_value_put(const struct options *o, struct jsonw *w, const char *type, bo
         jsonw_text(w, span_text(text));
     else
         jsonw_raw(w, span_text(text));
-    if (typed)
+    if (typed && type)
         jsonw_put_string(w, "type", type);
     return EXIT_DONE;
 }

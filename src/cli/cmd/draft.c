@@ -213,6 +213,8 @@ static int run_verb(const struct options *o, const struct verb *v, struct buf *p
             cli_print_change_result_warnings(o, a);
             cli_warn_if_changed_flags_are_overridden(o, json_object_get(a, "changes"),
                                                      jsonr_get_string(a, "environment"), false);
+        } else {
+            cli_print_warning(a);
         }
         json_decref(a);
     }

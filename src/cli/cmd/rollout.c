@@ -1,4 +1,5 @@
 /* `confman rollout`: starts, shows and controls rollouts through the REST API. */
+#include "cli/changes.h"
 #include "cli/cmd/rollout.h"
 #include <string.h>
 #include <unistd.h>
@@ -290,6 +291,7 @@ static int start(const struct options *o, struct buf *path, struct buf *body, st
     int status = rollout_build_start_request(o, arena, body);
     if (status == EXIT_DONE)
         status = (waits ? door_read : door_ask)(&patient, "POST", path, buf_all(body), &r);
+    cli_print_warning(r);
     if (r && !o->json) {
         print_changed_values(r);
         print_waves(r);

@@ -42,6 +42,22 @@ void change_set_add_error(struct change_set *c, enum err e, struct span pointer,
     (void)add_error(c, e, pointer, detail);
 }
 
+void change_set_warn(struct change_set *c, const char *text)
+{
+    if (!text || c->n_warnings++)
+        return;
+    size_t len = strlen(text);
+    CHECK(len < sizeof(c->warning));
+    memcpy(c->warning, text, len + 1);
+}
+
+const char *change_set_warning(const struct change_set *c, struct arena *arena)
+{
+    if (c->n_warnings > 1)
+        return arena_format(arena, "%s (%zu configs change their type)", c->warning, c->n_warnings);
+    return c->n_warnings ? c->warning : NULL;
+}
+
 struct span change_set_format_json_pointer_to_field(const struct change_set *c, size_t index,
                                                     const char *field, struct arena *arena)
 {

@@ -7,6 +7,7 @@
 
 struct change_parser {
     struct change_set *c;
+    const struct kv *kv; /* NULL unless the request is new */
     struct arena *arena;
     const struct jdoc *item;
     size_t at;
@@ -30,6 +31,17 @@ static struct span string_field(struct change_parser *r, const char *name, struc
     return v && v->type == JDOC_STRING ? v->text : otherwise;
 }
 
+static void keep_type(struct change_parser *r, const struct jdoc *value)
+{
+    change_set_warn(r->c, config_keep_type(r->c->world, r->kv, r->x, false, r->arena));
+    if (r->x->type != KV_BOOLEAN)
+        return;
+    struct jdoc *given = &value->parent->items[value->place];
+    given->type = JDOC_BOOL;
+    given->truth = span_is(r->x->value, "true");
+    given->text = SPAN_NONE;
+}
+
 static void read_config(struct change_parser *r)
 {
     const struct jdoc *value = jdoc_get(r->item, "value");
@@ -39,6 +51,8 @@ static void read_config(struct change_parser *r)
     else if (!config_value_from_json(value, jdoc_get(r->item, "type"), r->arena, &r->x->value,
                                      &r->x->type, &at, &detail))
         add_field_error(r, at, detail);
+    else if (r->kv && !r->c->n_faults && !jdoc_get(r->item, "type"))
+        keep_type(r, value);
 }
 
 const char *change_parse_feature_flag_definition(struct span name, const struct jdoc *value,
@@ -260,12 +274,14 @@ bool change_item_is_service_registry_write(const struct jdoc *item)
            span_is(kind, CHANGE_MAINTENANCE);
 }
 
-void change_set_parse_items(struct change_set *c, struct arena *arena)
+static void parse_items(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     c->n = 0;
     c->n_faults = 0;
     for (size_t i = 0; i < c->list->n; i++) {
-        struct change_parser r = { .c = c, .arena = arena, .item = &c->list->items[i], .at = i };
+        struct change_parser r = {
+            .c = c, .kv = kv, .arena = arena, .item = &c->list->items[i], .at = i
+        };
         if (c->services && change_item_is_service_registry_write(r.item))
             continue;
         if (r.item->type != JDOC_OBJECT) {
@@ -277,10 +293,20 @@ void change_set_parse_items(struct change_set *c, struct arena *arena)
     }
 }
 
+void change_set_parse_items(struct change_set *c, struct arena *arena)
+{
+    parse_items(c, NULL, arena);
+}
+
+void change_set_parse_new_items(struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    c->n_warnings = 0;
+    parse_items(c, kv, arena);
+}
+
 enum err change_set_plan_from_request_items(struct change_set *c, const struct kv *kv,
                                             struct arena *arena)
 {
-    (void)kv;
-    change_set_parse_items(c, arena);
+    parse_items(c, kv, arena);
     return ERR_OK;
 }

@@ -303,6 +303,12 @@ struct resolve_context {
     size_t parsed;     /* bytes of JSON parsed in referenced configs and secrets */
     bool revealed;     /* true if a secret was decrypted */
     bool needs_secret; /* true if resolve() has tried to read a secret */
+    /* True if resolve() has failed, but readers still get the value as it is written. Releases 0.1
+     * and 0.2 served text such as ${user} in that way, so it holds for keys that an etcd client
+     * created then. It never holds for a value that leads to a secret. */
+    bool is_text;
+    bool target_is_missing; /* the reference that failed names no config */
+    struct span json_key;   /* the key that is being resolved, if its value is JSON */
     /* A hash of the configs that resolve() has used, taken before their references are replaced. It
      * is computed only if one of the fields `secrets` and `hashes_templates` is set. */
     uint64_t template_hash;
@@ -369,6 +375,7 @@ enum {
     CHANGE_EXTRA_MAX = 4,
     CHANGE_GUARDS_MAX = CHANGE_EXTRA_MAX + GUARD_APPROVALS_MAX,
     CHANGE_SCOPES_MAX = 4,
+    CHANGE_WARNING_MAX = 320,
 };
 
 struct change {
@@ -407,6 +414,10 @@ struct change_set {
     /* The request may set a key to the value that it already has, which needs no write. If such a
      * key has an active rollout, this is the rollout's ID. Otherwise it is 0. */
     int64_t unchanged_key_rollout;
+    /* The first of the request's warnings. It is stored here, because a large request is planned in
+     * several arenas. */
+    char warning[CHANGE_WARNING_MAX];
+    size_t n_warnings;
     /* The changes of an import or rollback, if they were computed in advance and are few enough for
      * one transaction. */
     const struct change *given;
@@ -488,6 +499,19 @@ struct span change_set_format_json_pointer_to_field(const struct change_set *c, 
 /* Parses the request's JSON array of changes (c->list) into c->items. Parse errors are saved in the
  * change set, and reported after the keys have been read. */
 void change_set_parse_items(struct change_set *c, struct arena *arena);
+/* The same for a new request, whose configs without a type go through config_keep_type. The result
+ * is also written to c->list, which a draft stores. */
+void change_set_parse_new_items(struct change_set *c, const struct kv *kv, struct arena *arena);
+/* Adds a warning to the response. NULL is none. */
+void change_set_warn(struct change_set *c, const char *text);
+/* Returns the warnings as one text, or NULL. */
+const char *change_set_warning(const struct change_set *c, struct arena *arena);
+/* Applies the rule for a write of a config that names no type. Over a boolean, own or inherited,
+ * the strings true and false in any letter case become booleans. With `from_text`, the value comes
+ * from a file that has only strings, and keeps any type that it fits. Returns a warning if the type
+ * changes, or NULL. */
+const char *config_keep_type(const struct config_callbacks *world, const struct kv *kv,
+                             struct change *x, bool from_text, struct arena *arena);
 /* The values of "kind" that change the service registry; change_item_is_service_registry_write
  * tests for them. */
 #define CHANGE_REGISTER "register"

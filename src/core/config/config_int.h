@@ -390,9 +390,9 @@ struct span flag_build_store_key(enum keys_prefix_id keys, struct span environme
 /* ---- import.c ---- */
 
 /* If the value that `change` imports equals the stored value, keeps the stored type and number
- * formatting, so that importing a file twice changes nothing. */
-void import_preserve_format_of_unchanged_value(const struct import *import, const struct kv *kv,
-                                               struct change *change, struct arena *arena);
+ * formatting, so that importing a file twice changes nothing. Then applies config_keep_type. */
+void import_keep_type(struct change_set *c, const struct kv *kv, struct change *change,
+                      struct arena *arena);
 
 /* ---- gather.c ---- */
 

@@ -473,7 +473,7 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
     struct kv_range_result r;
     int64_t id = old ? old->id : next_number(c, kv, 0, arena);
     all.range_end = kv_prefix_end(all.key, arena);
-    change_set_parse_items(c, arena);
+    change_set_parse_new_items(c, kv, arena);
     check_may_propose(c, arena);
     if (!c->n && !c->n_faults)
         add_error(c, ERR_BAD_REQUEST, "a draft wants something to change");

@@ -33,7 +33,7 @@ struct batch_planner *batch_planner_open(struct change_set *c, struct arena *are
     g->n_given = c->n;
     arena_open(&g->scratch, arena->alloc);
     buf_open(&g->place, arena->alloc);
-    c->unchanged = c->n_faults = 0;
+    c->unchanged = c->n_faults = c->n_warnings = 0;
     return g;
 }
 
@@ -85,7 +85,7 @@ static bool compare_file_step(struct batch_planner *g, size_t budget)
         g->err = c->import->flags ? config_authorize_read(c->world, x->key, SPAN_NONE) : ERR_OK;
         if (g->err != ERR_OK)
             return false;
-        import_preserve_format_of_unchanged_value(c->import, g->kv, x, &g->scratch);
+        import_keep_type(c, g->kv, x, &g->scratch);
         const struct kv_version *now = kv_get(g->kv, x->key, 0);
         x->there = now != NULL;
         x->same = now && now->type == x->type && span_equal(kv_value(now), x->value);

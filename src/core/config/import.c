@@ -42,13 +42,6 @@ static bool is_text(uint8_t type)
     return type == KV_STRING || type == KV_BYTES;
 }
 
-/* True if `given`, a string parsed as JSON (NULL if that failed), is a valid value of this type. */
-static bool matches_type(uint8_t type, const struct jdoc *given)
-{
-    return given && (type == KV_JSON || (type == KV_NUMBER && given->type == JDOC_NUMBER) ||
-                     (type == KV_BOOLEAN && given->type == JDOC_BOOL));
-}
-
 /* True if two equal values also have their fields in the same order. Clients see that order, and
  * some depend on it, as for a map of routes. */
 static bool has_same_order(const struct jdoc *a, const struct jdoc *b)
@@ -62,8 +55,9 @@ static bool has_same_order(const struct jdoc *a, const struct jdoc *b)
     return true;
 }
 
-void import_preserve_format_of_unchanged_value(const struct import *import, const struct kv *kv,
-                                               struct change *change, struct arena *arena)
+/* Gives a value that equals the stored one its text and type, so that it counts as unchanged. */
+static void keep_format(const struct import *import, const struct kv *kv, struct change *change,
+                        struct arena *arena)
 {
     const struct kv_version *now = kv_get(kv, change->key, 0);
     uint64_t steps = 0;
@@ -81,9 +75,15 @@ void import_preserve_format_of_unchanged_value(const struct import *import, cons
             return;
         change->value = arena_copy(arena, is);
         change->type = now->type;
-    } else if (!text && import->texts && matches_type(now->type, tree_of(change->value, arena))) {
-        change->type = now->type;
     }
+}
+
+void import_keep_type(struct change_set *c, const struct kv *kv, struct change *change,
+                      struct arena *arena)
+{
+    keep_format(c->import, kv, change, arena);
+    if (!c->import->flags && change->type != KV_BYTES)
+        change_set_warn(c, config_keep_type(c->world, kv, change, c->import->texts, arena));
 }
 
 static struct span pointer_of(const struct importer *i, const struct jdoc *v)
@@ -279,7 +279,7 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
             m->flags ? config_authorize_read(c->world, c->items[i].key, SPAN_NONE) : ERR_OK;
         if (e != ERR_OK)
             return e;
-        import_preserve_format_of_unchanged_value(m, kv, &c->items[i], arena);
+        import_keep_type(c, kv, &c->items[i], arena);
     }
     if (!m->replace || c->n_faults)
         return ERR_OK;

@@ -244,7 +244,7 @@ static bool read_items(struct rollout_start *s, const struct kv *kv, struct aren
             return false;
         draft_mark_rolling(c, &d, kv, s->rollout.id, arena);
     } else {
-        change_set_parse_items(c, arena);
+        change_set_parse_new_items(c, kv, arena);
     }
     enum err e =
         c->n_faults && !s->draft ? ERR_OK : draft_authorize_read_of_all_keys(c, SPAN_NONE, arena);

@@ -1,5 +1,6 @@
 /* Converts config values between their JSON form in the API and their stored bytes and type. */
 #include "base/check.h"
+#include "base/format.h"
 #include "core/config/config_int.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -81,6 +82,71 @@ enum err config_value_parse(struct span value, uint8_t type, struct arena *arena
     }
     *out = text;
     return ERR_OK;
+}
+
+/* ---- writes that name no type ---- */
+
+/* The API shows bytes that are text as a string. */
+static uint8_t shown_type(struct span value, uint8_t type)
+{
+    return config_value_is_text(value, type) ? KV_STRING : type;
+}
+
+/* Returns the config that readers get at `key`, or NULL. */
+static const struct kv_version *current_config(const struct kv *kv, struct span key,
+                                               struct arena *arena)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX], environment, name;
+    const struct kv_version *v = kv_get(kv, key, 0);
+    config_split_key(key, &environment, &name);
+    size_t levels = v ? 1 : environment_load_current_ancestry(kv, environment, arena, chain);
+    for (size_t i = 1; i < levels && !v; i++)
+        v = kv_get(kv, config_build_store_key(arena, chain[i], name), 0);
+    return v;
+}
+
+/* `word` consists of lowercase letters. */
+static bool is_word(struct span text, const char *word)
+{
+    bool same = text.len == strlen(word);
+    for (size_t i = 0; same && i < text.len; i++)
+        same = (text.data[i] | 0x20) == word[i];
+    return same;
+}
+
+static bool text_fits(struct span text, uint8_t type, struct arena *arena)
+{
+    struct jdoc *v;
+    struct jdoc_fault fault;
+    return type != KV_BYTES && jdoc_read(text, arena, &v, &fault) == ERR_OK &&
+           (type == KV_JSON || type == default_types[v->type]);
+}
+
+const char *config_keep_type(const struct config_callbacks *world, const struct kv *kv,
+                             struct change *x, bool from_text, struct arena *arena)
+{
+    enum { SHOWN_MAX = 120 };
+    struct span environment, name;
+    const struct kv_version *now = current_config(kv, x->key, arena);
+    uint8_t type = shown_type(x->value, x->type);
+    uint8_t before = now ? shown_type(kv_value(now), now->type) : type;
+    if (type == before || !config_caller_may_read(world, kv_key(now)))
+        return NULL;
+    bool yes = is_word(x->value, "true"), no = is_word(x->value, "false");
+    if (type == KV_STRING && before == KV_BOOLEAN && (yes || no)) {
+        x->value = yes ? SPAN("true") : SPAN("false");
+        x->type = KV_BOOLEAN;
+        return NULL;
+    }
+    if (type == KV_STRING && from_text && text_fits(x->value, before, arena)) {
+        x->type = before;
+        return NULL;
+    }
+    config_split_key(x->key, &environment, &name);
+    name = name.len > SHOWN_MAX ? SPAN("with a long name") : name;
+    return arena_format(arena, "the type of config %.*s in %.*s changes from %s to %s",
+                        SPAN_ARG(name), SPAN_ARG(environment), type_names[before],
+                        type_names[type]);
 }
 
 /* ---- writing ---- */

@@ -79,7 +79,9 @@ void rest_respond_batch_started(const struct batch *b, const struct change_set *
     /* Warn if a running rollout is changing some of the batch's keys. If the request has now=true,
      * a later step of the batch may end that rollout, so omit the warning. */
     if (!c->consent->now)
-        change_write_rollout_warning(w, c, arena);
+        change_write_warning(w, c, arena);
+    else
+        jsonw_put_string_if_set(w, "warning", change_set_warning(c, arena));
     http_finish_json_response(w, 202, arena, out);
 }
 

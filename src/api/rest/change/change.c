@@ -57,15 +57,16 @@ static void counts_write(struct jsonw *w, const struct change_set *c, int64_t re
     jsonw_put_text_if_set(w, "change_log", c->log);
 }
 
-void change_write_rollout_warning(struct jsonw *w, const struct change_set *c, struct arena *arena)
+void change_write_warning(struct jsonw *w, const struct change_set *c, struct arena *arena)
 {
+    const char *text = change_set_warning(c, arena);
     long long id = change_set_find_rollout_on_unchanged_key(c, arena);
     if (id)
-        jsonw_put_string(w, "warning",
-                         arena_format(arena,
-                                      "rollout %lld is still changing some of these keys to other "
-                                      "values; to stop it, run confman rollout abort %lld",
-                                      id, id));
+        text = arena_format(arena,
+                            "%s%srollout %lld is still changing some of these keys to other "
+                            "values; to stop it, run confman rollout abort %lld",
+                            text ? text : "", text ? "; " : "", id, id);
+    jsonw_put_string_if_set(w, "warning", text);
 }
 
 static size_t told(const struct change_set *c)
@@ -106,7 +107,7 @@ void change_plan_answer(const struct rest_call *call, const struct change_set *c
     if (c->dry_run && call->override_region.len)
         rest_add_flag_override_warning(w, call, arena);
     else
-        change_write_rollout_warning(w, c, arena);
+        change_write_warning(w, c, arena);
     http_finish_json_response(w, 200, arena, out);
 }
 
@@ -131,7 +132,7 @@ static void change_answer(const struct rest_call *call, const struct kv *kv,
     if (call->override_region.len)
         rest_add_flag_override_warning(w, call, arena);
     else
-        change_write_rollout_warning(w, c, arena);
+        change_write_warning(w, c, arena);
     http_finish_json_response(w, call->override_region.len ? 202 : 200, arena, out);
 }
 
@@ -179,6 +180,8 @@ void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct are
     c->world = call->world;
     c->consent = &call->consent;
     c->now_ms = call->now_ms;
+    if (!c->given) /* Otherwise the changes were planned earlier, with their warnings. */
+        c->n_warnings = 0;
     if (c->draft && c->draft->verb == DRAFT_GET) {
         draft_told(call, kv, arena, out);
         return;

@@ -31,8 +31,9 @@ void change_plan_answer(const struct rest_call *call, const struct change_set *c
                         const struct kv *kv, struct arena *arena, struct http_answer *out);
 /* What would be changed, as the members of an object that is open. */
 void change_write(struct jsonw *w, const struct change_set *c, struct arena *arena);
-/* Writes the field "warning" if a rollout keeps clients from getting the requested values. */
-void change_write_rollout_warning(struct jsonw *w, const struct change_set *c, struct arena *arena);
+/* Writes the field "warning" if the request has one, or if a rollout keeps clients from getting
+ * the requested values. */
+void change_write_warning(struct jsonw *w, const struct change_set *c, struct arena *arena);
 /* problem+json of the first fault, and all of them one by one as "errors". */
 void change_problem(const struct change_set *c, struct arena *arena, struct http_answer *out);
 
@@ -84,7 +85,7 @@ enum err change_count(const struct jdoc *object, const char *name, struct arena 
                       int64_t *out, const char **detail) MUST_CHECK;
 /* Asks whether all keys of the items may be read, and waits for the state to be new enough. */
 void change_read_first(struct rest_call *call, struct arena *arena);
-/* Sets call->flag_switch if the transaction disables a flag. */
+/* Sets call->flag_switch if the transaction switches a flag. */
 enum err flag_parse_kill_switch(struct rest_call *call, struct arena *arena,
                                 const char **detail) MUST_CHECK;
 /* Builds that change from the stored flag. Returns false with an error response in *out. */

@@ -119,7 +119,7 @@ static void answer(const struct rest_call *call, const struct kv *kv, int status
     }
     struct jsonw *w = http_begin_json_response(arena);
     whole_write(w, call, kv, &d, arena);
-    change_write_rollout_warning(w, call->change, arena);
+    change_write_warning(w, call->change, arena);
     http_finish_json_response(w, status, arena, out);
 }
 

@@ -57,6 +57,7 @@ static void write_config(struct jsonw *w, const struct rest_call *call, const st
                          struct span key, struct arena *arena)
 {
     jsonw_put_text(w, "environment", call->environment);
+    jsonw_put_string_if_set(w, "warning", call->warning);
     heirs_write(w, call, kv, arena);
     jsonw_put_number(w, "watchers_here",
                      call->world->watchers ? call->world->watchers(call->world->context, key) : 0);

@@ -272,6 +272,8 @@ void rest_respond_with_rollout(const struct rest_call *call, const struct rollou
         jsonw_put_bool(w, "dry_run", true);
         change_set_write_impact_json(w, call->rollout->start.set, kv, arena);
     }
+    if (call->rollout->start.set)
+        jsonw_put_string_if_set(w, "warning", change_set_warning(call->rollout->start.set, arena));
     changes_write(w, call, r, kv, arena);
     waves_write(w, r, live->census, arena);
     if (live->census)

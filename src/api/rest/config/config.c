@@ -15,8 +15,7 @@ static enum err read_put(const struct http_request *http, struct arena *arena, s
         return ERR_MEDIA_TYPE;
     enum err e = rest_parse_preconditions(http, c, detail);
     if (e == ERR_OK)
-        e = value_read(http->body, arena, &put.put.value, &put.put.type, &c->why, &c->faults,
-                       detail);
+        e = value_read(http->body, arena, &put.put.value, &put.put.type, c, detail);
     if (e != ERR_OK)
         return e;
     put.put.key = key;
@@ -74,6 +73,18 @@ size_t rest_load_environment_chain(struct rest_call *c, const struct kv *kv, str
     return c->own ? 1 : environment_load_ancestry(kv, c->environment, c->revision, arena, c->chain);
 }
 
+static void keep_type(struct rest_call *c, const struct kv *kv, struct arena *arena)
+{
+    struct kv_txn *t = &c->request.txn;
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, t->n_success);
+    memcpy(ops, t->success, t->n_success * sizeof(*ops));
+    struct change x = { .key = ops->put.key, .value = ops->put.value, .type = ops->put.type };
+    c->warning = config_keep_type(c->world, kv, &x, false, arena);
+    ops->put.value = x.value;
+    ops->put.type = x.type;
+    t->success = ops;
+}
+
 /* Plans the read of a config from the first environment in the inheritance chain that has it. If
  * none has it, the requested environment is read, so that the result is "not found". The read fails
  * with ERR_COMPACTED if an environment's history at the requested revision is compacted. */
@@ -81,6 +92,8 @@ enum err rest_plan_config(struct rest_call *c, const struct kv *kv, struct arena
                           const char **detail)
 {
     (void)detail;
+    if (c->untyped)
+        keep_type(c, kv, arena);
     if (c->writes || c->deletes)
         return ERR_OK;
     struct span own = config_build_store_key(arena, c->environment, c->key), key = own;
@@ -113,6 +126,7 @@ static void item_answer(const struct rest_call *call, const struct kv *kv,
 {
     struct config_items *x = config_items_alloc(call, 1, arena);
     config_item_load(kv, view, v, environment, &x->items[0]);
+    x->items[0].warning = call->warning;
     config_items_build_http_response(call, x, status, arena, out);
     http_answer_add_header(out, "etag", tag);
 }

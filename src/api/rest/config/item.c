@@ -47,6 +47,7 @@ enum err config_item_resolve_references(struct resolve_context *r, struct config
     r->revealed = false;
     enum err e = resolve(r, item->mark.key, item->environment, item->value, item->type, &value);
     item->secret = r->revealed;
+    item->is_text = r->is_text;
     /* The template hash is a hash of the config's text before secrets are substituted. Compute it
      * even if a secret could not be read. A client that sees the same hash as before then knows
      * that the config has not changed, and that only a secret is unavailable. */
@@ -105,6 +106,8 @@ void config_item_write_json(struct jsonw *w, const struct config_item *i)
         PUT(w, "from", jsonw_text, own);
     config_write_value_and_type_json(w, i->value, i->type);
     jsonw_put_string_if_set(w, "unresolved", i->unresolved);
+    jsonw_put_bool_if_set(w, "as_text", i->is_text);
+    jsonw_put_string_if_set(w, "warning", i->warning);
     jsonw_put_bool_if_set(w, "secret", i->secret);
     jsonw_put_string_if_set(w, "template_hash", i->template_hash);
     rest_write_rollout_fields(w, i->mark);
@@ -151,10 +154,10 @@ static void write_items(const struct deferred *d, struct arena *scratch, struct 
 
 /* Returns the arena for a response that a network thread encodes later, or NULL if the response
  * must be encoded now. Values with resolved references are always encoded now, because they do not
- * live in the store and may contain secrets. */
+ * live in the store and may contain secrets. A warning does not live there either. */
 static struct arena *deferred_arena(const struct rest_call *call)
 {
-    return call->resolve ? NULL : call->outbound;
+    return call->resolve || call->warning ? NULL : call->outbound;
 }
 
 struct config_items *config_items_alloc(const struct rest_call *call, size_t n, struct arena *arena)

@@ -12,6 +12,8 @@ struct config_item {
      * response, for a config that refers to a secret; otherwise NULL. */
     const char *template_hash;
     const char *unresolved; /* why resolving its references failed, or NULL */
+    bool is_text;           /* see struct resolve_context */
+    const char *warning;    /* about the write that is answered, or NULL */
     int64_t revision, updated_ms, created_ms;
     struct span updated_by, created_by, why;
     uint8_t type;

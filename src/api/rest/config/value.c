@@ -46,7 +46,7 @@ enum err value_read_reason(const struct jdoc *body, struct span *why, struct con
 }
 
 enum err value_read(struct span body, struct arena *arena, struct span *value, uint8_t *type,
-                    struct span *why, struct config_errors *faults, const char **detail)
+                    struct rest_call *call, const char **detail)
 {
     struct jdoc *root;
     enum err e = change_body(body, arena, &root, detail);
@@ -55,8 +55,9 @@ enum err value_read(struct span body, struct arena *arena, struct span *value, u
     *detail = "the body must be an object: {\"value\": ...}";
     if (root->type != JDOC_OBJECT)
         return ERR_BAD_REQUEST;
-    e = read_members(root, arena, value, type, faults, detail);
-    enum err second = value_read_reason(root, why, faults, arena, detail);
+    call->untyped = !jdoc_get(root, "type");
+    e = read_members(root, arena, value, type, &call->faults, detail);
+    enum err second = value_read_reason(root, &call->why, &call->faults, arena, detail);
     return e != ERR_OK ? e : second;
 }
 
